@@ -85,16 +85,18 @@ def reach(chain: CompiledDiscoveryChain, *nodes: CheckServiceNode, **upstream: A
 
 
 def configuration(snapshot: ConfigSnapshot) -> ProxyResources:
-    """Return the result of all steps."""
+    """Return the result of all steps. A fault of a builder is raised."""
     out = Output(snapshot.proxy.options, WeakValueDictionary())
     finish(snapshot.configure(out))
-    return out.finish()
+    result = out.finish()
+    for error in result.faults.values():
+        raise error
+    return result
 
 
 def generated(snapshot: ConfigSnapshot) -> dict[str, dict[str, Any]]:
     """Return all resources, as Envoy decodes them. @raise AssertionError: Envoy would refuse one."""
     result = configuration(snapshot)
-    assert "internal error" not in repr((result.problems, result.closed)), result.problems
     messages = {url: {name: content(one) for name, one in some.items()} for url, some in result.resources.items()}
     broken = [one for url, some in messages.items() for data in some.values() for one in broken_rules(url, data)]
     assert not broken, broken

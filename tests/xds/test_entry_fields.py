@@ -112,7 +112,7 @@ class EntryFieldTests(MeshTestCase):
             self.ask("DELETE", "config/service-defaults/unused")
         configurations = self.configurations.values()
         results = [one.resources for one in configurations], self.ask("GET", "exported-services").text, refusal
-        self.assertEqual(self.logged("internal error"), 0, self.log)
+        self.assertEqual([one.faults for one in configurations if one.faults], [])
         return Outcome(
             results=results, missing=frozenset(line for one in configurations for line in one.missing + one.problems)
         )

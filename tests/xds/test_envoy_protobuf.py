@@ -30,6 +30,7 @@ from txconsul.xds.envoy_protobuf import (
     encode_message,
     prebuilt,
 )
+from txconsul.xds.errors import BadSetting
 
 GOOGLES = {*WRAPPERS, "Any", "Duration", "Struct"}
 
@@ -106,9 +107,9 @@ class EncodeTests(SynchronousTestCase):
 
     def test_errors(self) -> None:
         """An invalid value is the user's fault; an unknown field, or a second declaration that differs, is ours."""
-        self.assertRaises(ValueError, encode_message, "Thresholds", max_connections=-1)
-        self.assertRaises(ValueError, encode_message, "Cluster", type="OTHER")
-        self.assertRaises(ValueError, encode_message, "Cluster", name="\udc80")
+        self.assertRaises(BadSetting, encode_message, "Thresholds", max_connections=-1)
+        self.assertRaises(BadSetting, encode_message, "Cluster", type="OTHER")
+        self.assertRaises(BadSetting, encode_message, "Cluster", name="\udc80")
         self.assertRaises(TypeError, encode_message, "Cluster", nme="a")
         self.assertRaises(TypeError, declare, "Cluster: 2 name")
 

@@ -16,6 +16,7 @@ from txconsul.steps import Steps, finish
 from txconsul.xds import output
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, SECRET
+from txconsul.xds.errors import BadSetting
 from txconsul.xds.output import Output, SharedParts
 from txconsul.xds.resource import Resource, encode_resource
 
@@ -107,12 +108,14 @@ class OutputTests(SynchronousTestCase):
     def test_errors(self) -> None:
         """An error costs its part, and says whose fault it is."""
         out = Output(known().proxy.options, self.shared)
-        out.part(fail, "a", ValueError("too large"))
-        out.part(fail, "b", TypeError("ours"))
+        out.part(fail, "a", BadSetting("too large"))
+        ours = {repr(error): error for error in (KeyError(), IndexError(), ZeroDivisionError(), ValueError("ours"))}
+        for name, error in ours.items():
+            out.part(fail, name, error)
+        out.add(CLUSTER, {"name": "misspelled", "conect_timeout": "1s"})
         out.add(CLUSTER, {"name": "other"})
         result = out.finish()
         self.assertEqual([*result.resources[CLUSTER]], ["other"])
-        self.assertEqual(
-            result.problems,
-            ["a is left out: invalid value: too large", "b is left out: internal error: TypeError('ours')"],
-        )
+        self.assertEqual(result.problems, ["a is left out: invalid value: too large"])
+        self.assertIsInstance(result.faults.pop("Cluster misspelled"), TypeError)
+        self.assertEqual(result.faults, ours)

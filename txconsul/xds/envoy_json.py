@@ -27,6 +27,7 @@ from txconsul.xds.envoy_protobuf import (
     declare,
     encode,
 )
+from txconsul.xds.errors import BadSetting, parsed
 
 #: The longest JSON of one setting. It is converted in one turn of the reactor.
 JSON_CHARACTERS_MAX = 128 * 1024
@@ -67,7 +68,7 @@ class EnvoyAPI:
     """
     Envoy's own definitions of its messages. An instance of this class itself has none, and says why.
 
-    Both methods raise L{ValueError}.
+    Both methods raise L{BadSetting}.
     """
 
     def __init__(self, why_missing: str = "") -> None:
@@ -75,11 +76,11 @@ class EnvoyAPI:
 
     def encode_field(self, place: Place, name: str, value: object) -> tuple[str, bytes]:
         """Encode a field from JSON. Return its name with underscores, and its bytes."""
-        raise ValueError(f"{describe((*place, name))}: {self._why_missing}")
+        raise BadSetting(f"{describe((*place, name))}: {self._why_missing}")
 
     def patch_field(self, place: Place, data: bytes, path: Sequence[str], value: object) -> bytes:
         """Change an encoded field, which is the first of the path. The value is that of a patch; None removes."""
-        raise ValueError(f"{describe((*place, *path))}: {self._why_missing}")
+        raise BadSetting(f"{describe((*place, *path))}: {self._why_missing}")
 
 
 NOT_INSTALLED = EnvoyAPI("it is misspelled, or the agent needs the extra txconsul[envoy-json] for it")
@@ -105,26 +106,26 @@ def parse_json(api: EnvoyAPI, message: str, text: object) -> Message:
     Convert the value of a setting.
 
     @param message: its name in the table.
-    @raise ValueError: it is invalid, or it needs definitions that C{api} lacks.
+    @raise BadSetting: it is invalid, or it needs definitions that C{api} lacks.
     """
     if not isinstance(text, str):
-        raise ValueError("expected a string with JSON")
+        raise BadSetting("expected a string with JSON")
     if len(text) > JSON_CHARACTERS_MAX:
-        raise ValueError(f"it is longer than {JSON_CHARACTERS_MAX} characters")
+        raise BadSetting(f"it is longer than {JSON_CHARACTERS_MAX} characters")
     try:
-        fields = json.loads(text)
+        fields = parsed(json.loads, text)
         if not isinstance(fields, dict) or fields.pop("@type", None) != URLS[message]:
-            raise ValueError(f'expected a JSON object with "@type": "{URLS[message]}"')
+            raise BadSetting(f'expected a JSON object with "@type": "{URLS[message]}"')
         result = _read_message(api, message, place_of(message), fields)
         encode(message, result)  # checks the ranges
-    except (OverflowError, RecursionError) as error:
-        raise ValueError(str(error)) from None
+    except RecursionError as error:
+        raise BadSetting(str(error)) from None
     return result
 
 
 def _read_message(api: EnvoyAPI, message: str, place: Place, fields: object) -> Message:
     if not isinstance(fields, dict):
-        raise ValueError(f"{describe(place)}: expected an object")
+        raise BadSetting(f"{describe(place)}: expected an object")
     declared, result = MESSAGES[message], dict[str, Any]()
     for given, value in fields.items():
         name = given if given in declared else next((name for name in declared if _camel_case(name) == given), None)
@@ -136,7 +137,7 @@ def _read_message(api: EnvoyAPI, message: str, place: Place, fields: object) -> 
             name, converted = api.encode_field(place, given, value)
             name = f"#{name}"
         if name in result:
-            raise ValueError(f"{describe((*place, given))} is given twice")
+            raise BadSetting(f"{describe((*place, given))} is given twice")
         result[name] = converted
     return {name: value for name, value in result.items() if value is not None}
 
@@ -147,13 +148,13 @@ def _camel_case(name: str) -> str:
 
 
 def read_field(api: EnvoyAPI, field: EnvoyField, place: Place, value: object) -> object:
-    """Convert the value of a declared field. Raises L{ValueError} or L{Undeclared}."""
+    """Convert the value of a declared field. Raises L{BadSetting} or L{Undeclared}."""
     if field.is_list and isinstance(value, list):
         return [_read_value(api, field.type, place, item) for item in value]
     if field.is_map and isinstance(value, dict):
         return {key: _read_value(api, field.type, (*place, "value"), item) for key, item in value.items()}
     if field.is_list or field.is_map:
-        raise ValueError(f"{describe(place)}: expected {'a list' if field.is_list else 'an object'}")
+        raise BadSetting(f"{describe(place)}: expected {'a list' if field.is_list else 'an object'}")
     return _read_value(api, field.type, place, value)
 
 
@@ -174,7 +175,7 @@ def _read_value(api: EnvoyAPI, kind: str, place: Place, value: Any) -> object:
         return {"@type": URLS[message], **_read_message(api, message, place_of(message), fields)}
     converted = _read_scalar(kind, value)
     if converted is None:
-        raise ValueError(f"{describe(place)}: {value!r:.60} is no {kind}")
+        raise BadSetting(f"{describe(place)}: {value!r:.60} is no {kind}")
     return converted
 
 
@@ -186,9 +187,9 @@ def _read_scalar(kind: str, value: Any) -> object:
         is_whole = _WHOLE_NUMBER.fullmatch(str(value)) or (type(value) is float and value.is_integer())
         return int(value) if is_whole else None
     if kind == "double" and type(value) in (int, float, str):
-        return float(value)
+        return parsed(float, value)
     if kind == "Duration" and isinstance(value, str) and _DURATION.fullmatch(value):
         return value
     if kind == "bytes" and isinstance(value, str):
-        return b64encode(urlsafe_b64decode(value + "==")).decode()
+        return b64encode(parsed(urlsafe_b64decode, value + "==")).decode()
     return None

@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 
 from txconsul.language.duration import SECOND
 from txconsul.xds.envoy_messages import TABLE
+from txconsul.xds.errors import BadSetting, parsed
 
 #: One of Envoy's messages. The table has the types of its values.
 Message = dict[str, Any]
@@ -167,13 +168,16 @@ def encode(message: str, fields: Message) -> bytes:
     """
     Encode a message, given its name in the table.
 
-    @raise ValueError: a number is out of range, a text is not Unicode, or an enum has no such value.
+    @raise BadSetting: a number is out of range, a text is not Unicode, or an enum has no such value.
     @raise TypeError: a field or a type is not declared.
     """
     if type(fields) is Prebuilt:
         return fields.data
     writers = _WRITERS.get(message) or _WRITERS.setdefault(message, _Writers(message))
-    return b"".join([writers[name](value) for name, value in fields.items() if value is not None])
+    try:
+        return b"".join([writers[name](value) for name, value in fields.items() if value is not None])
+    except UnicodeEncodeError as error:
+        raise BadSetting(str(error)) from None
 
 
 # ---- the wire format ----
@@ -267,13 +271,13 @@ def _varint(number: int) -> bytes:
 
 def _write_integer(tag: bytes, limits: range, value: int) -> bytes:
     if not limits.start <= value < limits.stop:
-        raise ValueError(f"{value} is out of range")
+        raise BadSetting(f"{value} is out of range")
     return tag + _varint(value & 0xFFFF_FFFF_FFFF_FFFF)
 
 
 def _write_enum(tag: bytes, enum: str, value: str) -> bytes:
     if value not in ENUMS[enum]:
-        raise ValueError(f"{value!r} is no {enum}")
+        raise BadSetting(f"{value!r} is no {enum}")
     return tag + _varint(ENUMS[enum][value])
 
 
@@ -312,7 +316,7 @@ def _json_value(value: object) -> bytes:
         return delimited(5, _struct(value))
     if isinstance(value, list | tuple):
         return delimited(6, b"".join([delimited(1, _json_value(item)) for item in value]))
-    return b"\x11" + pack("<d", value)
+    return b"\x11" + pack("<d", parsed(float, value) if isinstance(value, int) else value)
 
 
 _CONTENTS: dict[str, _Writer] = {

@@ -15,6 +15,7 @@ from weakref import WeakValueDictionary
 
 from txconsul.steps import Steps
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, NAMES, ROUTE, SECRET, Message
+from txconsul.xds.errors import BadSetting
 from txconsul.xds.proxy_options import ProxyOptions
 from txconsul.xds.resource import Resource, Resources, encode_resource
 
@@ -29,6 +30,7 @@ SharedParts = WeakValueDictionary[tuple[_Key, int], "Output"]
 #: How many parts with one key and different arguments are shared.
 _VARIANTS_MAX = 4
 _CLOSED, _MISSING, _PROBLEM = "closed", "missing", "problem"
+_INVALID = "invalid value: "
 
 
 class ProxyResources(NamedTuple):
@@ -38,19 +40,21 @@ class ProxyResources(NamedTuple):
     @ivar closed: the listeners that stay closed, with the reasons.
     @ivar missing: the settings that are not supported.
     @ivar problems: invalid values, with what is left out because of them.
+    @ivar faults: the exceptions that are not a user's mistake, by what was being built.
     """
 
     resources: Resources
     closed: list[str]
     missing: list[str]
     problems: list[str]
+    faults: dict[str, Exception]
 
 
 class Output:
     """The resources of one part, including those of the parts in it."""
 
     __slots__ = (
-        *("__weakref__", "_arguments", "_earlier", "_notes", "_parts", "_resources"),
+        *("__weakref__", "_arguments", "_earlier", "_faults", "_notes", "_parts", "_resources"),
         *("_runners", "_shared", "_steps", "_value", "options"),
     )
 
@@ -62,6 +66,7 @@ class Output:
         self._parts: dict[_Key, Output] = {}
         self._resources: list[Resource] = []
         self._notes: list[tuple[str, str]] = []
+        self._faults: dict[str, Exception] = {}
         self._arguments: object = None
         self._value: Any = None
         #: The remaining work, and the number of proxies that wait for it. Each of them takes the next step.
@@ -81,12 +86,12 @@ class Output:
             changed = message if extensions is None else extensions.apply(self, type_url, message, authorizes)
             if changed is not None:
                 self._resources.append(encode_resource(type_url, changed, authorizes=authorizes))
-        except ValueError as error:
+        except Exception as error:
             name = message.get("name") or message.get("cluster_name", "")
             if type_url == LISTENER:
-                self.closed(name, _reason(error))
+                self.closed(name, self.reason(f"listener {name}", error, _INVALID))
             else:
-                self.problem(f"{NAMES[type_url]} {name} is left out: {_reason(error)}")
+                self._leave_out(f"{NAMES[type_url]} {name}", error)
 
     def closed(self, listener: str, why: str) -> None:
         """Log that a listener stays closed."""
@@ -99,6 +104,17 @@ class Output:
     def problem(self, text: str) -> None:
         """Log an invalid value, and what is left out because of it."""
         self._notes.append((_PROBLEM, text))
+
+    def reason(self, subject: str, error: Exception, prefix: str = "") -> str:
+        """
+        Return why something could not be built. Anything but L{BadSetting} is also logged as a fault.
+
+        @param prefix: for the text of a L{BadSetting}.
+        """
+        if isinstance(error, BadSetting):
+            return f"{prefix}{error}"
+        self._faults[subject] = error
+        return f"internal error: {error!r}"
 
     def part(
         self, build: Callable[Concatenate[Output, P], T], name: str, /, *arguments: P.args, **keywords: P.kwargs
@@ -142,7 +158,7 @@ class Output:
         notes: dict[str, list[str]] = {_CLOSED: [], _MISSING: [], _PROBLEM: []}
         for kind, text in dict.fromkeys(self._notes):
             notes[kind].append(text)
-        return ProxyResources(resources, notes[_CLOSED], notes[_MISSING], notes[_PROBLEM])
+        return ProxyResources(resources, notes[_CLOSED], notes[_MISSING], notes[_PROBLEM], self._faults)
 
     # ---- reuse ----
 
@@ -166,6 +182,7 @@ class Output:
         self._parts[key] = part
         self._resources += part._resources
         self._notes += part._notes
+        self._faults |= part._faults
         return part._value
 
     def _run(self, name: str) -> Steps[None]:
@@ -187,11 +204,11 @@ class Output:
                 self._steps = self._arguments = None
 
     def _fail(self, name: str, error: Exception) -> None:
-        """A fault of ours also costs only its part, since it must not hold back new intentions."""
+        """Leave out this part. A fault of ours also costs no more, since it must not hold back new intentions."""
         self._resources.clear()
-        self.problem(f"{name} is left out: {_reason(error)}")
+        self._leave_out(name, error)
 
-
-def _reason(error: Exception) -> str:
-    is_value = isinstance(error, ArithmeticError | LookupError | ValueError)
-    return f"invalid value: {error}" if is_value else f"internal error: {error!r}"
+    def _leave_out(self, name: str, error: Exception) -> None:
+        why = self.reason(name, error, _INVALID)
+        if isinstance(error, BadSetting):
+            self.problem(f"{name} is left out: {why}")

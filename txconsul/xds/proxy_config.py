@@ -16,6 +16,7 @@ from typing import Any, NamedTuple, TypeVar
 from txconsul.connect.envoy_validation import UINT32_MAX
 from txconsul.language.duration import parse_duration
 from txconsul.xds.envoy_protobuf import DURATION_MAX
+from txconsul.xds.errors import BadSetting, parsed
 
 T = TypeVar("T")
 
@@ -155,7 +156,7 @@ def _gateway_settings(reader: _Reader) -> GatewaySettings:
     for name, value in (read_binding("bind_addresses", read_map, None) or {}).items():
         try:
             addresses[name] = _read_host_port(value)
-        except ValueError as error:
+        except BadSetting as error:
             addresses[name] = Invalid(f"invalid value: {error}")
     keepalive = {
         f"keepalive_{name}": reader.read(f"envoy_gateway_remote_tcp_keepalive_{name}", _read_count) or None
@@ -219,14 +220,14 @@ class _Reader:
         """
         Return a setting; None if it is not set.
 
-        @param convert: raises L{ValueError}.
+        @param convert: raises L{BadSetting}.
         """
         joined = name.replace("_", "")
         self._read |= {name, joined}
         value = self._values.get(name, self._values.get(joined))
         try:
             return None if value is None or value == "" else convert(value)
-        except ValueError as error:
+        except BadSetting as error:
             return Invalid(str(error))
 
     def read(self, name: str, convert: Callable[[object], T]) -> T | None:
@@ -248,7 +249,7 @@ class _Reader:
         return [self._prefix + name for name in names if self._values[name] not in (None, "")]
 
 
-# ---- values: each function raises ValueError for an invalid one ----
+# ---- values: each function raises BadSetting for an invalid one ----
 
 
 def read_block(value: object) -> dict[str, object]:
@@ -261,7 +262,7 @@ def read_map(value: object) -> dict[str, object]:
     parts = value if isinstance(value, list | tuple) else [value]
     maps = [part for part in parts if isinstance(part, Mapping)]
     if len(maps) < len(parts):
-        raise ValueError(f"{value!r:.60} is not a map")
+        raise BadSetting(f"{value!r:.60} is not a map")
     return {str(key): item for part in maps for key, item in part.items()}
 
 
@@ -271,7 +272,7 @@ def read_boolean(value: object) -> bool:
         return bool(value)
     if isinstance(value, str) and value.lower() in ("1", "t", "true", "", "0", "f", "false"):
         return value.lower() in ("1", "t", "true")
-    raise ValueError(f"{value!r:.60} is neither true nor false")
+    raise BadSetting(f"{value!r:.60} is neither true nor false")
 
 
 def read_integer(value: Any) -> int:
@@ -279,7 +280,7 @@ def read_integer(value: Any) -> int:
     try:
         return int(value)
     except (OverflowError, TypeError, ValueError):
-        raise ValueError(f"{value!r:.60} is not a number") from None
+        raise BadSetting(f"{value!r:.60} is not a number") from None
 
 
 def _as_given(value: object) -> object:
@@ -290,7 +291,7 @@ def _as_given(value: object) -> object:
 def _read_count(value: object) -> int:
     number = read_integer(value)
     if not 0 <= number <= UINT32_MAX:
-        raise ValueError(f"{value!r:.60} is out of range")
+        raise BadSetting(f"{value!r:.60} is out of range")
     return number
 
 
@@ -304,7 +305,7 @@ def _read_milliseconds(value: object) -> int:
 
 def _read_duration(value: object) -> int:
     """Return ns, from a number of them or a string such as C{10s}. Negative values become 0."""
-    time = parse_duration(value) if isinstance(value, str) else read_integer(value)
+    time = parsed(parse_duration, value) if isinstance(value, str) else read_integer(value)
     return min(max(time, 0), DURATION_MAX)
 
 
@@ -314,7 +315,7 @@ def _read_fetch_timeout(value: object) -> int | None:
 
 def _read_headers_kb(value: object) -> int:
     if not 0 < read_integer(value) <= _HEADERS_KB_MAX:
-        raise ValueError(f"{value!r:.60} is not between 1 and {_HEADERS_KB_MAX}")
+        raise BadSetting(f"{value!r:.60} is not between 1 and {_HEADERS_KB_MAX}")
     return read_integer(value)
 
 
@@ -326,7 +327,7 @@ def _read_host_port(value: object) -> HostPort:
 def _one_of(*choices: str) -> Callable[[object], str]:
     def read(value: object) -> str:
         if not isinstance(value, str) or value.lower() not in choices:
-            raise ValueError(f"{value!r:.60} is not one of {', '.join(choices)}")
+            raise BadSetting(f"{value!r:.60} is not one of {', '.join(choices)}")
         return value.lower()
 
     return read

@@ -11,12 +11,13 @@ from typing import Protocol
 
 from txconsul.records.base import Record
 from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER, SECRET, URLS, Message
+from txconsul.xds.errors import BadSetting
 
 INBOUND, OUTBOUND = "inbound", "outbound"
 HTTP_MANAGER, TCP_PROXY = URLS["HttpConnectionManager"], URLS["TcpProxy"]
 
 
-class CannotApply(ValueError):
+class CannotApply(BadSetting):
     """An extension cannot be applied. The message says why."""
 
 

@@ -7,6 +7,7 @@ Source: Consul's documentation of C{mesh} entries; Envoy's API reference.
 from __future__ import annotations
 
 from txconsul.records.config_entry.mesh import MeshDirectionalTLSConfig
+from txconsul.xds.errors import BadSetting
 
 #: Parts of cipher suite names, with the names in OpenSSL and Envoy.
 _CIPHERS = {
@@ -34,7 +35,9 @@ def cipher_name(suite: str) -> str:
     """
     Envoy's name of a cipher suite.
 
-    @raise KeyError: it is unknown; config entries with one are refused.
+    @raise BadSetting: it is unknown; config entries with one are refused.
     """
     exchange, _, cipher = suite.partition("_WITH_")
+    if exchange not in _EXCHANGES or cipher not in _CIPHERS:
+        raise BadSetting(f"there is no cipher suite {suite}")
     return _EXCHANGES[exchange] + _CIPHERS[cipher]

@@ -13,6 +13,7 @@ from txconsul.errors import CallLost, TxconsulError
 from txconsul.grpc.client import Call, CallFailed
 from txconsul.grpc.server import StatusCode
 from txconsul.testing import MemoryCluster
+from txconsul.xds import output
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
 from txconsul.xds.envoy_protobuf import SECRET as CERTIFICATE
 
@@ -204,6 +205,21 @@ class EnvoysTests(SynchronousTestCase):
             self.register("client1", "web", 8080, Proxy={"Upstreams": [upstream]})
             self.cluster.advance(2)
             self.assertIn(f"api:127.0.0.1:{port}", envoy.has[LISTENER])
+
+    def test_fault(self) -> None:
+        """An error of our own is logged once, with its traceback, and costs only its resource."""
+        encode = output.encode_resource
+
+        def faulty(url: str, message: Any, **more: Any) -> Any:
+            return {}["ours"] if message.get("name") == "local_app" else encode(url, message, **more)
+
+        self.patch(output, "encode_resource", faulty)
+        envoy, _ = self.call("web-sidecar-proxy")
+        self.register("client1", "web", 8080, Proxy={"Upstreams": [{"DestinationName": "api", "LocalBindPort": 9001}]})
+        self.cluster.advance(2)
+        self.assertIn("api:127.0.0.1:9001", envoy.has[LISTENER])
+        [failure] = self.flushLoggedErrors(KeyError)
+        self.assertIn("in faulty", failure.getTraceback())
 
     def protect(self) -> None:
         """Use a cluster with access control."""

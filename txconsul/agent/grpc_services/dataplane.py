@@ -27,7 +27,7 @@ from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.services import AccessLogsConfig, NodeService
 from txconsul.records.query import Context
 from txconsul.xds.bootstrap.access_log import admin_access_logs
-from txconsul.xds.bootstrap.options import BadSetting
+from txconsul.xds.errors import BadSetting
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext

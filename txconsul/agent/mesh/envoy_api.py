@@ -19,6 +19,7 @@ from txconsul.endpoints.mesh.envoy_customizations import is_json_setting, of_ser
 from txconsul.records.catalog.services import NodeService
 from txconsul.storage.disk_thread import Worker
 from txconsul.xds.envoy_json import LOADING, NOT_INSTALLED, EnvoyAPI, Place, describe
+from txconsul.xds.errors import BadSetting
 from txconsul.xds.proxy_config import BOOTSTRAP_JSON
 
 
@@ -78,8 +79,8 @@ class _LoadedAPI(EnvoyAPI):
         message = self._new_message(place)
         try:
             self._json.ParseDict({name: value}, message)
-        except (self._json.ParseError, AttributeError, TypeError) as error:
-            raise ValueError(f"{describe((*place, name))}: {str(error).splitlines()[0]:.300}") from None
+        except (self._json.ParseError, AttributeError, OverflowError, TypeError, ValueError) as error:
+            raise BadSetting(f"{describe((*place, name))}: {str(error).splitlines()[0]:.300}") from None
         real = [field.name for field in message.DESCRIPTOR.fields if name in (field.name, field.json_name)]
         return (real or [name])[0], message.SerializeToString(deterministic=True)
 
@@ -88,8 +89,8 @@ class _LoadedAPI(EnvoyAPI):
         message.ParseFromString(data)
         try:
             _patch(message, path, value)
-        except (TypeError, ValueError) as error:
-            raise ValueError(f"{describe((*place, *path))}: {error}") from None
+        except (OverflowError, TypeError, ValueError) as error:
+            raise BadSetting(f"{describe((*place, *path))}: {error}") from None
         result: bytes = message.SerializeToString(deterministic=True)
         return result
 
@@ -98,11 +99,11 @@ def _patch(message: Any, path: Sequence[str], value: Any) -> None:
     name, *rest = path
     field = message.DESCRIPTOR.fields_by_name.get(name)
     if field is None:
-        raise ValueError(f"{message.DESCRIPTOR.name} has no field {name}")
+        raise BadSetting(f"{message.DESCRIPTOR.name} has no field {name}")
     inner = field.message_type
     if rest:
         if inner is None or field.is_repeated or inner.full_name == "google.protobuf.Any":
-            raise ValueError(f"a path cannot lead into {name}")
+            raise BadSetting(f"a path cannot lead into {name}")
         if value is not None or message.HasField(name):
             _patch(getattr(message, name), rest, value)
         return
@@ -122,7 +123,7 @@ def _patch(message: Any, path: Sequence[str], value: Any) -> None:
     elif inner.file.name == "google/protobuf/wrappers.proto":
         _patch(getattr(message, name), ["value"], value)
     else:
-        raise ValueError(f"{name} cannot be set to {value!r:.60}")
+        raise BadSetting(f"{name} cannot be set to {value!r:.60}")
 
 
 def _scalar(field: Any, value: object) -> object:

@@ -94,6 +94,7 @@ class XDSStream:
         self._is_outdated = False
         #: What the log says about the present problems.
         self._logged: set[_LogLine] = set()
+        self._logged_faults: set[tuple[str, str]] = set()
         self._logged_failures: set[str] = set()
         self._waiting: IDelayedCall | None = None
         self._resuming: IDelayedCall | None = None
@@ -246,6 +247,12 @@ class XDSStream:
         lines += [(LogLevel.error, "Envoy's configuration has an invalid value", detail) for detail in config.problems]
         lines += [(LogLevel.warn, "Envoy's configuration is incomplete", detail) for detail in config.missing]
         self._log_once(lines)
+        faults = {(subject, repr(error)): error for subject, error in config.faults.items()}
+        for (subject, text), error in faults.items():
+            if (subject, text) not in self._logged_faults:
+                message = "Cannot build {subject} for Envoy, so it is left out proxy={id}"
+                self._log.failure(message, Failure(error), LogLevel.error, subject=subject, id=self._id)
+        self._logged_faults = {*faults}
 
     def _log_once(self, lines: list[_LogLine]) -> None:
         """Log the present problems, except those that were logged and have lasted since."""

@@ -10,7 +10,8 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from txconsul.xds.bootstrap.options import BadSetting, Message, typed_config
+from txconsul.xds.bootstrap.options import Message, typed_config
+from txconsul.xds.errors import BadSetting
 
 #: Fields of the default format whose values are Envoy's variables of the same names.
 _VARIABLES = (

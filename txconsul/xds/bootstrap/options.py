@@ -14,10 +14,6 @@ AGENT_CLUSTER = "local_agent"
 TEMPLATE = "envoy_bootstrap_json_tpl"
 
 
-class BadSetting(ValueError):
-    """A setting in the proxy's C{Config} is invalid. The message names it."""
-
-
 class SocketAddress(NamedTuple):
     """An IP address and port, or the path of a socket without a port."""
 

@@ -15,7 +15,8 @@ from txconsul.language.duration import SECOND, parse_duration
 from txconsul.xds.bootstrap.access_log import admin_access_logs
 from txconsul.xds.bootstrap.admin_pages import page_resources
 from txconsul.xds.bootstrap.metrics import labels, sinks
-from txconsul.xds.bootstrap.options import BadSetting, BootstrapOptions, Message
+from txconsul.xds.bootstrap.options import BootstrapOptions, Message
+from txconsul.xds.errors import BadSetting
 
 #: The flush intervals that Envoy accepts, in ns.
 _FLUSH_INTERVALS = range(SECOND // 1000, 300 * SECOND)

@@ -11,8 +11,9 @@ import json
 from txconsul.language.go.printf import plain
 from txconsul.language.template.evaluation import Caller, render
 from txconsul.language.template.functions import BadTemplate
-from txconsul.xds.bootstrap.options import AGENT_CLUSTER, TEMPLATE, BadSetting, BootstrapOptions, Message
+from txconsul.xds.bootstrap.options import AGENT_CLUSTER, TEMPLATE, BootstrapOptions, Message
 from txconsul.xds.bootstrap.parts import Parts
+from txconsul.xds.errors import BadSetting
 
 
 def render_template(template: str, options: BootstrapOptions, parts: Parts) -> Message:

@@ -9,10 +9,12 @@ Source: Consul's documentation of Envoy's proxy and gateway options.
 from __future__ import annotations
 
 import re
+from functools import partial
 from ipaddress import ip_address
 
 from txconsul.records.catalog.services import Upstream
 from txconsul.xds.envoy_protobuf import Message
+from txconsul.xds.errors import BadSetting, parsed
 
 THIS_HOST = "127.0.0.1"
 _IPV4 = re.compile(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))
@@ -41,14 +43,14 @@ def upstream_address(upstream: Upstream) -> Message:
     """
     Envoy's C{Address} of an upstream's listener.
 
-    @raise ValueError: the path or mode of its socket is invalid.
+    @raise BadSetting: the path or mode of its socket is invalid.
     """
     path = upstream.local_bind_socket_path
     if not path:
         return address(upstream.local_bind_address or THIS_HOST, upstream.local_bind_port)
-    mode = int(upstream.local_bind_socket_mode or "0", 8)
+    mode = parsed(partial(int, base=8), upstream.local_bind_socket_mode or "0")
     if not 0 <= mode <= _SOCKET_MODE_MAX:
-        raise ValueError(f"there is no socket mode {upstream.local_bind_socket_mode}")
-    if len(path.encode()) > _SOCKET_PATH_BYTES_MAX:
-        raise ValueError("the path of the socket is too long")
+        raise BadSetting(f"there is no socket mode {upstream.local_bind_socket_mode}")
+    if len(parsed(str.encode, path)) > _SOCKET_PATH_BYTES_MAX:
+        raise BadSetting("the path of the socket is too long")
     return {"pipe": {"path": path, "mode": mode}}

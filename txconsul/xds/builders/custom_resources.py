@@ -15,6 +15,7 @@ from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain
 from txconsul.xds.builders.secrets import UpstreamTLS, upstream_tls
 from txconsul.xds.envoy_json import parse_json
 from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER, Message
+from txconsul.xds.errors import BadSetting
 from txconsul.xds.output import Output
 from txconsul.xds.resource_changes import HTTP_MANAGER, config_of, with_config, with_http_filters
 
@@ -37,7 +38,7 @@ def parse_setting(out: Output, setting: str, message: str, text: object) -> Mess
     """Return the message of a setting that does not restrict access; None if it is not set or invalid."""
     try:
         return None if text is None else parse_json(out.options.envoy_api, message, text)
-    except ValueError as error:
+    except BadSetting as error:
         out.problem(f"{setting} is ignored: {error}")
         return None
 
@@ -64,7 +65,7 @@ def add_custom_listener(out: Output, name: str, setting: str, text: object, inbo
     """
     try:
         listener = parse_json(out.options.envoy_api, "Listener", text)
-    except ValueError as error:
+    except BadSetting as error:
         out.closed(name, f"{setting}: {error}")
         return
     listener["name"] = listener.get("name") or name

@@ -23,6 +23,7 @@ from txconsul.xds.builders.addresses import address, is_ip
 from txconsul.xds.builders.config_source import config_source
 from txconsul.xds.builders.locality import DISTANCES, NO_LOCALITY, distance, priority_fields
 from txconsul.xds.envoy_protobuf import ENDPOINT, Message, duration, prebuilt
+from txconsul.xds.errors import BadSetting
 from txconsul.xds.output import Output
 
 #: How often a host name is resolved.
@@ -96,11 +97,11 @@ def fixed_endpoint(cluster: str, target: Message) -> Message:
     """
     The fields of Envoy's C{Cluster} for one address.
 
-    @raise ValueError: its port is invalid.
+    @raise BadSetting: its port is invalid.
     """
     socket = target.get("socket_address")
     if socket and not 0 <= socket["port_value"] <= PORT_MAX:
-        raise ValueError(f"there is no port {socket['port_value']}")
+        raise BadSetting(f"there is no port {socket['port_value']}")
     return {
         "type": "STATIC" if socket is None or is_ip(socket["address"]) else "STRICT_DNS",
         "load_assignment": load_assignment(cluster, [{"endpoint": {"address": target}}]),

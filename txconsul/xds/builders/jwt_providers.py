@@ -30,6 +30,7 @@ from txconsul.xds.builders.filters import envoy_filter
 from txconsul.xds.builders.jwt_requirements import payload_key
 from txconsul.xds.builders.routes import ANY_PATH
 from txconsul.xds.envoy_protobuf import Message, declare, duration, prebuilt, typed
+from txconsul.xds.errors import BadSetting, parsed
 from txconsul.xds.output import Output
 
 declare("""
@@ -86,9 +87,9 @@ def jwt_filters(providers: Mapping[str, Message]) -> list[Message]:
 def _add_provider(out: Output, name: str, entry: JWTProviderConfigEntry | None) -> Message | None:
     try:
         if entry is None:
-            raise ValueError("the entry is not known yet")
+            raise BadSetting("the entry is not known yet")
         return prebuilt("JwtProvider", _key_fields(out, name, entry) | _token_fields(name, entry))
-    except ValueError as error:
+    except BadSetting as error:
         out.problem(f"no token of the jwt-provider {name} is accepted: {error}")
         return None
 
@@ -98,7 +99,7 @@ def _token_fields(name: str, entry: JWTProviderConfigEntry) -> Message:
     headers = [location.header for location in locations if location.header]
     texts = [forwarding.header_name if forwarding else "", *(header.name + header.value_prefix for header in headers)]
     if problem := header_problem("".join(texts)):
-        raise ValueError(f"a header {problem}")
+        raise BadSetting(f"a header {problem}")
     cache_size = entry.cache_config.size if entry.cache_config else 0
     return {
         "issuer": entry.issuer,
@@ -124,7 +125,7 @@ def _key_fields(out: Output, name: str, entry: JWTProviderConfigEntry) -> Messag
         return {"local_jwks": _local_keys(keys.local)}
     if keys and keys.remote:
         return {"remote_jwks": _remote_keys(keys.remote, _add_key_server(out, name, keys.remote))}
-    raise ValueError("the entry does not exist")
+    raise BadSetting("the entry does not exist")
 
 
 def _local_keys(local: LocalJWKS) -> Message:
@@ -137,7 +138,7 @@ def _local_keys(local: LocalJWKS) -> Message:
     except (BadBase64, KeyError, RecursionError, TypeError, ValueError):
         has_key = False
     if not has_key:
-        raise ValueError("JWKS is no JSON web key set")
+        raise BadSetting("JWKS is no JSON web key set")
     return {"inline_string": text}
 
 
@@ -163,9 +164,9 @@ def _retry_policy(policy: JWKSRetryPolicy) -> Message:
 
 def _add_key_server(out: Output, provider: str, remote: RemoteJWKS) -> str:
     """Add the cluster from which Envoy fetches the keys, and return its name."""
-    name, url, settings = f"jwks_cluster_{provider}", urlsplit(remote.uri), remote.jwks_cluster or JWKSCluster()
+    name, url, settings = f"jwks_cluster_{provider}", parsed(urlsplit, remote.uri), remote.jwks_cluster or JWKSCluster()
     if url.scheme not in _PORTS or not url.hostname or not remote.uri.isascii() or " " in remote.uri:
-        raise ValueError("URI must be an http or https URL in ASCII, without spaces")
+        raise BadSetting("URI must be an http or https URL in ASCII, without spaces")
     host, tls = url.hostname, None
     if url.scheme == "https":
         trust = settings.tls_certificates and _validation_context(settings.tls_certificates, host)
@@ -176,7 +177,7 @@ def _add_key_server(out: Output, provider: str, remote: RemoteJWKS) -> str:
         tls = {"name": "tls", "typed_config": typed("UpstreamTlsContext", common_tls_context=context, sni=sni)}
     elif settings.tls_certificates:
         out.missing(f"jwt-provider {provider}: TLSCertificates has no effect, because URI is not https")
-    discovery = fixed_endpoint(name, address(host, url.port or _PORTS[url.scheme]))
+    discovery = fixed_endpoint(name, address(host, parsed(lambda parts: parts.port, url) or _PORTS[url.scheme]))
     if settings.discovery_type in _LOOKUP_FAMILIES:
         discovery["type"] = settings.discovery_type
     elif settings.discovery_type not in ("", discovery["type"]):
@@ -190,7 +191,7 @@ def _validation_context(certificates: JWKSTLSCertificate, host: str) -> Message:
     """The name is verified too: a public authority also signs for everybody else."""
     ca = certificates.trusted_ca
     if ca is None:
-        raise ValueError("Envoy does not implement CaCertificateProviderInstance; use TrustedCA")
+        raise BadSetting("Envoy does not implement CaCertificateProviderInstance; use TrustedCA")
     source = {
         "filename": ca.filename or None,
         "environment_variable": ca.environment_variable or None,

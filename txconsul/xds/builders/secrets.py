@@ -14,6 +14,7 @@ from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCer
 from txconsul.records.peering import PeerTrust
 from txconsul.xds.builders.config_source import config_source
 from txconsul.xds.envoy_protobuf import SECRET, Message, typed
+from txconsul.xds.errors import BadSetting
 from txconsul.xds.output import Output
 from txconsul.xds.tls import tls_parameters
 
@@ -121,10 +122,10 @@ def upstream_tls(out: Output, tls: UpstreamTLS) -> Message:
     """
     Envoy's C{TransportSocket} for connections to another proxy.
 
-    @raise ValueError: there is no identity. Envoy would accept any.
+    @raise BadSetting: there is no identity. Envoy would accept any.
     """
     if not tls.identities:
-        raise ValueError("the identity of the upstream is unknown")
+        raise BadSetting("the identity of the upstream is unknown")
     limits = out.options.mesh.tls
     context = {
         "tls_params": tls_parameters(limits.outgoing if limits else None),

@@ -38,6 +38,7 @@ from txconsul.xds.builders.path_normalization import confined
 from txconsul.xds.builders.routes import UpstreamRouting, add_route_configuration, any_host, routes_to
 from txconsul.xds.builders.secrets import UpstreamTLS, add_peer_roots, peer_roots_name
 from txconsul.xds.envoy_protobuf import Message
+from txconsul.xds.errors import BadSetting
 from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import HTTP_LIKE, UpstreamSettings, upstream_settings
 
@@ -256,7 +257,7 @@ def upstream_filter(out: Output, routing: UpstreamRouting, *, is_for_peers: bool
     listener: while it drains, its connections would keep a route to a cluster that is gone.
 
     @param is_for_peers: whether the callers are services of peers, whose certificates a header then passes on.
-    @raise ValueError: the chain has a router or splitter, but its protocol has no requests.
+    @raise BadSetting: the chain has a router or splitter, but its protocol has no requests.
     """
     chain = routing.chain
     if chain.protocol in HTTP_LIKE:
@@ -267,7 +268,7 @@ def upstream_filter(out: Output, routing: UpstreamRouting, *, is_for_peers: bool
         return http_connection_manager(*arguments)
     resolver = (chain.nodes or {})[chain.start_node].resolver
     if resolver is None:
-        raise ValueError(f"the protocol {chain.protocol} cannot be routed or split")
+        raise BadSetting(f"the protocol {chain.protocol} cannot be routed or split")
     return tcp_proxy(out, routing.stat_prefix, routing.clusters[resolver.target])
 
 

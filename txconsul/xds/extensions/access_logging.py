@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 from txconsul.records.config_entry.envoy.arguments import AccessLogging, LogRetries
 from txconsul.xds.envoy_protobuf import INTEGERS, Message, declare, prebuilt, typed
+from txconsul.xds.errors import BadSetting, parsed
 from txconsul.xds.extensions.called_services import CalledServices, optional_duration
 from txconsul.xds.resource_changes import HTTP_MANAGER, INBOUND, TCP_PROXY, Extension, config_of, with_config
 
@@ -85,5 +86,5 @@ def _value(value: object) -> Message | None:
     if isinstance(value, int) and value in INTEGERS["int64"]:
         return {"int_value": value}
     if isinstance(value, int | float):
-        return {"double_value": float(value)}
-    raise ValueError(f"{value!r:.60} is no string, number or boolean")
+        return {"double_value": parsed(float, value)}
+    raise BadSetting(f"{value!r:.60} is no string, number or boolean")

@@ -15,6 +15,7 @@ from txconsul.xds.builders.clusters import Cluster, add_cluster
 from txconsul.xds.builders.endpoints import fixed_endpoint
 from txconsul.xds.builders.routes import UpstreamRouting
 from txconsul.xds.envoy_protobuf import Message, declare, duration
+from txconsul.xds.errors import BadSetting, parsed
 from txconsul.xds.output import Output
 from txconsul.xds.resource_changes import CannotApply
 
@@ -63,7 +64,7 @@ class CalledServices:
         if position := added.index((target, protocol)):
             name = f"{name}_{position + 1}"
         host, _, port = target.uri.rpartition("://")[2].rpartition(":")
-        fields = fixed_endpoint(name, address(host or "localhost", int(port)))
+        fields = fixed_endpoint(name, address(host or "localhost", parsed(int, port)))
         fields["connect_timeout"] = optional_duration(target.timeout)  # as in Consul, Envoy's default otherwise
         add_cluster(self._out, Cluster(name=name, protocol=protocol), fields)
         return name
@@ -89,6 +90,6 @@ def header_values(headers: Iterable[Header]) -> list[Message]:
 def optional_duration(value: object) -> str | None:
     """A duration from a string such as C{10s}, or a number of ns; None if it is not set or not positive."""
     if value is not None and not isinstance(value, str | int | float):
-        raise ValueError(f"{value!r:.60} is no duration")
-    time = parse_duration(value or "0") if isinstance(value, str) else int(value or 0)
+        raise BadSetting(f"{value!r:.60} is no duration")
+    time = parsed(parse_duration, value or "0") if isinstance(value, str) else parsed(int, value or 0)
     return duration(time) if time > 0 else None

@@ -20,6 +20,7 @@ from txconsul.records.config_entry.envoy.property_override import PropertyOverri
 from txconsul.xds.builders.custom_resources import LOCAL, LOCAL_CLUSTER, parse_setting
 from txconsul.xds.builders.routes import UpstreamRouting
 from txconsul.xds.envoy_protobuf import prebuilt
+from txconsul.xds.errors import parsed
 from txconsul.xds.extensions.access_logging import otel_access_logging
 from txconsul.xds.extensions.called_services import CalledServices
 from txconsul.xds.extensions.filters import ext_authz, lua, wasm
@@ -79,7 +80,7 @@ def _prepare_all(
             else:
                 prepared.append(_prepare(out, extension, services))
         except Exception as error:  # also a fault of ours must not cost the other extensions, or the intentions
-            why = " ".join(str(error).split())
+            why = " ".join(out.reason(f"extension {extension.name}", error).split())
             chosen = raw.get("listenertype") or raw.get("listener_type") or raw.get("listener") or INBOUND
             is_known = extension.name in FILTERS and kind == SIDECAR and chosen in (INBOUND, OUTBOUND)
             if extension.required or extension.name in FILTERS:
@@ -102,7 +103,7 @@ def _unmet_constraint(extension: EnvoyExtension, envoy_version: str) -> str:
 
 def _prepare(out: Output, extension: EnvoyExtension, services: CalledServices) -> Extension:
     name = extension.name
-    match None if name == LAMBDA else read_arguments(extension):
+    match None if name == LAMBDA else parsed(read_arguments, extension):
         case Lua() as script:
             if (script.proxy_type, script.listener) == (_API_GATEWAY, INBOUND):
                 out.missing(f"extension {name} has no effect: the listeners of an API gateway are {OUTBOUND}")

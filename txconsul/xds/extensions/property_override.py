@@ -28,6 +28,7 @@ from txconsul.xds.envoy_protobuf import (
     duration,
     encode,
 )
+from txconsul.xds.errors import BadSetting, parsed
 from txconsul.xds.extensions.called_services import CalledServices
 from txconsul.xds.resource_changes import HTTP_MANAGER, Extension, config_of, with_config
 
@@ -73,7 +74,7 @@ class Patches(Extension, frozen=True):
         return with_config(chain, {**manager, "route_config": routes})
 
     def patched(self, patch: _Patch, message: Message) -> Message:
-        """Apply one patch. @raise ValueError: it is invalid."""
+        """Apply one patch. @raise BadSetting: it is invalid."""
         kind = NAMES[patch.type_url]
         return _patched(self.api, kind, place_of(kind), message, patch.path, patch.value)
 
@@ -128,7 +129,7 @@ def _patched_field(
             message = _patched(api, field.type, place, message, [name], item)
         return message
     if path and not (field.type in WRAPPERS and path == ["value"]):
-        raise ValueError(f"{describe(place)}: a path cannot lead into it")
+        raise BadSetting(f"{describe(place)}: a path cannot lead into it")
     if value is None:
         return None
     return read_field(api, field, place, [value] if field.is_list and not isinstance(value, list) else value)
@@ -136,15 +137,15 @@ def _patched_field(
 
 def _patched_duration(place: Place, present: object, path: list[str], value: object) -> str:
     """In a patch, a duration is a message with seconds and nanos."""
-    seconds, nanos = divmod(parse_duration(str(present)) if path and present else 0, SECOND)
+    seconds, nanos = divmod(parsed(parse_duration, str(present)) if path and present else 0, SECOND)
     given = {"/".join(path): value or 0} if path else _as_map(place, value)
     parts = {"seconds": seconds, "nanos": nanos, **given}
     if len(parts) > 2 or not all(type(part) in (int, float) and part >= 0 for part in parts.values()):
-        raise ValueError(f"{describe(place)}: expected seconds and nanos that are not negative")
-    return duration(int(parts["seconds"]) * SECOND + int(parts["nanos"]))
+        raise BadSetting(f"{describe(place)}: expected seconds and nanos that are not negative")
+    return duration(parsed(int, parts["seconds"]) * SECOND + parsed(int, parts["nanos"]))
 
 
 def _as_map(place: Place, value: object) -> Message:
     if not isinstance(value, dict):
-        raise ValueError(f"{describe(place)}: expected a map")
+        raise BadSetting(f"{describe(place)}: expected a map")
     return value

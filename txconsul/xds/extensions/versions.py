@@ -9,6 +9,8 @@ from __future__ import annotations
 import operator
 import re
 
+from txconsul.xds.errors import BadSetting, parsed
+
 _CONSTRAINT = re.compile(
     r"\s*(!=|>=|<=|~>|[=><]|)\s*v?([0-9]+(?:\.[0-9]+)*)([-~.0-9A-Za-z]*)(?:\+[-+~.0-9A-Za-z]*)?\s*"
 )
@@ -30,19 +32,19 @@ def satisfies(version: str, constraints: str) -> bool:
     >>> satisfies("1.21.4", ">= 1.16, < 2"), satisfies("1.21.4", "~> 1.20.0")
     (True, False)
 
-    @raise ValueError: a constraint is malformed.
+    @raise BadSetting: a constraint is malformed.
     """
     return all(_satisfies(_numbers(version), constraint) for constraint in constraints.split(","))
 
 
 def _numbers(version: str) -> list[int]:
-    return [int(number) for number in version.split(".")]
+    return [parsed(int, number) for number in version.split(".")]
 
 
 def _satisfies(version: list[int], constraint: str) -> bool:
     match = _CONSTRAINT.fullmatch(constraint)
     if match is None:
-        raise ValueError(f"malformed constraint: {constraint}")
+        raise BadSetting(f"malformed constraint: {constraint}")
     comparison, limit, is_prerelease = match[1], _numbers(match[2]), bool(match[3])
     length = max(len(version), len(limit))
     # A release comes after its prereleases.

@@ -13,11 +13,12 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from txconsul.xds.envoy_protobuf import Message
+from txconsul.xds.errors import BadSetting
 
 PREFIX, EXACT, REGEX = "prefix", "path", "safe_regex"
 
 
-class NotCombinable(ValueError):
+class NotCombinable(BadSetting):
     """No route of Envoy has the effect of both routes."""
 
 

@@ -35,6 +35,7 @@ from txconsul.xds.builders.routes import (
     routes_to,
 )
 from txconsul.xds.envoy_protobuf import Message, declare, prebuilt
+from txconsul.xds.errors import parsed
 from txconsul.xds.kinds.api_gateway_paths import NotCombinable, PathRule, combine_paths
 from txconsul.xds.output import Output
 
@@ -88,7 +89,7 @@ def add_http_routes(
     for host, ranked in sorted(by_host.items()):
         yield
         fields = {
-            "name": f"{name}-{crc32(host.encode()):x}",
+            "name": f"{name}-{crc32(parsed(str.encode, host)):x}",
             "domains": [host] if ":" in host or f"{host}:{port}" in by_host else [host, f"{host}:{port}"],
             "routes": [route for _, some in sorted(ranked, key=itemgetter(0)) for route in some],
         }

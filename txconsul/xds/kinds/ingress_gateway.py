@@ -22,6 +22,7 @@ from txconsul.xds.builders.secrets import add_leaf, add_roots
 from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clusters, upstream_filter
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.envoy_protobuf import Message, prebuilt
+from txconsul.xds.errors import BadSetting
 from txconsul.xds.kinds.bind_addresses import gateway_addresses
 from txconsul.xds.kinds.ingress_tls import INGRESS_LEAF, server_names, service_sds, transport_socket
 from txconsul.xds.output import Output
@@ -82,7 +83,7 @@ def _add_port(
             for service, _ in services
             if (sds := service_sds(tls, service)) is not None
         }
-    except ValueError as error:
+    except BadSetting as error:
         out.closed(f"port {port}", str(error))
         return
     if socket is None and not own_sockets and listener.tls not in (None, GatewayTLSConfig()):

@@ -20,6 +20,7 @@ from txconsul.records.config_entry.mesh import MeshDirectionalTLSConfig
 from txconsul.xds.builders.gateway_tls import external_secret, gateway_tls
 from txconsul.xds.builders.secrets import secret_config
 from txconsul.xds.envoy_protobuf import Message
+from txconsul.xds.errors import BadSetting
 
 #: The name of the secret with the certificate for clients, which the mesh's authority has signed.
 INGRESS_LEAF = "ingress-leaf"
@@ -57,15 +58,15 @@ def transport_socket(protocol: str, tls: GatewayTLSConfig, sds: GatewayTLSSDSCon
     """
     Envoy's C{TransportSocket} for a port, or for a service of it; None without TLS.
 
-    @raise ValueError: the settings are incomplete, or contradict each other.
+    @raise BadSetting: the settings are incomplete, or contradict each other.
     """
     if sds is None and not tls.enabled:
         return None
     if sds is not None and not (sds.cluster_name and sds.cert_resource):
-        raise ValueError("TLS.SDS needs ClusterName and CertResource")
+        raise BadSetting("TLS.SDS needs ClusterName and CertResource")
     low, high = tls.tls_min_version, tls.tls_max_version
     if low.startswith("TLSv") and high.startswith("TLSv") and high < low:
-        raise ValueError(f"TLSMaxVersion {high} is less than TLSMinVersion {low}")
+        raise BadSetting(f"TLSMaxVersion {high} is less than TLSMinVersion {low}")
     secret = secret_config(INGRESS_LEAF) if sds is None else external_secret(sds.cluster_name, sds.cert_resource)
     limits = MeshDirectionalTLSConfig(tls_min_version=low, tls_max_version=high, cipher_suites=tls.cipher_suites)
     return gateway_tls(protocol, [secret], limits)

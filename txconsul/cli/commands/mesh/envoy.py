@@ -29,7 +29,8 @@ from txconsul.language.go.flags import BOOL, INT, STRING, Flag
 from txconsul.net.os_errors import system_error
 from txconsul.xds.bootstrap.admin_pages import PROMETHEUS, READY
 from txconsul.xds.bootstrap.document import bootstrap
-from txconsul.xds.bootstrap.options import BadSetting, BootstrapOptions, Prometheus, SocketAddress
+from txconsul.xds.bootstrap.options import BootstrapOptions, Prometheus, SocketAddress
+from txconsul.xds.errors import BadSetting
 from txconsul.xds.proxy_config import settings
 
 _KINDS = ("connect-proxy", *GATEWAYS.values())

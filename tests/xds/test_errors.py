@@ -1,0 +1,94 @@
+"""A user's invalid value is reported as such, and never as a fault of the program."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
+
+import txconsul.xds
+from tests.connect.chains import compiled
+from tests.xds.snapshots import configuration, instance, known, reach
+from txconsul.records.catalog.services import EnvoyExtension
+from txconsul.records.config_entry.intentions import IntentionJWTProvider, IntentionJWTRequirement
+from txconsul.records.config_entry.jwt_provider import JSONWebKeySet, JWTProviderConfigEntry, RemoteJWKS
+from txconsul.records.config_entry.mesh import MeshConfigEntry, MeshDirectionalTLSConfig, MeshTLSConfig
+from txconsul.records.mesh.intentions import Intention
+from txconsul.xds.envoy_protobuf import URLS
+from txconsul.xds.extensions import preparing
+
+
+def upstream(**fields):
+    return known(reach(compiled("db"), instance("10.0.0.1"), **fields))
+
+
+def cluster_json(**fields):
+    return known(config={"envoy_local_cluster_json": json.dumps({"@type": URLS["Cluster"], **fields})})
+
+
+def extension(name, arguments, **fields):
+    return known(envoy_extensions=(EnvoyExtension(name=f"builtin/{name}", arguments=arguments, **fields),))
+
+
+def patch(path, value):
+    chosen = {"ResourceType": "cluster", "TrafficDirection": "inbound"}
+    return extension(
+        "property-override", {"Patches": [{"ResourceFilter": chosen, "Op": "add", "Path": path, "Value": value}]}
+    )
+
+
+def key_server(uri):
+    jwt = IntentionJWTRequirement(providers=(IntentionJWTProvider(name="login"),))
+    sidecar = known(intentions=(Intention(source_name="shop", action="allow", jwt=jwt),), config={"protocol": "http"})
+    entry = JWTProviderConfigEntry(name="login", json_web_key_set=JSONWebKeySet(remote=RemoteJWKS(uri=uri)))
+    return replace(sidecar, jwt_providers={"login": entry})
+
+
+def cipher_suite(name):
+    return known(mesh=MeshConfigEntry(tls=MeshTLSConfig(incoming=MeshDirectionalTLSConfig(cipher_suites=(name,)))))
+
+
+LUA = {"Listener": "inbound", "Script": "x"}
+#: A part of what the log says, and a proxy with an invalid value. Most of them are refused by a function of Python.
+INVALID = {
+    "base 8: 'rw'": lambda: upstream(local_bind_socket_path="/a", local_bind_socket_mode="rw"),
+    "no socket mode 7777": lambda: upstream(local_bind_socket_path="/a", local_bind_socket_mode="7777"),
+    "position 1: surrogates": lambda: upstream(local_bind_socket_path="/\udc80"),
+    "interval is ignored": lambda: upstream(config={"passive_health_check": {"interval": "soon"}}),
+    "inf is not a number": lambda: upstream(config={"connect_timeout_ms": float("inf")}),
+    "no port 70000": lambda: known(local_service_port=70000),
+    "surrogates not allowed": lambda: known(local_service_address="\udc80"),
+    "Expecting value": lambda: known(config={"envoy_local_cluster_json": "nothing"}),
+    "recursion depth": lambda: known(config={"envoy_local_cluster_json": "[" * 20_000}),
+    "-1 is out of range": lambda: cluster_json(per_connection_buffer_limit_bytes=-1),
+    "string to float": lambda: cluster_json(common_lb_config={"healthy_panic_threshold": {"value": "half"}}),
+    "too large to convert": lambda: cluster_json(common_lb_config={"healthy_panic_threshold": {"value": 10**400}}),
+    "no cipher suite ROT13": lambda: cipher_suite("ROT13"),
+    "Invalid IPv6 URL": lambda: key_server("https://[::1/keys"),
+    "Port out of range": lambda: key_server("https://keys.example:70000"),
+    "not a built-in extension": lambda: extension("other", {}),
+    "error decoding": lambda: extension("lua", {"Script": [1]}),
+    "malformed constraint": lambda: extension("lua", LUA, consul_version="new"),
+    "base 10: '²'": lambda: extension("ext-authz", {"Config": {"GrpcService": {"Target": {"URI": "localhost:²"}}}}),
+    "infinity to integer": lambda: patch("/connect_timeout/seconds", float("inf")),
+}
+
+
+class ErrorTests(SynchronousTestCase):
+    def test_invalidValues(self):
+        """Each one is named in the log. L{configuration} raises any fault."""
+        for text, snapshot in INVALID.items():
+            result = configuration(snapshot())
+            self.assertIn(text, "\n".join([*result.problems, *result.closed, *result.missing]))
+
+    def test_faultInExtension(self):
+        """An extension has a handler of its own for errors, which also knows a fault."""
+        self.patch(preparing, "lua", lambda name, script: int("ours"))
+        self.assertIn("ours", str(self.assertRaises(ValueError, configuration, extension("lua", LUA))))
+
+    def test_oneError(self):
+        """No builder raises Python's own errors for values."""
+        for path in Path(txconsul.xds.__file__).parent.rglob("*.py"):
+            self.assertNotRegex(path.read_text(), r"raise (Value|Key|Index|Lookup)Error", path.name)
