@@ -15,7 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.tls.client import ClientTLS
-from txconsul.proxy.agent_client import AgentClient
+from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.proxy import RETRY_SECONDS, BuiltinProxy
 from txconsul.proxy.registration import SelfRegistration
 from txconsul.proxy.settings import BuiltinProxySettings, Public, UpstreamPort
@@ -73,7 +73,7 @@ class ProxyTests(SynchronousTestCase):
         self, network: Any, settings: BuiltinProxySettings | None = None, id: str = "", files: int = 1024
     ) -> BuiltinProxy:
         """Start a proxy, and wait until it has its configuration."""
-        agent = AgentClient(network, ClientSettings(f"{self.agent.address}:8500"))
+        agent = ProxyAgent(network, ClientSettings(f"{self.agent.address}:8500"))
         proxy = BuiltinProxy(agent, Random(1), network.clock.seconds, settings=settings, id=id, files=files)
         if settings is not None and settings.public is not None:
             SelfRegistration(agent, settings.service, settings.public).setServiceParent(proxy)
@@ -300,9 +300,9 @@ class ProxyTests(SynchronousTestCase):
         for path, body in (("/v1/config", entry), ("/v1/agent/service/register", sidecar)):
             self.assertEqual(self.agent.ask("PUT", path, body).status, 200)
         released: Deferred[None] = Deferred()
-        follow = AgentClient.follow
+        follow = ProxyAgent.follow
 
-        async def follow_late(agent: AgentClient, watched: Any, changed: Any) -> None:
+        async def follow_late(agent: ProxyAgent, watched: Any, changed: Any) -> None:
             if getattr(watched, "type", "") == "proxy-defaults":
                 await released
             await follow(agent, watched, changed)
@@ -311,7 +311,7 @@ class ProxyTests(SynchronousTestCase):
             places = (("127.0.0.1", 8181), ("127.0.0.1", 8443), ("10.9.0.2", 8443))
             return [bool(self.web.port_at("TCP", *place)) for place in places]
 
-        self.patch(AgentClient, "follow", follow_late)
+        self.patch(ProxyAgent, "follow", follow_late)
         self.run_proxy(self.web, id="web-proxy")
         self.cluster.advance(20)
         self.assertEqual(listening(), [True, False, False])

@@ -51,6 +51,7 @@ class ClientOptions(NamedTuple):
     idle_max: int
     watches_max: int
     is_blocking: bool
+    requests_max: int = REQUESTS_MAX
 
 
 class _TurnIsOver(Exception):
@@ -65,8 +66,8 @@ class _Pool:
         connect_seconds = CONNECT_SECONDS if len(addresses) > 1 else None
         self.agents = [AgentConnections(runtime, address, options.idle_max, connect_seconds) for address in addresses]
         self.current = 0  # the agent that is asked first
-        self.ordinary = Limit(runtime, REQUESTS_MAX)
-        self.urgent = Limit(runtime, REQUESTS_MAX)
+        self.ordinary = Limit(runtime, options.requests_max)
+        self.urgent = Limit(runtime, options.requests_max)
         self.watches = Limit(runtime, options.watches_max)
         self.long_waits: list[Scope] = []
         self.take_turns_until = 0.0

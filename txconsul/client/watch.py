@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
 from txconsul.backoff import Backoff
-from txconsul.client.connection import Connection, index_of
+from txconsul.client.connection import Connection, Params, index_of
 from txconsul.client.errors import ClientError, InvalidValue, Refused
 from txconsul.client.iterators import Values
 from txconsul.net.http.response import Response
@@ -61,13 +61,7 @@ class Watch(Values[T]):
             try:
                 change = await self._poll()
             except (ClientError, BadResponse) as error:
-                self._progress.failed()
-                self._raise_if_permanent(error)
-                if self._failure != str(error):  # log a repeated error once
-                    self._failure = str(error)
-                    _log.warning("watch of %s failed, and is tried again: %s", self._plan.path, error)
-                self._failures += 1
-                await self._connection.sleep(RETRY.pause(self._failures))
+                await self._connection.sleep(self._report_failure(error))
                 continue
             self._failures, self._failure = 0, ""
             if change is None:
@@ -83,6 +77,16 @@ class Watch(Values[T]):
             self._has_value = True
             return value
 
+    def _report_failure(self, error: ClientError | BadResponse) -> float:
+        """Log or raise an error. Return the seconds until the next request."""
+        self._progress.failed()
+        self._raise_if_permanent(error)
+        if self._failure != str(error):  # log a repeated error once
+            self._failure = str(error)
+            _log.warning("watch of %s failed, and is tried again: %s", self._plan.path, error)
+        self._failures += 1
+        return RETRY.pause(self._failures)
+
     def _raise_if_permanent(self, error: ClientError | BadResponse) -> None:
         """Once a watch has worked, its settings are right: then a bad certificate or an unknown datacenter may pass."""
         if isinstance(error, BadResponse):
@@ -91,10 +95,13 @@ class Watch(Values[T]):
         elif not error.is_temporary and (not self._has_value or (isinstance(error, Refused) and error.status < 500)):
             raise error
 
+    async def _query(self, params: Params) -> Response:
+        others = {name: value for name, value in params.items() if name != "index"}
+        index = int(str(params.get("index", 0)))
+        return await self._connection.blocking(self._plan.path, others, index, allowed=(404,))
+
     async def _poll(self) -> WatchUpdate | None:
-        params = dict(self._progress.next_params())
-        index = int(str(params.pop("index", 0)))
-        response = await self._connection.blocking(self._plan.path, params, index, allowed=(404,))
+        response = await self._query(self._progress.next_params())
         if self._verify is not None:
             await self._verify(response)
         return self._progress.response_received(response.status, index_of(response), response.body)

@@ -16,8 +16,8 @@ from txconsul.connect.spiffe import SpiffeID, parse_spiffe_id
 from txconsul.net.dialing import OutgoingTLS
 from txconsul.net.tls.certificates import TLSUnusable, certificates, pair
 from txconsul.net.tls.contexts import RenewableOptions, server_options
-from txconsul.proxy.agent_client import AgentClient
 from txconsul.proxy.connection_requirements import Requirements
+from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.watches.plan import Plan
 from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND
 
@@ -34,7 +34,7 @@ class MeshIdentity(Service):
     _log = Logger("txconsul.proxy")
     incoming: RenewableOptions
 
-    def __init__(self, agent: AgentClient, service: str, on_change: Callable[[], object] = lambda: None) -> None:
+    def __init__(self, agent: ProxyAgent, service: str, on_change: Callable[[], object] = lambda: None) -> None:
         """
         @param service: the service of the certificate.
         @param on_change: called when the requirements have changed.

@@ -18,15 +18,15 @@ from txconsul.errors import PermissionDenied, Unavailable
 from txconsul.net.dialing import DialTarget, TLSOptions, dial
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.contexts import wrap
-from txconsul.proxy.agent_client import AgentClient
 from txconsul.proxy.identity import MeshIdentity, peer_identity
+from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.metrics import Traffic
 from txconsul.proxy.relay import AcceptedRelay, AcceptedTLSRelay, RelayProtocol
 from txconsul.proxy.settings import Public, UpstreamPort
 from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND
 
 
-async def _connect(agent: AgentClient, target: DialTarget, seconds: float) -> RelayProtocol:
+async def _connect(agent: ProxyAgent, target: DialTarget, seconds: float) -> RelayProtocol:
     relay: RelayProtocol = await dial(agent.network, target, Factory.forProtocol(RelayProtocol), seconds)
     return relay
 
@@ -42,7 +42,7 @@ class InboundForwarder:
     """Forwards connections from the mesh to the program, if the intentions allow them."""
 
     def __init__(
-        self, agent: AgentClient, identity: MeshIdentity, traffic: Traffic, service: str, public: Public
+        self, agent: ProxyAgent, identity: MeshIdentity, traffic: Traffic, service: str, public: Public
     ) -> None:
         self._agent = agent
         self._traffic = traffic
@@ -102,7 +102,7 @@ class OutboundForwarder:
     """Forwards the program's connections to a healthy instance of an upstream."""
 
     def __init__(
-        self, agent: AgentClient, identity: MeshIdentity, traffic: Traffic, upstream: UpstreamPort, rng: Random
+        self, agent: ProxyAgent, identity: MeshIdentity, traffic: Traffic, upstream: UpstreamPort, rng: Random
     ) -> None:
         self._agent = agent
         self._traffic = traffic

@@ -17,9 +17,9 @@ from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.connection_limit import ConnectionLimit, connections_allowed
-from txconsul.proxy.agent_client import AgentClient
 from txconsul.proxy.identity import MeshIdentity
 from txconsul.proxy.listeners import InboundForwarder, OutboundForwarder
+from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.metrics import Traffic
 from txconsul.proxy.settings import BuiltinProxySettings, Public, UpstreamPort, read_service
 from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN
@@ -46,7 +46,7 @@ class BuiltinProxy(MultiService):
 
     def __init__(
         self,
-        agent: AgentClient,
+        agent: ProxyAgent,
         rng: Random,
         now_utc: Callable[[], float],
         *,

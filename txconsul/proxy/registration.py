@@ -13,7 +13,7 @@ from twisted.logger import Logger
 
 from txconsul.codec.apipath import api_path
 from txconsul.errors import Unavailable
-from txconsul.proxy.agent_client import AgentClient
+from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.settings import Public
 
 #: The TTL of the proxy's check, in seconds. Three heartbeats are sent in that time.
@@ -26,7 +26,7 @@ class SelfRegistration(Service):
 
     _log = Logger("txconsul.proxy")
 
-    def __init__(self, agent: AgentClient, service: str, public: Public, suffix: str = "") -> None:
+    def __init__(self, agent: ProxyAgent, service: str, public: Public, suffix: str = "") -> None:
         """
         @param service: the destination service.
         @param suffix: of the registration's id, if a service has several proxies.

@@ -84,7 +84,6 @@ class HTTPClient:
         timeout: float,
         body_size_max: int,
         defaults: Mapping[str, str],
-        unix: str = "",
     ) -> None:
         """
         @param tls: for URLs with C{https}.
@@ -92,7 +91,6 @@ class HTTPClient:
         @param timeout: seconds for connecting.
         @param body_size_max: bytes of a response's body that are kept: the last ones.
         @param defaults: headers of each request that does not have its own of the same name.
-        @param unix: path of a unix socket to connect to, instead of the hosts of the URLs.
         """
         self._network = network
         self._tls = tls
@@ -101,7 +99,6 @@ class HTTPClient:
         self._timeout = timeout
         self._body_size_max = body_size_max
         self._defaults = defaults
-        self._unix = unix
         self._connected_to: tuple[str, ...] = ()
         self._connection: HTTPClientProtocol | None = None
 
@@ -122,7 +119,7 @@ class HTTPClient:
         @raise ValueError: the URL, the method or a header is invalid.
         """
         url = _parse_url(raw_url)
-        proxy = None if self._unix else proxy_for(url, self._environment)
+        proxy = proxy_for(url, self._environment)
         data = self._encode_request(url, method, headers, body, proxy)
         host, port = split_address(url.netloc.rpartition("@")[2], PORTS[url.scheme])
         tls = self._tls if url.scheme == "https" else None
@@ -131,7 +128,7 @@ class HTTPClient:
             host, port = split_address(proxy.netloc.rpartition("@")[2], PORTS["http"])
         elif proxy is not None:
             connect = tunnel(self._network, proxy)
-        return Request(url, method, headers, body, data, DialTarget(host or LOOPBACK, port, tls, self._unix), connect)
+        return Request(url, method, headers, body, data, DialTarget(host or LOOPBACK, port, tls), connect)
 
     async def send(self, request: Request) -> Response:
         """

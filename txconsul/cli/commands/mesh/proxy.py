@@ -103,14 +103,14 @@ def _run_proxy(call: Call, id: str, settings: BuiltinProxySettings | None) -> No
     from txconsul.net.direct import DirectNetwork
     from txconsul.net.interfaces import global_reactor
     from txconsul.process import handle_signals, monotonic, raise_file_limit
-    from txconsul.proxy.agent_client import AgentClient
+    from txconsul.proxy.local_agent import ProxyAgent
     from txconsul.proxy.proxy import BuiltinProxy
     from txconsul.proxy.registration import SelfRegistration
 
     reactor = global_reactor()
     monotonic(reactor)
     start_logging(call.flags["log-level"], call.flags["log-json"], None)
-    agent = AgentClient(DirectNetwork(reactor), call.settings())
+    agent = ProxyAgent(DirectNetwork(reactor), call.settings())
     proxy = BuiltinProxy(agent, Random(), time.time, settings=settings, id=id, files=raise_file_limit())
     if call.flags["register"] and settings is not None and settings.public is not None:
         SelfRegistration(agent, settings.service, settings.public, call.flags["register-id"]).setServiceParent(proxy)

@@ -1,0 +1,73 @@
+"""Sets the Python client up for the proxy's requests and watches."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable, Mapping
+from typing import Any
+from urllib.parse import quote
+
+from twisted.logger import Logger
+
+from txconsul.client.connection import ClientOptions, Connection, Params
+from txconsul.client.errors import ClientError
+from txconsul.client.operations import Asynchronous, Part, operation
+from txconsul.client.watch import Watch
+from txconsul.errors import Unavailable
+from txconsul.interfaces import INetwork
+from txconsul.net.http.agent_settings import ClientSettings
+from txconsul.net.http.response import Response
+from txconsul.watches.change_detection import BadResponse
+from txconsul.watches.plan import Plan, parse
+
+#: No request waits for another, so that a slow upstream does not delay other connections.
+_OPTIONS = ClientOptions(timeout=10.0, idle_max=0, watches_max=1, is_blocking=False, requests_max=sys.maxsize)
+#: The timeout for blocking queries, in seconds. The agent ends them long before.
+WATCH_SECONDS = 3600.0
+
+_log = Logger("txconsul.proxy")
+
+
+class ProxyAgent(Part[Asynchronous]):
+    """
+    The proxy's agent. C{HTTP_PROXY} is ignored.
+
+    @ivar network: the network of the agent and of all other connections.
+    """
+
+    def __init__(self, network: INetwork, settings: ClientSettings) -> None:
+        settings = settings._replace(prefix=quote(settings.prefix, errors="surrogateescape"))
+        super().__init__(Connection([settings], {}, _OPTIONS, network))
+        self.network = network
+
+    @operation
+    async def request(self, method: str, path: str, params: Params | None = None, body: object = None) -> Any:
+        """
+        Send a request with a body as JSON, and return the decoded response; None if it is empty.
+
+        @raise Unavailable: there was no response, or an error.
+        """
+        data = b"" if body is None else json.dumps(body).encode()
+        try:
+            response = await self._connection.request(method, path, params or {}, data)
+            return response.json() if response.body else None
+        except (ClientError, ValueError) as error:
+            raise Unavailable(f"a request to the agent failed: {error}") from None
+
+    async def follow(self, watch: Mapping[str, object] | Plan, on_change: Callable[[Any], object]) -> None:
+        """Call a function with the present data and after each change, until cancelled. See L{parse} for a mapping."""
+        async for data in _Watch(self._connection, watch if isinstance(watch, Plan) else parse(watch), lambda one: one):
+            on_change(data)
+
+
+class _Watch(Watch[Any]):
+    """Outlasts every error. It sends no probes: those of thousands of proxies would reach the servers."""
+
+    async def _query(self, params: Params) -> Response:
+        return await self._connection.request("GET", self._plan.path, params, allowed=(404,), timeout=WATCH_SECONDS)
+
+    def _report_failure(self, error: ClientError | BadResponse) -> float:
+        seconds = self._progress.failed()
+        _log.error("{type}: {error}; retrying in {seconds} s", type=self._plan.type, error=error, seconds=seconds)
+        return seconds
