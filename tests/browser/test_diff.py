@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-import random
+from random import Random
 
 from tests.browser.browser import BrowserTestCase
 
@@ -46,7 +46,7 @@ class DiffTests(BrowserTestCase):
     def test_difference(self) -> None:
         """Any texts are compared without a loss. The question marks what differs, folds the rest, and shows errors."""
         self.open("dc1/kv/")
-        chance = random.Random(1)
+        chance = Random(1)
         pairs = [["".join(chance.choices("ab\n\n\r", k=chance.randrange(40))) for _ in "12"] for _ in range(300)]
         pairs.append(["".join(chance.choices(("a\n", "b\n"), k=256_000)) for _ in "12"])
         pairs.append(["a\nb\nb\na\nb\nb\na\n", "b\nb\na\nb\na\nb\n"])

@@ -208,8 +208,10 @@ class SocketTests(ServedTestCase):
 
     def test_refusedConnection(self) -> None:
         """The address that was dialled is named with the cause."""
-        with socket.create_server(("127.0.0.1", 0)) as listener:
-            port = listener.getsockname()[1]
+        closed = socket.socket()  # it keeps the port from others, but does not listen
+        self.addCleanup(closed.close)
+        closed.bind(("127.0.0.1", 0))
+        port = closed.getsockname()[1]
         self.assertEqual(
             self.failure(connect(ClientSettings(address=f"127.0.0.1:{port}"))),
             f'Get "http://127.0.0.1:{port}/v1/x": dial tcp 127.0.0.1:{port}: connect: connection refused',

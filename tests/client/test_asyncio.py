@@ -127,10 +127,11 @@ class AsyncioTests(AgentTestCase):
         async def main() -> None:
             async with self.client() as client:
                 with self.assertRaises(TimeoutError):
-                    async with asyncio.timeout(1), client.lock("jobs"):
+                    async with asyncio.timeout(None) as timeout, client.lock("jobs"):
                         with self.assertRaises(NotAcquired):
                             async with client.lock("jobs", wait=0.05):
                                 self.fail("held twice")
+                        timeout.reschedule(0)
                         await asyncio.Event().wait()
                 async with client.lock("jobs", wait=30) as lock:
                     self.assertTrue(lock.is_held)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 import re
-import secrets
 import shutil
 import signal
+from random import Random
 from typing import Any
 
 from tests.clients.discovering import DiscoveryTestCase, needs
@@ -102,7 +102,7 @@ class StateTests(DiscoveryTestCase):
     def test_state(self) -> None:
         """A large local state moves into the store. OpenTofu and Terraform find it there, also compressed."""
         self.project.finish()
-        self.project.set_text(secrets.token_hex(TEXT_BYTES // 2))
+        self.project.set_text(Random(1).randbytes(TEXT_BYTES // 2).hex())
         self.project.run("init")
         self.project.apply()
         self.project.keep_state(self.http)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from time import process_time
 from typing import Any
 
 from hypothesis import given, settings
@@ -16,6 +15,7 @@ from tests.connect.chains import (
     HTTP,
     compiled,
 )
+from tests.counting import at_most_lines
 from txconsul.codec.config_entry import entry_from
 from txconsul.errors import InvalidRequest
 from txconsul.language.duration import SECOND
@@ -106,10 +106,9 @@ class ChainTests(SynchronousTestCase):
             for at in range(60)
             for side in "ab"
         ]
-        began = process_time()
-        refusal = self.assertRaises(InvalidRequest, compiled, "a0", HTTP, *layers)
-        self.assertEqual(str(refusal), 'discovery chain "a0" has more than 10000 splits')
-        self.assertLess(process_time() - began, 5)
+        with at_most_lines(500_000):
+            refusal = self.assertRaises(InvalidRequest, compiled, "a0", HTTP, *layers)
+            self.assertEqual(str(refusal), 'discovery chain "a0" has more than 10000 splits')
 
 
 # ---- any entries ----

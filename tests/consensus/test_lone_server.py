@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from io import BytesIO
 from random import Random
 from typing import Any
 
+from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.consensus.host import Host
+from tests.consensus.host import Host, WordMachine
 from txconsul.errors import Conflict, Corrupt, DiskFailed, DiskFull, LeadershipLost, NoLeader, Unavailable
 from txconsul.raft.messages import Role
 from txconsul.records.operator.snapshot import SnapshotMeta
@@ -194,6 +196,28 @@ class LoneServerTests(SynchronousTestCase):
         self.clock.advance(0.2)
         self.assertEqual(len(self.host.machine.words), 11)
         self.assertEqual(self.host.machine.records, [None])
+
+    def test_restoreProgress(self) -> None:
+        """During a long restore, the progress is logged every second."""
+        clock = self.clock
+
+        class SlowMachine(WordMachine):
+            def restore(self, stream):
+                for step in range(1, 11):
+                    clock.now += 0.4
+                    yield step / 10
+
+        self.propose(b"x")
+        self.consensus.snapshot()
+        self.clock.advance(0.1)
+        self.host.crash()
+        self.host.release = SlowMachine
+        with capturedLogs() as events:
+            self.host.start()
+            self.clock.advance(10)
+        text = "\n".join(map(formatEvent, events))
+        progress = re.findall(r"restoring snapshot \S+: (\d+) % after (\S+) s", text)
+        self.assertEqual(progress, [("30", "1.2"), ("60", "2.4"), ("90", "3.6")])
 
     def test_snapshotHoldsWhatWasAnswered(self) -> None:
         """

@@ -10,8 +10,8 @@ from __future__ import annotations
 import argparse
 import json
 import sys
-import time
 from collections.abc import Iterator
+from contextlib import nullcontext
 from random import Random
 from typing import Any
 
@@ -19,6 +19,7 @@ from twisted.internet.testing import StringTransport
 from twisted.logger import globalLogPublisher
 
 from tests.agent.server.one_server import OneServer
+from tests.counting import at_most_lines
 from tests.dns.asking import NOW, TYPES, FakeNetwork
 from txconsul.dns.message import EDNS, Malformed, Message, Question, decode, encode, make_name
 from txconsul.dns.server import DNSServer
@@ -27,6 +28,8 @@ from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
 
+#: The lines of Python for one packet over both transports.
+PACKET_LINES_MAX = 200_000
 NAMES = (
     "web.service.consul",
     "many.service.consul",
@@ -168,23 +171,21 @@ class Edge:
                 assert found.response and answer[:2] == packet[:2], "an answer to another question"
 
 
-def attack(edge: Edge, rng: Random, packets: int) -> float:
+def attack(edge: Edge, rng: Random, packets: int, counted: int = 1) -> None:
     """
     Send this number of packets to the server, over both transports.
 
-    @return: the CPU seconds of the slowest.
-    @raise AssertionError: an answer is invalid; the text contains the packet.
+    @param counted: the work for one of this many packets is counted, which is slow.
+    @raise AssertionError: an answer is invalid, or needs too much work; the text contains the packet.
     """
-    slowest, asked = 0.0, questions(rng)
+    asked = questions(rng)
     for number in range(packets):
         packet = mutated(next(asked), rng)
-        began = time.process_time()
         try:
-            edge.try_packet(packet, rng)
+            with at_most_lines(PACKET_LINES_MAX) if number % counted == 0 else nullcontext():
+                edge.try_packet(packet, rng)
         except (AssertionError, Malformed) as error:
             raise AssertionError(f"packet {number}, {packet.hex()}: {error}") from error
-        slowest = max(slowest, time.process_time() - began)
-    return slowest
 
 
 def main() -> int:
@@ -200,11 +201,9 @@ def main() -> int:
             mistakes.append(failure.getTraceback())
 
     globalLogPublisher.addObserver(observe)
-    edge, began = Edge(), time.process_time()
-    slowest = attack(edge, Random(options.seed), options.packets)
-    took = time.process_time() - began
-    print(f"{options.packets} packets over both transports: {json.dumps(edge.counts)}, {took:.1f} CPU s,", end=" ")
-    print(f"the slowest {slowest * 1000:.1f} ms")
+    edge = Edge()
+    attack(edge, Random(options.seed), options.packets)
+    print(f"{options.packets} packets over both transports: {json.dumps(edge.counts)}")
     if mistakes:
         print(f"{len(mistakes)} failures were logged; the first:\n{mistakes[0]}")
     return 1 if mistakes else 0

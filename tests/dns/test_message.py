@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import time
+from contextlib import nullcontext
 from random import Random
 
 from hypothesis import given, settings
@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
+from tests.counting import at_most_lines
 from txconsul.dns.message import (
     AAAA,
     CNAME,
@@ -156,14 +157,13 @@ class RoundTripTests(SynchronousTestCase):
 
 
 class MalformedTests(SynchronousTestCase):
-    """Invalid messages are refused, in limited time."""
+    """Invalid messages are refused, with limited work."""
 
     def test_mutated(self) -> None:
-        """100,000 mutated messages are read or refused, none slowly."""
+        """100,000 mutated messages are read or refused, with little work."""
         rng = Random(4)
         originals = [encode(sample()), encode(sample(), False), encode(Message(questions=sample().questions))]
         read = 0
-        slowest = 0.0
         for number in range(100_000):
             packet = bytearray(originals[number % len(originals)])
             for _ in range(rng.randrange(1, 6)):
@@ -171,15 +171,13 @@ class MalformedTests(SynchronousTestCase):
                 packet[at] = rng.choice((0xC0, 0, 0xFF, 12, rng.randrange(256)))
             if rng.random() < 0.2:
                 del packet[rng.randrange(len(packet)) :]
-            began = time.process_time()
             try:
-                decode(bytes(packet)).edns()
+                with at_most_lines(5000) if number % 20 == 0 else nullcontext():
+                    decode(bytes(packet)).edns()
                 read += 1
             except Malformed:
                 pass
-            slowest = max(slowest, time.process_time() - began)
         self.assertGreater(read, 1000)
-        self.assertLess(slowest, 0.1)
 
     @given(st.binary(max_size=600))
     def test_anyBytes(self, data: bytes) -> None:

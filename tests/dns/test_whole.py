@@ -18,6 +18,8 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 from tests.agent.server.one_server import OneServer
 from tests.dns.asking import NOW, Asking, FakeNetwork, question, responses, show
 from tests.dns.fuzzing import Edge, attack
+from tests.real.process import own_address
+from tests.waiting import DEADLINE_SECONDS
 from txconsul.dns.message import decode
 from txconsul.dns.server import DNSServer
 from txconsul.dns.settings import DNSSettings
@@ -49,11 +51,11 @@ class MemoryTests(SynchronousTestCase):
 
     def test_mutated(self) -> None:
         """
-        Thousands of questions with mistakes, over UDP and TCP, have one answer or none, and none is slow;
+        Thousands of questions with mistakes, over UDP and TCP, have one answer or none, and need little work;
         C{python -m tests.dns.fuzzing} puts more of them.
         """
         edge = Edge()
-        self.assertLess(attack(edge, Random(6), 3000), 0.5)
+        attack(edge, Random(6), 3000, counted=5)
         self.assertGreater(edge.counts["answered"], 4000)
         self.assertEqual((self.flushLoggedErrors(), edge.one.failures), ([], []))
 
@@ -90,7 +92,7 @@ class SocketTests(TestCase):
         self.addCleanup(udp.stopListening)
         self.addCleanup(tcp.stopListening)
         self.addCleanup(server.stop)
-        self.resolver = Resolver(servers=[("127.0.0.1", self.port)], timeout=(5,))
+        self.resolver = Resolver(servers=[("127.0.0.1", self.port)], timeout=(DEADLINE_SECONDS,))
 
     @inlineCallbacks
     def test_twisted(self) -> Any:
@@ -115,14 +117,11 @@ class SocketTests(TestCase):
     @inlineCallbacks
     def test_recursor(self) -> Any:
         """Queries are forwarded over UDP and TCP; after a closed port, the next recursor is tried at once."""
-        gone = yield DirectNetwork(reactor).datagrams("udp:0:interface=127.0.0.1", self.asking.server.datagrams())
-        nowhere = gone.getHost().port
-        yield gone.stopListening()
         network = DirectNetwork(reactor)
         settings = DNSSettings(
             datacenter="dc2",
             domain="other.",
-            recursors=(("127.0.0.1", nowhere), ("127.0.0.1", self.port)),
+            recursors=(own_address(), ("127.0.0.1", self.port)),
             recursor_timeout=20.0,
         )
         second = DNSServer(Asking().served.door, settings, network, Random(1), Random(2), lambda: NOW)

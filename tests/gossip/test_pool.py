@@ -13,6 +13,7 @@ from twisted.internet.error import CannotListenError
 from twisted.internet.protocol import Factory, Protocol
 
 from tests.gossip.pools import KEY, QUICK, PoolCase
+from tests.real.process import own_address
 from tests.waiting import eventually
 from txconsul.gossip import GossipPool
 from txconsul.gossip import protocol as protocols
@@ -85,9 +86,7 @@ class GossipTests(PoolCase):
     def test_joinFails(self) -> Any:
         """A join to a closed port, or with another key, fails with the reason."""
         pool = yield self.open("a")
-        other = yield self.open("b", keyring=Keyring([KEY]))
-        host, port = other.address
-        yield other.stopService()
+        host, port = own_address()
         error = yield self.assertFailure(pool.join(host, port), JoinFailed)
         self.assertEqual(str(error), f"dial tcp {host}:{port}: connect: connection refused")
         other = yield self.open("c", keyring=Keyring([KEY]))

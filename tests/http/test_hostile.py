@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import socket
 from random import Random
 from typing import Any
@@ -62,7 +61,7 @@ class HostileTests(TestCase):
     def test_othersAreServed(self) -> Any:
         """An honest client is served during and after the attack, and all resources are released."""
         self.waiting = 0
-        self.large = os.urandom(1_000_000)
+        self.large = Random(2).randbytes(1_000_000)
         network = DirectNetwork(reactor)
         factory = HTTPFactory(self.application, network.clock, connections_per_client_max=1000)
         port = yield network.listen("tcp:0:interface=127.0.0.1", factory)

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from time import process_time
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.counting import at_most_lines
 from txconsul.language.bexpr_grammar import DEPTH_MAX, And, BadExpression, Match, Not, Operator, Or, parse
 
 A, B, C = (Match((name,), Operator.EQUAL, "1") for name in "abc")
@@ -120,15 +119,14 @@ class MistakeTests(SynchronousTestCase):
         deep = DEPTH_MAX - 1
         self.assertEqual(parse("(" * deep + "a==1" + ")" * deep), A)
         self.assertIn(f"deeper than {DEPTH_MAX}", self.mistake("(" * (DEPTH_MAX + 1)))
-        began = process_time()
-        self.assertIn("Unmatched", self.mistake("(" * deep + "a==1"))
-        self.assertIn("no match", self.mistake("not " * 32))
-        self.assertIn("negations in a row exceeds the limit (32)", self.mistake("not " * 33 + "a==1"))
-        self.assertIn("selector exceeds the limit (32)", self.mistake("a" + ".a" * 32 + "==1"))
-        self.assertIn("parentheses exceeds the limit (1024)", self.mistake("(((a==1))) or " * 400 + "a==1"))
-        self.assertEqual(parse("not " * 32 + "a==1"), A)
-        self.assertEqual(parse(" or ".join(["a==1"] * 512)), Or((A,) * 512))
-        self.assertLess(process_time() - began, 2.0)
+        with at_most_lines(2_000_000):
+            self.assertIn("Unmatched", self.mistake("(" * deep + "a==1"))
+            self.assertIn("no match", self.mistake("not " * 32))
+            self.assertIn("negations in a row exceeds the limit (32)", self.mistake("not " * 33 + "a==1"))
+            self.assertIn("selector exceeds the limit (32)", self.mistake("a" + ".a" * 32 + "==1"))
+            self.assertIn("parentheses exceeds the limit (1024)", self.mistake("(((a==1))) or " * 400 + "a==1"))
+            self.assertEqual(parse("not " * 32 + "a==1"), A)
+            self.assertEqual(parse(" or ".join(["a==1"] * 512)), Or((A,) * 512))
 
     @given(st.text(alphabet='ab()[]."`= \\\n!1-0é\udc80notrid', max_size=60))
     def test_anyText(self, text: str) -> None:

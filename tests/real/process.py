@@ -290,9 +290,16 @@ class Process:
         assert found is not None
         return int(found[1]) * 1024
 
+    def _stat(self) -> list[str]:
+        return Path(f"/proc/{self.popen.pid}/stat").read_text().rpartition(")")[2].split()
+
+    def waits_for_events(self) -> bool:
+        """Whether its main thread sleeps at each of many looks. That of a process in a busy loop does not."""
+        return all(self._stat()[0] == "S" for _ in range(100))
+
     def cpu_seconds(self) -> float:
-        """User and system time so far."""
-        fields = Path(f"/proc/{self.popen.pid}/stat").read_text().rpartition(")")[2].split()
+        """User and system time so far, for benchmarks."""
+        fields = self._stat()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 

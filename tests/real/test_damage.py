@@ -12,6 +12,7 @@ import subprocess
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
+from random import Random
 from unittest import SkipTest
 
 from tests.real.process import AGENT, Process, ProcessTestCase
@@ -134,7 +135,7 @@ class DamageTests(ProcessTestCase):
         whole = self.segment.read_bytes()
         tails: dict[str, Callable[[bytes], bytes]] = {
             "half of it": lambda batch: batch[: len(batch) // 2] + bytes(len(batch) - len(batch) // 2),
-            "garbage": lambda batch: os.urandom(len(batch)),
+            "garbage": lambda batch: Random(1).randbytes(len(batch)),
             "a flipped bit": lambda batch: batch[:-3] + bytes([batch[-3] ^ 1]) + batch[-2:],
         }
         for what, torn in tails.items():

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import os
 import re
 import socket
 import ssl
+from random import Random
 
 from tests.real.encrypted import VERIFIED, EncryptedTestCase, RealAgent
 from tests.real.process import DEADLINE_SECONDS
@@ -41,7 +41,7 @@ class EncryptionTests(EncryptedTestCase):
         server.process.wait_for("is no server of this datacenter, its certificate is not valid for server.dc1.consul")
         for _ in range(50):
             with socket.create_connection((server.host, 8300), DEADLINE_SECONDS) as link:
-                link.sendall(b"\x03" + os.urandom(1000))
+                link.sendall(b"\x03" + Random(1).randbytes(1000))
         server.process.wait_for(r"127\.0\.0\.1:.* does not get through the TLS handshake: tls: ")
         for words in (["ca", "create"], ["cert", "create", "-client"]):
             self.run_program(*self.command("tls", *words, "-domain=other")).wait()

@@ -1,6 +1,7 @@
 """
 Clients that send wrong lengths, slow or incomplete requests, floods or invalid data: each gets its status or is
-disconnected, the others are served, and the agent's memory stays limited.
+disconnected, the others are served, and the agent's memory stays limited. L{tests.request_sizes.test_steps} counts
+the work that such clients cause.
 
 C{TXCONSUL_MEASURES} names a file to which each test adds a line with its measurements.
 """
@@ -22,8 +23,6 @@ from tests import SEED_BASE
 from tests.real.process import DEADLINE_SECONDS, ProcessTestCase, until
 
 MIB = 1 << 20
-#: CPU time of the server within which it answers another client.
-PROBE_SECONDS_MAX = 1.0
 #: VmHWM may grow by this much.
 GROWTH_MAX = 100 * MIB
 #: The idle connections that are wanted, and the descriptors that a process needs beside them.
@@ -126,25 +125,18 @@ class HostileTests(ProcessTestCase):
         )
         self.port = port
         self.put("probe", "here")
-        self.slowest = 0.0
         self.probe()
         self.before = self.process.memory_peak()
 
     def probe(self) -> None:
-        """Another client is answered before the server has done much else."""
-        began = self.process.cpu_seconds()
+        """Another client is answered."""
         self.assertEqual(self.value("probe"), b"here")
-        taken = self.process.cpu_seconds() - began
-        self.slowest = max(self.slowest, taken)
-        self.assertLess(taken, PROBE_SECONDS_MAX)
 
     def end(self, what: str) -> None:
         """The agent lives, its memory has not grown much, and nothing broke in it."""
         self.probe()
         growth = self.process.memory_peak() - self.before
-        message = (
-            f"{what}: VmHWM grew by {growth / MIB:.1f} MiB, the slowest probe took {self.slowest * 1000:.0f} ms of CPU"
-        )
+        message = f"{what}: VmHWM grew by {growth / MIB:.1f} MiB"
         if path := os.environ.get("TXCONSUL_MEASURES"):
             with open(path, "a") as file:
                 file.write(message + "\n")
@@ -379,13 +371,10 @@ class HostileTests(ProcessTestCase):
             for link in links:
                 self.assertTrue(link.recv(1 << 16).startswith(b"HTTP/1.1 200 "))
             used = (self.process.memory() - resident) / count
-            cpu = self.process.cpu_seconds()
-            select.select([], [], [], 2.0)
-            cpu = self.process.cpu_seconds() - cpu
+            until(self.process.waits_for_events, lambda: "idle connections keep the processor busy")
             self.probe()
         self.assertLess(used, IDLE_BYTES_MAX)
-        self.assertLess(cpu, 0.5, "idle connections keep the processor busy")
-        self.end(f"{count} idle connections of {fresh:.0f} bytes, after a request {used:.0f}, {cpu / 2:.1%} of a CPU")
+        self.end(f"{count} idle connections of {fresh:.0f} bytes, after a request {used:.0f}")
 
     @contextmanager
     def connections(self, source: str, count: int) -> Iterator[list[socket.socket]]:

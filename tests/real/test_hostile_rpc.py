@@ -1,6 +1,7 @@
 """
 Peers at the server port that send wrong lengths, incomplete requests, floods or invalid data: each is disconnected,
-the others are served, and the agent's memory and log stay limited.
+the others are served, and the agent's memory and log stay limited. L{tests.request_sizes.test_steps} counts the work
+that such peers cause.
 """
 
 from __future__ import annotations
@@ -20,8 +21,6 @@ from txconsul.rpc.call import REQUEST_BYTES_MAX, RPCRequestReader, request
 PORT = 8300
 MIB = 1 << 20
 WINDOW = 256 * 1024
-#: CPU time of the server within which it answers another client.
-PROBE_SECONDS_MAX = 2.0
 #: VmHWM may grow by this much. Unfinished requests up to the limit of 64 MiB take about 145 MiB.
 GROWTH_MAX = 180 * MIB
 SYN, ACK = 1, 2
@@ -82,7 +81,6 @@ class HostileTests(ProcessTestCase):
 
     def probe(self) -> None:
         """An honest client's request, over HTTP and by RPC."""
-        began = self.process.cpu_seconds()
         self.assertEqual(self.value("honest"), b"1")
         with self.link() as link:
             link.sendall(b"\x00" + PING)
@@ -92,7 +90,6 @@ class HostileTests(ProcessTestCase):
                 self.assertTrue(received, self.process.output)
                 reader.feed(received)
             self.assertEqual((answer.method, answer.body), ("Status.Ping", b"\x80"))
-        self.assertLess(self.process.cpu_seconds() - began, PROBE_SECONDS_MAX)
 
     @contextmanager
     def bounded(self) -> Iterator[None]:

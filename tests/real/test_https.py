@@ -4,12 +4,12 @@ HTTPS as an agent's users meet it.
 
 from __future__ import annotations
 
-import os
 import shutil
 import signal
 import socket
 import ssl
 import subprocess
+from random import Random
 from unittest import SkipTest
 
 from tests.net.tls.issued import CA, CLIENT, SERVER, STRANGER, certificate_pem, key_pem
@@ -121,7 +121,8 @@ class HTTPSTests(ProcessTestCase):
         began = [self.plain() for _ in range(50)]
         for link in began:
             link.sendall(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03")
-        for data in (REQUEST, os.urandom(2000), b"\x16\x03\x01\xff\xff" + bytes(70000), b"\x80\x2e\x01\x00\x02"):
+        noise = Random(1).randbytes(2000)
+        for data in (REQUEST, noise, b"\x16\x03\x01\xff\xff" + bytes(70000), b"\x80\x2e\x01\x00\x02"):
             link = self.plain()
             try:
                 link.sendall(data)

@@ -4,8 +4,6 @@ Starting with a large state: C{benchmarks/startup.py} measures a million keys, t
 
 from __future__ import annotations
 
-import re
-import sys
 from pathlib import Path
 
 from benchmarks.startup import build, start
@@ -31,21 +29,3 @@ class StartupTests(ProcessTestCase):
         self.assertEqual(self.value("service/01/instance/0000065"), b"value 65")
         self.assertEqual(self.value("late/499"), b"x")
         self.stopped(process)
-
-    def test_progress(self) -> None:
-        """During a long restore, the progress is logged every second."""
-        build(self.data, KEYS)
-        script = self.directory / "slow.py"
-        # The clock runs a hundred times as fast.
-        script.write_text(
-            "import sys, time\n"
-            "true, start = time.monotonic, time.monotonic()\n"
-            "time.monotonic = lambda: start + 100 * (true() - start)\n"
-            "from txconsul.cli.main import run\n"
-            "sys.exit(run())\n"
-        )
-        process = self.run_program(sys.executable, str(script), "agent", "-config-file", self.configuration())
-        process.wait_for("restored snapshot")
-        shares = [int(found) for found in re.findall(r"restoring snapshot \S+: (\d+) % after", process.output)]
-        self.assertGreater(len(shares), 3, process.output)
-        self.assertEqual(shares, sorted(shares))

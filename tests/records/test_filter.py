@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from time import process_time
 from typing import Any
 
 from hypothesis import given, settings
@@ -10,6 +9,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
+from tests.counting import at_most_lines
 from txconsul.language.bexpr_grammar import MATCHES_MAX, BadExpression
 from txconsul.language.regexp.matching import TooCostly
 from txconsul.records import filter
@@ -352,15 +352,11 @@ class SelectionTests(SynchronousTestCase):
         self.assertEqual(found.select([Row(name="q")]), [Row(name="q")])
 
     def test_cheap(self) -> None:
-        """Ten thousand instances take milliseconds."""
-        rows = [CheckServiceNode(service=NodeService(port=80 + n % 3)) for n in range(10_000)]
+        """A comparison runs only a few lines for each instance."""
+        rows = [CheckServiceNode(service=NodeService(port=80 + n % 3)) for n in range(3000)]
         port = filter_for("Service.Port == 80", CheckServiceNode)
-        best = 1.0
-        for _ in range(5):
-            began = process_time()
-            port.select(rows)
-            best = min(best, process_time() - began)
-        self.assertLess(best, 0.03)  # 1 ms where nothing else runs
+        with at_most_lines(15 * len(rows)):
+            self.assertEqual(len(port.select(rows)), 1000)
 
 
 # ---- any expression, compared with a simple evaluation ----
@@ -434,12 +430,11 @@ class PropertyTests(SynchronousTestCase):
     @settings(max_examples=tries(40))
     @given(st.lists(_SCRAPS, max_size=30).map("".join) | st.text(max_size=40))
     def test_anything(self, text: str) -> None:
-        """Any text is a filter or refused with the declared exception, within a short time."""
-        began = process_time()
-        try:
-            found = filter_for(text, Row)
-        except BadExpression:
-            pass
-        else:
-            self.assertIn(found.matches(FULL), (True, False))
-        self.assertLess(process_time() - began, 1.0)
+        """Any text is a filter or refused with the declared exception, with little work."""
+        with at_most_lines(1_000_000):
+            try:
+                found = filter_for(text, Row)
+            except BadExpression:
+                pass
+            else:
+                self.assertIn(found.matches(FULL), (True, False))

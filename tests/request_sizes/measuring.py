@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import json
-import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext
+from collections.abc import Callable
+from contextlib import nullcontext
 from itertools import count, pairwise
 from typing import Any, NamedTuple
 from unittest.mock import patch
@@ -16,6 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from twisted.internet.protocol import Factory, Protocol
 
 from tests.api.route_samples import AGENT_DATA, DATA, RULES, Request
+from tests.counting import LineCounter
 from txconsul.testing import MemoryCluster, memory_cluster, read_check
 from txconsul.testing.clock import SimulatedClock
 
@@ -63,34 +63,16 @@ class Measurement(NamedTuple):
     turn: float
 
 
-class StepCounter:
-    """A meter that counts lines of Python instead of time."""
+class StepCounter(LineCounter):
+    """A meter that counts the lines of the agents instead of time, without those of the simulated network."""
 
     LINES_PER_SECOND = 20_000_000
 
     def __init__(self) -> None:
-        self._lines = 0
+        super().__init__(("tests.", "txconsul.testing"))
 
     def __call__(self) -> float:
-        return self._lines / self.LINES_PER_SECOND
-
-    @contextmanager
-    def counting(self) -> Iterator[None]:
-        """Count the lines of the product and of the libraries that it calls."""
-
-        def on_line(frame, event, argument):
-            self._lines += 1
-            return on_line
-
-        def on_call(frame, event, argument):
-            return None if frame.f_globals.get("__name__", "").startswith(("tests.", "txconsul.testing")) else on_line
-
-        earlier = sys.gettrace()
-        sys.settrace(on_call)
-        try:
-            yield
-        finally:
-            sys.settrace(earlier)
+        return self.lines / self.LINES_PER_SECOND
 
 
 class _MeteredClock(SimulatedClock):

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from twisted.internet.protocol import Factory
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
+from tests.net.protocols import Idle
 from tests.request_sizes.cases import all_cases
 from tests.request_sizes.measuring import DNS, GROWTH_MAX, GRPC, HTTP, RPC, Agents, Case, StepCounter, growth
+from txconsul.testing import MemoryCluster
 
 #: Lines in one turn. They take about 25 ms.
 TURN_LINES_MAX = 500_000
@@ -68,7 +71,43 @@ class StepTests(SynchronousTestCase):
         """The names, parameters and bodies of the routes."""
         self.check(sample([case for case in self.cases if case.port == HTTP and case.request != "any route"], 25))
 
+    def test_rpcFloods(self) -> None:
+        """Thousands of calls, streams or pings on one connection to the server port."""
+        self.check(case for case in self.cases if case[:2] == ("RPC", "connection"))
+
     def test_otherProtocols(self) -> None:
         """DNS, gRPC and RPC."""
         for port, number in ((DNS, 20), (GRPC, 20), (RPC, 10)):
-            self.check(sample([case for case in self.cases if case.port == port], number))
+            self.check(sample([case for case in self.cases if case.port == port and case.part != "connection"], number))
+
+
+class OtherClientsTests(SynchronousTestCase):
+    """Clients that are idle, or stop in the middle of a request, cause no work."""
+
+    def test_manyConnections(self) -> None:
+        """Requests, and the seconds between them, take as many lines beside 600 such connections as without them."""
+        limits = {"http_max_conns_per_client": 0}
+        cluster = MemoryCluster(configuration={"limits": limits}).start()
+        self.addCleanup(cluster.stop)
+        server = cluster["server1"]
+
+        def lines() -> int:
+            counter = StepCounter()
+            with counter.counting():
+                for _ in range(8):
+                    self.assertEqual(server.ask("GET", "/v1/status/leader").status, 200)
+                    cluster.advance(0.25)
+            return counter.lines
+
+        lines()  # imports, caches
+        alone = lines()
+        starts = (b"", b"GET / HTTP/1.1\r\nX: ", b"PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nx")
+        clients = []
+        for start in starts * 200:
+            connecting = cluster.client.connect(f"tcp:{server.address}:{HTTP}", Factory.forProtocol(Idle))
+            clients.append(cluster.result(connecting))
+            clients[-1].transport.write(start)
+        cluster.advance(0.01)
+        beside = lines()
+        self.assertLess(beside, alone + 4 * len(clients))
+        self.assertTrue(all(client.is_open for client in clients))

@@ -5,13 +5,13 @@ from __future__ import annotations
 from itertools import permutations
 from math import inf
 from random import Random
-from time import process_time
 from typing import Any
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.counting import at_most_lines
 from txconsul.testing.linearizability import (
     IMPOSSIBLE,
     UNKNOWN,
@@ -210,13 +210,12 @@ class SizeTests(SynchronousTestCase):
     """Long histories."""
 
     def test_thousand(self) -> None:
-        """A thousand operations of ten clients take less than a second, with up to a tenth of unknown outcomes."""
+        """A thousand operations of ten clients need only a short search, with up to a tenth of unknown outcomes."""
         for unknown in (0.0, 0.1):
             for seed in range(5):
                 operations = simulated(Register(), 1000, 10, Random(seed), unknown=unknown)
-                began = process_time()
-                self.assertIsNone(check(operations, Register()))
-                self.assertLess(process_time() - began, 1.0)
+                with at_most_lines(500_000):
+                    self.assertIsNone(check(operations, Register()))
 
     def test_planted(self) -> None:
         """One wrong read, or one duplicate check-and-set, in a thousand operations is found."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gc
 from random import Random
-from time import process_time
 from weakref import ref
 
 from twisted.internet.defer import Deferred
@@ -12,6 +11,7 @@ from twisted.internet.error import ConnectionLost, ConnectionRefusedError
 from twisted.trial.unittest import SynchronousTestCase
 
 import txconsul.testing
+from tests.counting import at_most_lines
 from txconsul.agent.configuration import ConfigurationError
 from txconsul.testing import Conditions, MemoryCluster, Response
 
@@ -217,16 +217,12 @@ class CostTests(SynchronousTestCase):
     """The resources of a cluster."""
 
     def test_start(self) -> None:
-        """A server starts within a few milliseconds of CPU time, three with their elections within a few dozen."""
-        for servers, limit in ((1, 0.05), (3, 0.15)):
+        """A server starts with little work, and so do three with their elections."""
+        for servers, limit in ((1, 200_000), (3, 1_500_000)):
             MemoryCluster(servers).start().stop()  # imports, caches
-            spent = []
-            for _ in range(5):
-                began = process_time()
+            with at_most_lines(limit):
                 cluster = MemoryCluster(servers).start()
-                spent.append(process_time() - began)
-                cluster.stop()
-            self.assertLess(min(spent), limit)
+            cluster.stop()
 
     def test_forgotten(self) -> None:
         """An unused cluster leaves nothing in memory, even if its agents were killed."""

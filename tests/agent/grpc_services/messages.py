@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import random
+import os
 import socket
 from typing import Any, NamedTuple
 
@@ -112,7 +112,7 @@ def bearer_token(service: str) -> str:
 
 def signing_request(trust_domain: str, service: str) -> str:
     """A request for the certificate of a service in C{dc1}."""
-    key, _ = new_key("ec", 256, random.randbytes)
+    key, _ = new_key("ec", 256, os.urandom)
     return new_request(ServiceID(host=trust_domain, datacenter="dc1", service=service), key, (), ())
 
 

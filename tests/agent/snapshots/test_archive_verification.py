@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from random import Random
 from threading import Event, Timer
 from typing import Any
 
@@ -26,7 +27,7 @@ class ProofTests(SynchronousTestCase):
         cluster = MemoryCluster().start()
         self.addCleanup(cluster.stop)
         for key in "abc":
-            cluster["server1"].ask("PUT", f"/v1/kv/{key}", os.urandom(1000))
+            cluster["server1"].ask("PUT", f"/v1/kv/{key}", Random(key).randbytes(1000))
         agent = cluster["server1"].agent
         assert agent is not None
         self.store = agent.server.store

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 from random import Random
 from typing import Any
+from zlib import crc32
 
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
@@ -90,7 +91,7 @@ class StreamsTestCase(SynchronousTestCase):
 
     def token(self, rules: str, **more: object) -> dict[str, Any]:
         """Create a token with a policy of its own."""
-        policy = self.put("acl/policy", {"Name": f"p{abs(hash(rules))}", "Rules": rules}).json()
+        policy = self.put("acl/policy", {"Name": f"p{crc32(rules.encode())}", "Rules": rules}).json()
         token: dict[str, Any] = self.put("acl/token", {"Policies": [{"ID": policy["ID"]}], **more}).json()
         return token
 

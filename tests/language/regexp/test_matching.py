@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from random import Random
-from time import process_time
 from unicodedata import category
 
 from hypothesis import given, settings
@@ -12,6 +11,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
+from tests.counting import at_most_lines
 from txconsul.language.regexp.matching import TRANSITIONS_MAX, WORK_MAX, Allowance, Pattern, TooCostly
 from txconsul.language.regexp.program import PROGRAM_MAX
 from txconsul.language.regexp.syntax import _CATEGORIES, DEPTH_MAX, REPEAT_MAX, BadRegexp
@@ -192,10 +192,9 @@ class PropertyTests(SynchronousTestCase):
 
     def test_linear(self) -> None:
         """Patterns that take years with backtracking are fast."""
-        began = process_time()
-        for pattern in ("(a+)+$", "^(a|a)*$", "(a|aa)+$", "(.*)(.*)(.*)(.*)(.*)x$", "^(([a-z])+.)+[A-Z]([a-z])+$"):
-            self.assertFalse(found(pattern, "a" * 20_000 + "!"))
-        self.assertLess(process_time() - began, 2.0)
+        with at_most_lines(2_000_000):
+            for pattern in ("(a+)+$", "^(a|a)*$", "(a|aa)+$", "(.*)(.*)(.*)(.*)(.*)x$", "^(([a-z])+.)+[A-Z]([a-z])+$"):
+                self.assertFalse(found(pattern, "a" * 20_000 + "!"))
 
     def test_allowance(self) -> None:
         """A pattern with too many states stops; patterns share the limit, which can be reset."""
