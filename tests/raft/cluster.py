@@ -335,6 +335,13 @@ class Cluster:
         return ", ".join(entry_words(each) for each in self.machines[id].log.kept)
 
 
+def step_down(core: RaftCore, now: float) -> None:
+    """Make a leader a follower, as the end of its lease does."""
+    core._now = now
+    if core._leadership is not None:
+        core._stop_leading(now)
+
+
 def log_of(members: Configuration, terms: tuple[int, ...]) -> tuple[Entry, ...]:
     """Return the configuration entry, then one command for each term, named by its position."""
     first = Entry(index=1, term=terms[0], type=EntryType.CONFIGURATION, data=gomsgpack.encode(members))

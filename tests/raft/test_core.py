@@ -6,7 +6,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.raft.cluster import TIMING, Cluster, configuration, entry, log_of
+from tests.raft.cluster import TIMING, Cluster, configuration, entry, log_of, step_down
 from tests.raft.disk import ListLog
 from txconsul.errors import Corrupt, DiskFull, NoLeader, RequestRefused, Unavailable
 from txconsul.raft.core import RaftCore
@@ -219,7 +219,7 @@ class DiskTests(SynchronousTestCase):
         cluster.run()
         cluster.machines["a"].sync()
         self.assertEqual((cluster["a"].log.last, "b" in cluster["a"].members), (3, False))
-        cluster["a"].step_down(cluster.now)
+        step_down(cluster["a"], cluster.now)
         self.assertEqual((cluster["a"].log.last, "b" in cluster["a"].members), (2, True))
 
     def test_snapshotBeyondTheRefusedTail(self) -> None:
@@ -411,8 +411,8 @@ class LeadingTests(SynchronousTestCase):
     def test_stepDown(self) -> None:
         """The driver can make a leader step down; for a follower, this has no effect."""
         cluster = self.cluster()
-        cluster["a"].step_down(cluster.now)
-        cluster["b"].step_down(cluster.now)
+        step_down(cluster["a"], cluster.now)
+        step_down(cluster["b"], cluster.now)
         self.assertEqual([cluster[id].role for id in "ab"], [Role.FOLLOWER, Role.FOLLOWER])
         self.assertRaises(NoLeader, cluster["a"].propose, b"x", cluster.now)
 

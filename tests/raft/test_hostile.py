@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import seeds, tries
-from tests.raft.cluster import TIMING, configuration, log_of
+from tests.raft.cluster import TIMING, configuration, log_of, step_down
 from tests.raft.disk import ListLog
 from txconsul.errors import RequestRefused, Unavailable
 from txconsul.raft.core import RaftCore
@@ -175,7 +175,7 @@ class Witness:
         core.transfer_leadership(None, self.now)
 
     def do_step_down(self, core: RaftCore) -> None:
-        core.step_down(self.now)
+        step_down(core, self.now)
 
     def do_unreachable(self, core: RaftCore) -> None:
         core.unreachable("b", self.now)

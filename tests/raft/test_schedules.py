@@ -13,7 +13,7 @@ from random import Random
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import seeds
-from tests.raft.cluster import Cluster, Machine
+from tests.raft.cluster import Cluster, Machine, step_down
 from txconsul.errors import RequestRefused, Unavailable
 from txconsul.raft.messages import Role
 from txconsul.records.raft.log import Entry
@@ -114,7 +114,7 @@ class World:
 
     def step_down(self, machine: Machine) -> None:
         """Make a leader step down."""
-        machine.core.step_down(self.cluster.now)
+        step_down(machine.core, self.cluster.now)
 
     def change(self, machine: Machine) -> None:
         """Change the membership."""

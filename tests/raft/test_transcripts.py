@@ -13,7 +13,7 @@ from pathlib import Path
 from msgspec import structs
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.raft.cluster import Cluster, configuration, entry, log_of
+from tests.raft.cluster import Cluster, configuration, entry, log_of, step_down
 from tests.raft.wording import entry_words
 from txconsul.errors import TxconsulError
 
@@ -144,7 +144,7 @@ class Script:
 
     def step_down(self, id: str) -> None:
         """Make a leader step down."""
-        self.cluster[id].step_down(self.cluster.now)
+        step_down(self.cluster[id], self.cluster.now)
 
     def run(self) -> None:
         """Deliver all messages."""

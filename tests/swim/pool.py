@@ -222,7 +222,7 @@ class Pool(Generic[N]):
                 return
             if self.now > request.deadline:
                 asker.failed(request.number, "deadline exceeded", self.now)
-            elif answer is not None or not request.wants_answer:
+            elif answer is not None:
                 asker.answered(request.number, answer, self.now)
             else:
                 asker.failed(request.number, "closed without an answer", self.now)

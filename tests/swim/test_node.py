@@ -579,12 +579,10 @@ class TellingTests(NodeCase):
         self.assertGreater(max(sizes), LAN.packet_bytes - 300)
 
     def test_users(self) -> None:
-        """Messages of the layer above are sent and received by packet or by stream."""
+        """Messages of the layer above are sent and received."""
         self.node.send_user(THERE, b"one")
-        self.node.send_user_reliably(THERE, b"two", self.now)
         outputs = self.out()
         self.assertEqual([message for _, message in self.messages(outputs, User)], [User(payload=b"one")])
-        self.assertEqual([one.message for one in self.of(outputs, StreamRequest)], [User(payload=b"two")])
         self.assertEqual(self.of(self.hear(User(payload=b"three")), UserMessage), [UserMessage(b"three")])
 
     def test_metaIsBounded(self) -> None:

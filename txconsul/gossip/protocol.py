@@ -257,8 +257,8 @@ class GossipProtocol(DatagramProtocol):
         )
         connect(description, factory_for(lambda: outgoing)).addErrback(outgoing.connection_failed)
 
-    def response_received(self, number: int, response: StreamMessage | None) -> None:
-        """Pass the response to a request to the node. It is None if the request needs none."""
+    def response_received(self, number: int, response: StreamMessage) -> None:
+        """Pass the response to a request to the node."""
         self._end_request(number)
         self._pool.do(lambda node, now: node.answered(number, response, now))
 
@@ -386,9 +386,6 @@ class OutgoingStream(GossipStream):
 
     def _send_request(self) -> Steps[None]:
         self.transport.write((yield from self._owner.encode(self._request.message)))
-        if not self._request.wants_answer:
-            self._report_once(lambda: self._owner.response_received(self._request.number, None))
-            self.transport.loseConnection()
 
     def dataReceived(self, data: bytes) -> None:
         if not self._ended and not self._is_reading:

@@ -368,12 +368,6 @@ class RaftCore(Elections, Follower):
         leadership.transfer = Transfer(to, now + self._timing.election)
         return to
 
-    def step_down(self, now: float) -> None:
-        """Stop leading at the driver's request. The other servers notice when heartbeats stop."""
-        self._now = now
-        if self._leadership is not None:
-            self._stop_leading(now)
-
     def stop(self, now: float) -> None:
         """Stop this server for good."""
         self._now = now

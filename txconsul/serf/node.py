@@ -185,7 +185,7 @@ class SerfNode:
         self._handle_swim_outputs(now)
         return response
 
-    def answered(self, number: int, response: StreamMessage | None, now: float) -> None:
+    def answered(self, number: int, response: StreamMessage, now: float) -> None:
         """Handle the response to a request of the SWIM node."""
         self.swim.answered(number, response, now)
         self._handle_swim_outputs(now)

@@ -245,7 +245,7 @@ class GossipWorld:
 
     def _deliver_response(self, node: Node, argument: tuple[StreamRequest, StreamMessage | None]) -> None:
         request, response = argument
-        if self.now <= request.deadline and (response is not None or not request.wants_answer):
+        if self.now <= request.deadline and response is not None:
             node.answered(request.number, response, self.now)
         else:
             self._fail(node, request.number)

@@ -205,10 +205,6 @@ class SwimNode:
         """Send a user message to one member, in a packet that may be lost."""
         self.send(to, write_message(User(payload=payload)), name)
 
-    def send_user_reliably(self, to: Address, payload: bytes, now: float) -> None:
-        """Send a user message to one member, over a stream."""
-        self.request(to, User(payload=payload), now + self.timing.stream_timeout, wants_answer=False)
-
     def schedule_gossip(self, now: float) -> None:
         """Schedule the next gossip if there is something to send. Call this after adding broadcasts."""
         if self._gossip_is_set or not (len(self.membership.broadcasts) or self.delegate.has_broadcasts()):
@@ -276,8 +272,8 @@ class SwimNode:
         self.schedule_gossip(now)
         return response
 
-    def answered(self, number: int, response: StreamMessage | None, now: float) -> None:
-        """Handle the response to a L{StreamRequest}. It is None when a request without a response was sent."""
+    def answered(self, number: int, response: StreamMessage, now: float) -> None:
+        """Handle the response to a L{StreamRequest}."""
         if number in self._exchanges:
             to, join = self._exchanges.pop(number)
             if type(response) is PushPull:
@@ -381,16 +377,14 @@ class SwimNode:
             messages += self.delegate.broadcasts(_PART_BYTES, room)
         return messages
 
-    def request(
-        self, to: Address, message: StreamMessage, deadline: float, *, wants_answer: bool = True, name: str = ""
-    ) -> int:
+    def request(self, to: Address, message: StreamMessage, deadline: float, *, name: str = "") -> int:
         """
         Send a message on a stream of its own.
 
         @return: the number of the request.
         """
         self._requests += 1
-        self.emit(StreamRequest(self._requests, to, message, deadline, wants_answer, name))
+        self.emit(StreamRequest(self._requests, to, message, deadline, name))
         return self._requests
 
     # ---- helpers ----

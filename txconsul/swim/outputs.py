@@ -41,7 +41,6 @@ class StreamRequest(NamedTuple):
     Open a stream, send the message, and pass the response back with C{number}: L{answered} or L{failed}.
 
     @ivar deadline: when to give up.
-    @ivar wants_answer: False for a user message, which is done once it is sent.
     @ivar name: as in L{SendPacket}.
     """
 
@@ -49,7 +48,6 @@ class StreamRequest(NamedTuple):
     to: Address
     message: StreamMessage
     deadline: float
-    wants_answer: bool
     name: str = ""
 
 

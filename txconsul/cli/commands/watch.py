@@ -107,7 +107,8 @@ def follow(
     wait: Callable[[float], object],
 ) -> None:
     """
-    Wait for changes, and pass each to C{handle}, until it returns false.
+    Wait for changes, and pass each to C{handle}, until it returns false. This loop blocks, so that the command
+    starts without loading Twisted.
 
     @param failed: called with the error of a request, and the seconds until the next one.
     """

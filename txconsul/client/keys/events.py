@@ -68,6 +68,7 @@ class Events(Values[Event]):
         self._events: deque[Event] = deque()
 
     async def _next(self) -> Event:
+        """Wait for the next event. Unlike a watch, it keeps its position after an error, so that none is lost."""
         failures, failure = 0, ""
         while not self._events:
             try:

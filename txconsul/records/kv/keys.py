@@ -101,18 +101,6 @@ class KeyListRequest(ReadRequest, frozen=True):
     seperator: Text = b""
 
 
-class IndexedDirEntries(Record, frozen=True):
-    """Keys with their values. C{entries} is None if there are none."""
-
-    entries: tuple[DirEntry, ...] | None = None
-
-
-class IndexedKeyList(Record, frozen=True):
-    """Names of keys."""
-
-    keys: tuple[bytes, ...] | None = None
-
-
 class KeyPageRequest(ReadRequest, frozen=True):
     """
     Read some of the keys with a prefix, in order. Only txconsul has this request.

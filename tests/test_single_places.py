@@ -1,0 +1,100 @@
+"""Growing pauses, loops of blocking queries, and work in slices are each written once. These tests find a new copy."""
+
+import ast
+import re
+from functools import cache
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.sources import modules
+
+HINT = "see 'Add a background job' in docs/contributing.md"
+
+_PAUSE = r"[\w.]*(?:pause|retry|backoff|delay|seconds|wait|sleep|interval)\w*"
+_FACTOR = r"(?:2|2\.0|1\.5|3)"
+#: A time that is multiplied and stored again, or multiplied by a power.
+GROWING_PAUSE = re.compile(
+    rf"{_PAUSE} \*= {_FACTOR}\b"
+    rf"|min\((?:{_FACTOR} \* {_PAUSE}|{_PAUSE} \* {_FACTOR}),"
+    rf"|({_PAUSE}) = (?:{_FACTOR} \* \1|\1 \* {_FACTOR})\b"
+    rf"|{_PAUSE} \* (?:{_FACTOR} ?\*\*|[\w.]+\*\*2)"
+    rf"|{_FACTOR} ?\*\* ?(?:min\()?[\w.]*(?:failure|attempt|retries|tries)",
+    re.IGNORECASE,
+)
+#: A name for the type of work in steps, or that type written out.
+STEPS = re.compile(r"^_?Steps = |Generator\[None, None, ", re.MULTILINE)
+#: A constant of a few milliseconds for a share of a turn, or a slicer with a length of its own.
+SLICE = re.compile(r"^\w*(?:TURN|SLICE|PIECES|BACKGROUND|BUDGET)\w* = 0\.0[01]\d*|\bTimeSlicer\([\w.]+, ", re.MULTILINE)
+
+#: The modules with a loop of blocking queries, and why they do not use C{follow}.
+OWN_LOOPS = {
+    "following": "it is follow",
+    "rpc_api.health_subscriptions": "an error ends the subscriptions",
+    "cli": "commands do not load Twisted",
+    "client": "it runs without Twisted, and raises errors to its caller",
+    "simulation": "its clients check the agent from outside",
+}
+
+
+@cache
+def sources():
+    """The text of each module, by its name without C{txconsul}."""
+    return {name.removeprefix("txconsul."): path.read_text("utf-8") for name, path in modules().items()}
+
+
+def matching(pattern):
+    """The names of the modules in which a pattern occurs."""
+    return {name for name, source in sources().items() if pattern(source)}
+
+
+def has_growing_pause(source):
+    return any(GROWING_PAUSE.search(line) for line in source.splitlines() if "*" in line)
+
+
+def has_query_loop(source):
+    """Whether a C{while} loop sends a blocking query, or stores the index of an awaited response."""
+    if (
+        "while " not in source
+        or not re.search("index|next_params", source)
+        or not re.search(r"await |\.call\(", source)
+    ):
+        return False
+    sends = r"min_query_index=|next_params\(|\.blocking\(|index = .*await |(?s:await .*index\b.* = .*response\.index)"
+    return any(re.search(sends, ast.unparse(node)) for node in ast.walk(ast.parse(source)) if type(node) is ast.While)
+
+
+class SinglePlaceTests(SynchronousTestCase):
+    def test_backoff(self):
+        """Only L{txconsul.backoff} computes a growing pause."""
+        self.assertEqual(matching(has_growing_pause) - {"backoff"}, set(), HINT)
+
+    def test_follow(self):
+        """Only L{txconsul.following} repeats a blocking query, where it can be used."""
+        found = matching(has_query_loop)
+        self.assertEqual({name for name in found if not {name, name.partition(".")[0]} & {*OWN_LOOPS}}, set(), HINT)
+
+    def test_steps(self):
+        """Only L{txconsul.steps} declares the type of steps. The client's call is an awaitable, not steps."""
+        self.assertEqual(matching(STEPS.search), {"steps", "client.runtime.call"}, HINT)
+
+    def test_slice(self):
+        """Only L{txconsul.steps} has the length of a slice. The simulation pauses after each step."""
+        self.assertEqual(matching(SLICE.search), {"steps", "simulation.server"}, HINT)
+
+    def test_findsCopies(self):
+        """The searches find the usual ways to write these things."""
+        for line in (
+            "self._retry_seconds *= 2",
+            "pause, retry = retry, min(2 * retry, self.retry_max)",
+            "delay = delay * 2",
+            "pause = PAUSE_SECONDS * 2**attempt",
+            "return min(RETRY_SECONDS * self._failures**2, RETRY_SECONDS_MAX)",
+            "pause = min(2.0 ** min(failures - FREE, 30), 60)",
+        ):
+            self.assertTrue(has_growing_pause(line), line)
+        for body in (
+            "await ask(QueryOptions(min_query_index=index))",
+            "self.index = await self.copy(self.index)",
+            "response = await query(index); index = response.index",
+        ):
+            self.assertTrue(has_query_loop(f"async def run():\n while True: {body}"), body)
