@@ -59,7 +59,7 @@ class AgentConnections:
         self._is_proxied = address.proxy is not None and settings.scheme == "http"
         if address.proxy is not None and self._is_proxied and address.proxy.username is not None:
             headers["Proxy-Authorization"] = authorization(address.proxy)
-        self._headers = [f"{name}: {value}" for name, value in headers.items()]
+        self._headers = "".join(_line(f"{name}: {value}") for name, value in headers.items())
 
     def close_idle(self) -> None:
         """Close the connections without a request."""
@@ -98,12 +98,9 @@ class AgentConnections:
         raise Unreachable(f"{what}: {cause}", exchange.was_sent)
 
     async def _send(self, method: str, target: str, body: bytes, exchange: _Exchange, may_repeat: bool) -> Response:
-        lines = [f"{method} {self._origin if self._is_proxied else ''}{target.replace(' ', '%20')} HTTP/1.1"]
-        lines += self._headers
-        if body or method in ("PUT", "POST", "PATCH"):
-            lines.append(f"Content-Length: {len(body)}")
-        head = "\r\n".join(line.replace("\r", "").replace("\n", "") for line in lines)
-        data = head.encode("utf-8", "surrogateescape") + b"\r\n\r\n" + body
+        head = _line(f"{method} {self._origin if self._is_proxied else ''}{target.replace(' ', '%20')} HTTP/1.1")
+        length = f"Content-Length: {len(body)}\r\n" if body or method in ("PUT", "POST", "PATCH") else ""
+        data = f"{head}{self._headers}{length}\r\n".encode("utf-8", "surrogateescape") + body
         while self._idle and not self._idle[-1].is_idle:
             self._idle.pop().close()
         if self._idle:
@@ -174,6 +171,11 @@ class AgentConnections:
         self.close_idle()
         for scope in self._probed:
             scope.fail(Unreachable(cause))
+
+
+def _line(text: str) -> str:
+    """End a line of a request. Line breaks in it are removed, so that it cannot add a header."""
+    return text.replace("\r", "").replace("\n", "") + "\r\n"
 
 
 class _Exchange:

@@ -29,12 +29,11 @@ class ResponseReader:
     @ivar keeps_connection: whether another request may follow.
     """
 
-    status = _header_bytes = _bytes_without_body = 0
-    is_complete = keeps_connection = has_received = False
-    reason = ""
-
     def __init__(self, has_body: bool = True) -> None:
         """@param has_body: false for the response to C{HEAD} or C{CONNECT}, whatever its headers say."""
+        self.status = self._header_bytes = self._bytes_without_body = 0
+        self.is_complete = self.keeps_connection = self.has_received = False
+        self.reason = ""
         self.headers: dict[str, str] = {}
         self.body: list[bytes] = []
         self.on_body = self.body.append
@@ -81,7 +80,7 @@ class ResponseReader:
 
     def close(self) -> None:
         """Free the parser, which refers to this object, without the garbage collector."""
-        vars(self).pop("_parser", None)
+        self._parser = None  # type: ignore[assignment]
 
     # ---- called by httptools ----
 
@@ -102,7 +101,7 @@ class ResponseReader:
         if self._header_bytes > HEADER_BYTES_MAX:
             raise TransportFailed(_TOO_LARGE)
         if not self.status:
-            self.headers[name.decode("latin-1").lower()] = value.decode("latin-1").rstrip(" \t")
+            self.headers[name.decode("latin-1").lower()] = value.decode("latin-1")
 
     def on_headers_complete(self) -> None:
         """Set the status, unless it is that of an interim response."""
