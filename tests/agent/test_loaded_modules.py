@@ -30,7 +30,7 @@ class LoadedModulesTests(SynchronousTestCase):
         """The code of servers and for Envoys, HTTP/2 and protobuf are loaded only where they are needed."""
         loaded = loaded_by("txconsul.agent.startup", "txconsul.agent.startup_validation")
         self.assertIn("txconsul.agent.client_delegate", loaded)
-        unwanted = {"txconsul.consensus", "txconsul.agent.server.server", "txconsul.xds", "h2", "google.protobuf"}
+        unwanted = {"txconsul.consensus", "txconsul.agent.server.server", "txconsul.xds", "hpack", "google.protobuf"}
         self.assertEqual(loaded & unwanted, set())
 
     def test_running_client_agent(self):

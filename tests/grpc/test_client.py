@@ -225,7 +225,7 @@ class TalkTests(SynchronousTestCase):
         """A message that is too long or compressed ends the call before it is complete."""
         for message in (b"\0" + (2 << 20).to_bytes(4) + b"x", b"\1" + frame_message(b"x")[1:]):
             talk = Talk()
-            talk.call.http.send_data(talk.call._number, message)
+            talk.call.send_data(talk.call.streams[1], message)
             talk.call.flush()
             talk.carry()
             self.assertEqual(

@@ -9,8 +9,8 @@ from twisted.internet.protocol import Protocol
 from tests.agent.certificates.issued import SERVER, Files
 from tests.net.live_objects import count
 from txconsul.errors import ServerUnreachable
+from txconsul.grpc.client import Ping
 from txconsul.net.dialing import TLSHandshake
-from txconsul.net.http.http2_state import HTTP2State
 from txconsul.net.tls.client import ClientTLS
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.frame_link import FrameLink, _ClientConnection
@@ -35,14 +35,14 @@ class ConnectionTests(Files):
 
     def test_http2(self) -> None:
         """Both sides of an H2PING check with TLS."""
-        before = count(TLSHandshake), count(HTTP2State)
+        before = count(TLSHandshake), count(Ping)
         check = {"Name": "ping", "H2PING": f"{self.server.address}:8503", "TLSSkipVerify": True, "Interval": "1s"}
         self.server.ask("PUT", "/v1/agent/check/register", check)
         self.cluster.advance(5.0)
         self.assertEqual(self.server.ask("GET", "/v1/agent/checks").json()["ping"]["Status"], "passing")
         self.server.ask("PUT", "/v1/agent/check/deregister/ping")
         self.cluster.advance(60.0)
-        self.assertEqual((count(TLSHandshake), count(HTTP2State)), before)
+        self.assertEqual((count(TLSHandshake), count(Ping)), before)
 
     def test_failedDial(self) -> None:
         """The protocol for a server that refuses the connection, if the dial was frozen while it waited."""

@@ -1,11 +1,12 @@
 """
-A gRPC client for many calls on one connection, each with one request and a stream of responses.
+The client's side of gRPC: calls on a connection, and the channels to servers. See also L{txconsul.grpc.client}.
 
 Source: gRPC's "gRPC over HTTP2".
 """
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Protocol
@@ -41,17 +42,22 @@ class Listener(MessageReceiver, Protocol):
 
 
 class StreamingCall(HTTP2Stream):
-    """One call of a L{Channel}."""
+    """
+    One call.
 
-    __slots__ = ("channel", "headers", "incoming", "listener", "unsent")
+    @ivar is_last: whether the request ends after C{unsent}.
+    """
+
+    __slots__ = ("channel", "headers", "incoming", "is_last", "listener", "unsent")
 
     incoming: Incoming
 
-    def __init__(self, channel: Channel, number: int, request: bytes, listener: Listener) -> None:
+    def __init__(self, channel: ClientConnection, number: int, request: bytes | None, listener: Listener) -> None:
         super().__init__(number)
         self.channel = channel
         self.listener = listener
-        self.unsent = frame_message(request)
+        self.unsent = memoryview(b"" if request is None else frame_message(request))
+        self.is_last = request is not None
         self.headers: dict[bytes, bytes] = {}
 
     def cancel(self) -> None:
@@ -59,32 +65,34 @@ class StreamingCall(HTTP2Stream):
         self.channel.cancel(self)
 
 
-class Channel(TimeoutMixin, HTTP2Protocol[StreamingCall]):
+class ClientConnection(HTTP2Protocol[StreamingCall]):
     """
-    One connection to a server. Calls may start before it is established.
+    The calls on one connection. They may start before it is established.
 
     @ivar accepts_calls: false once the connection has ended, or will end after its present calls.
     """
 
-    def __init__(self, clock: IReactorTime, metrics: GRPCClientMetrics, closed: Callable[[Channel], object]) -> None:
-        """@param closed: called once when the connection has ended, before its calls fail."""
-        super().__init__(is_client=True, window=WINDOW)
+    def __init__(self, window: int = http2.DEFAULT_WINDOW) -> None:
+        super().__init__(is_client=True, window=window)
         self.accepts_calls = True
-        self._metrics = metrics
-        self._closed: Callable[[Channel], object] | None = closed
         self._next_number = 1
-        self._ping_sent = False
-        self.callLater = clock.callLater  # type: ignore[assignment, method-assign]
         self.send_greeting({http2.ENABLE_PUSH: 0})
 
     def call(
-        self, path: str, authority: str, request: bytes, listener: Listener, metadata: Iterable[tuple[str, str]] = ()
+        self,
+        path: str,
+        authority: str,
+        request: bytes | None,
+        listener: Listener,
+        metadata: Iterable[tuple[str, str]] = (),
+        scheme: str = "http",
     ) -> StreamingCall:
         """
         Call a method.
 
         @param path: C{/package.Service/Method}.
         @param authority: the name of the server.
+        @param request: None for a stream of requests, which the subclass sends.
         @param metadata: further headers.
         """
         call = self.streams[self._next_number] = StreamingCall(self, self._next_number, request, listener)
@@ -94,8 +102,7 @@ class Channel(TimeoutMixin, HTTP2Protocol[StreamingCall]):
         self._next_number += 2
         if self._next_number > http2.NUMBER_MAX:
             self.accepts_calls = False
-        self._metrics.requested()
-        headers = [(":method", "POST"), (":scheme", "http"), (":path", path), (":authority", authority)]
+        headers = [(":method", "POST"), (":scheme", scheme), (":path", path), (":authority", authority)]
         headers += [("content-type", "application/grpc"), ("te", "trailers"), *metadata]
         self.send_headers(call, encode_headers(headers))
         self.on_window(call)
@@ -108,61 +115,23 @@ class Channel(TimeoutMixin, HTTP2Protocol[StreamingCall]):
             self.send_reset(call.number, http2.CANCEL)
             self.flush()
 
+    @abstractmethod
     def abort(self, error: BaseException) -> None:
         """End the connection and all its calls now."""
-        closed, self._closed = self._closed, None
-        if closed is None:
-            return
-        self.accepts_calls = False
-        self.setTimeout(None)
-        closed(self)
-        if self.connected:
-            self.connected = False
-            self._metrics.closed()
-            self.transport.abortConnection()
-        for call in list(self.streams.values()):
-            self._fail(call, error)
 
     # ---- the connection ----
-
-    def connectionMade(self) -> None:
-        if self._closed is None:
-            self.connected = False
-            self.transport.abortConnection()
-            return
-        self._metrics.opened()
-        self.setTimeout(SILENCE_SECONDS)
-        self.flush()
 
     def write_frames(self) -> None:
         if self.connected:
             super().write_frames()
 
-    def dataReceived(self, data: bytes) -> None:
-        if self.connected:
-            self._ping_sent = False
-            self.setTimeout(SILENCE_SECONDS)
-            super().dataReceived(data)
-
-    def connectionLost(self, reason: Failure = connectionDone) -> None:
-        self.abort(CallLost(f"the connection was lost: {reason.getErrorMessage()}"))
-
-    def timeoutConnection(self) -> None:
-        """See L{TimeoutMixin}."""
-        if self._ping_sent or not self.streams:
-            self.abort(CallLost("the server does not respond"))
-            return
-        self._ping_sent = True
-        self.setTimeout(PING_SECONDS)
-        self.send_ping()
-        self.flush()
-
     def on_violation(self, error: PeerMisbehaved) -> None:
         self.abort(CallLost(str(error)))
 
-    def on_going_away(self, code: int) -> None:
-        """The calls do not end by themselves, so there is no reason to wait for them."""
-        self.abort(CallLost("the server closes the connection"))
+    def on_going_away(self, code: int, last_number: int) -> None:
+        self.accepts_calls = False
+        if code != http2.NO_ERROR or max(self.streams, default=0) > last_number:
+            self.abort(CallLost(f"connection terminated by GOAWAY with error code: {http2.error_name(code)}"))
 
     # ---- calls ----
 
@@ -170,7 +139,7 @@ class Channel(TimeoutMixin, HTTP2Protocol[StreamingCall]):
         for call in self.streams.values() if stream is None else [stream]:
             while call.unsent and (room := self.room(call)) > 0:
                 data, call.unsent = call.unsent[:room], call.unsent[room:]
-                self.send_data(call, data, is_last=not call.unsent)
+                self.send_data(call, data, is_last=call.is_last and not call.unsent)
 
     def on_headers(self, number: int, headers: Mapping[str, str]) -> None:
         if number in self.streams:
@@ -182,9 +151,11 @@ class Channel(TimeoutMixin, HTTP2Protocol[StreamingCall]):
     def on_end(self, stream: StreamingCall) -> None:
         stream.incoming.end()
 
-    def on_reset(self, stream: StreamingCall) -> None:
+    def on_reset(self, stream: StreamingCall, code: int) -> None:
         if self._remove(stream):
-            stream.listener.ended(CallLost("the server reset the call"))
+            stream.listener.ended(
+                CallLost(f"stream terminated by RST_STREAM with error code: {http2.error_name(code)}")
+            )
 
     def _on_handled(self, call: StreamingCall, size: int) -> None:
         self.acknowledge(self.streams.get(call.number), size)
@@ -206,3 +177,65 @@ class Channel(TimeoutMixin, HTTP2Protocol[StreamingCall]):
         self.acknowledge(None, call.incoming.stop())
         del call.incoming  # it refers to the call
         return True
+
+
+class Channel(TimeoutMixin, ClientConnection):
+    """A lasting connection to a server of the cluster, with pings and metrics."""
+
+    def __init__(self, clock: IReactorTime, metrics: GRPCClientMetrics, closed: Callable[[Channel], object]) -> None:
+        """@param closed: called once when the connection has ended, before its calls fail."""
+        super().__init__(WINDOW)
+        self._metrics = metrics
+        self._closed: Callable[[Channel], object] | None = closed
+        self._ping_sent = False
+        self.callLater = clock.callLater  # type: ignore[assignment, method-assign]
+
+    def send_headers(self, stream: StreamingCall, headers: bytes, *, is_last: bool = False) -> None:
+        self._metrics.requested()
+        super().send_headers(stream, headers, is_last=is_last)
+
+    def abort(self, error: BaseException) -> None:
+        closed, self._closed = self._closed, None
+        if closed is None:
+            return
+        self.accepts_calls = False
+        self.setTimeout(None)
+        closed(self)
+        if self.connected:
+            self.connected = False
+            self._metrics.closed()
+            self.transport.abortConnection()
+        for call in list(self.streams.values()):
+            self._fail(call, error)
+
+    def connectionMade(self) -> None:
+        if self._closed is None:
+            self.connected = False
+            self.transport.abortConnection()
+            return
+        self._metrics.opened()
+        self.setTimeout(SILENCE_SECONDS)
+        self.flush()
+
+    def dataReceived(self, data: bytes) -> None:
+        if self.connected:
+            self._ping_sent = False
+            self.setTimeout(SILENCE_SECONDS)
+            super().dataReceived(data)
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        self.abort(CallLost(f"the connection was lost: {reason.getErrorMessage()}"))
+
+    def timeoutConnection(self) -> None:
+        """See L{TimeoutMixin}."""
+        if self._ping_sent or not self.streams:
+            self.abort(CallLost("the server does not respond"))
+            return
+        self._ping_sent = True
+        self.setTimeout(PING_SECONDS)
+        self.send_ping()
+        self.flush()
+
+    def on_going_away(self, code: int, last_number: int) -> None:
+        """Abort all calls. Subscriptions would never end by themselves."""
+        self.abort(CallLost("the server closes the connection"))

@@ -1,23 +1,9 @@
-"""
-A gRPC client: one call, on its own connection.
-
-Source: gRPC's "gRPC over HTTP2"; RFC 9113, which the h2 library implements.
-"""
+"""Connections for one gRPC call with streams in both directions, or for one ping of HTTP/2."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
-from h2.events import (
-    ConnectionTerminated,
-    DataReceived,
-    Event,
-    RemoteSettingsChanged,
-    StreamEnded,
-    StreamReset,
-    WindowUpdated,
-)
-from h2.exceptions import ProtocolError
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IPushProducer
 from twisted.internet.protocol import connectionDone
@@ -25,46 +11,89 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.errors import CallLost
-from txconsul.grpc.framing import CallFailed, Conversation, Incoming, frame_message, status_and_message
+from txconsul.grpc import http2
+from txconsul.grpc.channel import ClientConnection, StreamingCall
+from txconsul.grpc.framing import CallFailed, Conversation, frame_message
 from txconsul.grpc.server import REQUEST_BYTES_MAX, StatusCode
-from txconsul.net.http.http2 import HTTP2Connection
-from txconsul.net.http.http2_state import GoingAway
-from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.dialing import as_go_error
 
-__all__ = ["Call", "CallFailed", "UnaryConversation"]
+__all__ = ["Call", "CallFailed", "Ping", "UnaryConversation"]
+
+
+class _SingleUse(ClientConnection):
+    """
+    A connection that is closed after one result.
+
+    @ivar ended: fires with None, or fails with L{CallFailed} or L{CallLost}. Cancelling it
+        closes the connection.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.ended: Deferred[None] = Deferred(lambda _: self._disconnect())
+
+    def abort(self, error: BaseException | None) -> None:
+        """Close the connection, and report an error, or with None a success."""
+        self._disconnect()
+        if self.ended.called:
+            return
+        if error is None:
+            self.ended.callback(None)
+        else:
+            self.ended.errback(error)
+
+    def connectionLost(self, reason: Failure = connectionDone) -> None:
+        self.abort(CallLost(as_go_error(reason).getErrorMessage()))
+
+    def _disconnect(self) -> None:
+        if self.connected:
+            self.send_going_away(http2.NO_ERROR)
+            self.write_frames()
+            self.connected = False
+            self.close()
+
+
+class Ping(_SingleUse):
+    """Sends a ping, and ends with its response."""
+
+    def connectionMade(self) -> None:
+        self.send_ping()
+        self.flush()
+
+    def on_ping_response(self) -> None:
+        self.abort(None)
 
 
 @implementer(IPushProducer)
-class Call(HTTP2Connection):
+class Call(_SingleUse):
     """
     A call of one method.
 
-    @ivar ended: fires when the server has ended the call without an error; fails with L{CallFailed}, or with
-        L{CallLost} if the connection is lost. Cancelling it closes the connection.
+    @ivar headers: those of the response, with its trailers.
     """
 
-    transport: IStreamTransport
-
-    def __init__(self, path: str, authority: str, converse: Callable[[Call], Conversation]) -> None:
-        """
-        @param path: C{/package.Service/Method}.
-        @param authority: the name of the server.
-        @param converse: makes the object that sends and receives messages, once the connection is open.
-        """
+    def __init__(
+        self,
+        path: str,
+        authority: str,
+        converse: Callable[[Call], Conversation],
+        metadata: Iterable[tuple[str, str]] = (),
+        scheme: str = "https",
+    ) -> None:
+        """@param converse: makes the object that sends and receives messages, once the connection is open."""
         super().__init__()
-        self.ended: Deferred[None] = Deferred(lambda _: self._close())
-        self._path = path
-        self._authority = authority
+        self.headers: dict[bytes, bytes] = {}
+        self._target = path, authority, [("user-agent", "txconsul"), *metadata], scheme
         self._converse = converse
-        self._number = 0
         self._conversation: Conversation | None = None
-        self._incoming: Incoming
-        self._unsent = memoryview(b"")
-        self._is_paused = False
-        self._is_last = False
-        self._is_whole = False
+        self._is_paused = self._is_last = False
 
     # ---- for the conversation ----
+
+    def wake(self) -> None:
+        """Send the messages that have become available, as far as flow control allows."""
+        self.on_window(None)
+        self.flush()
 
     def end(self) -> None:
         """End the stream after the messages that are available now."""
@@ -73,36 +102,29 @@ class Call(HTTP2Connection):
 
     def fail(self, error: BaseException) -> None:
         """End the call with a local error."""
-        self._finish(error)
+        self.abort(error)
 
     # ---- the connection ----
 
     def connectionMade(self) -> None:
         self.transport.registerProducer(self, True)
-        super().connectionMade()
-        self._number = self.http.get_next_available_stream_id()
-        self.http.send_headers(
-            self._number,
-            [
-                (b":method", b"POST"),
-                (b":scheme", b"https"),
-                (b":path", self._path.encode()),
-                (b":authority", self._authority.encode()),
-                (b"te", b"trailers"),
-                (b"content-type", b"application/grpc"),
-                (b"user-agent", b"txconsul"),
-            ],
-        )
-        self._conversation = self._converse(self)
-        self._incoming = Incoming(self._conversation, self._acknowledge_data, self.fail, self._all_received)
-        self.wake()
+        self._conversation = conversation = self._converse(self)
+        path, authority, metadata, scheme = self._target
+        self.headers = self.call(path, authority, None, _Responses(self, conversation), metadata, scheme).headers
 
-    def connectionLost(self, reason: Failure = connectionDone) -> None:
-        self.http.connection_lost()
-        self._finish(CallLost(f"the connection was lost: {reason.getErrorMessage()}"))
-
-    def failed(self, error: Exception | Failure) -> None:
-        self._finish(CallLost(str(error)))
+    def on_window(self, stream: StreamingCall | None) -> None:
+        for call in list(self.streams.values()):
+            super().on_window(call)
+            while self._conversation is not None and not (call.unsent or call.is_last or self._is_paused):
+                if (message := self._conversation.next()) is not None:
+                    call.unsent = memoryview(frame_message(message))
+                    super().on_window(call)
+                    self.write_frames()  # so that the transport can pause this
+                elif self._is_last and not call.is_last:
+                    call.is_last = True
+                    self.send_data(call, b"", is_last=True)
+                else:
+                    break
 
     def pauseProducing(self) -> None:
         self._is_paused = True
@@ -114,77 +136,35 @@ class Call(HTTP2Connection):
     def stopProducing(self) -> None:
         """See L{IPushProducer}."""
 
-    def _close(self) -> None:
-        if self.transport is not None:
-            self.transport.unregisterProducer()
-            self.transport.loseConnection()
-
-    # ---- receiving ----
-
-    def eventReceived(self, event: Event) -> None:
-        match event:
-            case DataReceived():
-                self._incoming.feed(event.data, event.flow_controlled_length)
-            case StreamEnded():
-                self._incoming.end()
-            case StreamReset() | ConnectionTerminated():
-                self._finish(CallLost("the server reset the call"))
-            case GoingAway(last_stream_id=last) if last < self._number:
-                self._finish(CallLost("the server accepts no more calls"))
-            case WindowUpdated() | RemoteSettingsChanged():
-                self.wake()
-
-    def _acknowledge_data(self, size: int) -> None:
-        if not self.ended.called:
-            self.http.acknowledge_received_data(size, self._number)
-            self.flush()
-
-    def _all_received(self) -> None:
-        number, text = status_and_message(self.headers)
-        if number == StatusCode.OK:
-            self._finish(None)
-        else:
-            status = self.headers.get(b":status", b"").decode("ascii", "replace")
-            self._finish(CallFailed(number, text or f"status {status}"))
-
-    def _finish(self, error: BaseException | None) -> None:
+    def _disconnect(self) -> None:
+        for call in list(self.streams.values()):
+            self._remove(call)
         conversation, self._conversation = self._conversation, None
         if conversation is not None:
             conversation.stop()
-        if not self.ended.called:
-            if error is None:
-                self.ended.callback(None)
-            else:
-                self.ended.errback(error)
-            self._close()
+            self.transport.unregisterProducer()
+        super()._disconnect()
 
-    # ---- sending ----
 
-    def wake(self) -> None:
-        """Send the messages that have become available, as far as flow control allows."""
-        try:
-            self._send_messages()
-        except ProtocolError:  # the server has closed the stream; its event follows
-            self._unsent = memoryview(b"")
-        self.flush()
+class _Responses:
+    """Passes the responses of a call to its conversation; see L{txconsul.grpc.channel.Listener}."""
 
-    def _send_messages(self) -> None:
-        http, number = self.http, self._number
-        while self._conversation is not None and not (self._is_paused or self._is_whole):
-            if not self._unsent:
-                message = self._conversation.next()
-                if message is None:
-                    if self._is_last:
-                        self._is_whole = True
-                        http.end_stream(number)
-                    return
-                self._unsent = memoryview(frame_message(message))
-            room = min(http.local_flow_control_window(number), http.max_outbound_frame_size)
-            if room <= 0:
-                return
-            http.send_data(number, bytes(self._unsent[:room]))
-            self._unsent = self._unsent[room:]
-            self.flush()
+    def __init__(self, call: Call, conversation: Conversation) -> None:
+        self._call = call
+        self._conversation = conversation
+
+    @property
+    def message_bytes_max(self) -> int:
+        return self._conversation.message_bytes_max
+
+    def received(self, message: bytes) -> Deferred[None] | None:
+        return self._conversation.received(message)
+
+    def ended(self, error: BaseException) -> None:
+        if isinstance(error, CallFailed) and not str(error):
+            status = self._call.headers.get(b":status", b"").decode()
+            error = CallFailed(error.status, f"status {status}")
+        self._call.abort(None if isinstance(error, CallFailed) and error.status == StatusCode.OK else error)
 
 
 class UnaryConversation:

@@ -22,6 +22,8 @@ from twisted.internet.protocol import Protocol
 from txconsul.errors import PeerMisbehaved
 from txconsul.net.interfaces import IStreamTransport
 
+#: The name of HTTP/2 within TLS.
+ALPN = b"h2"
 #: What a client sends first.
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 #: The longest payload of a frame, in both directions. Every implementation must accept it.
@@ -37,6 +39,11 @@ NUMBER_MAX = (1 << 31) - 1
 
 #: Error codes.
 NO_ERROR, PROTOCOL_ERROR, REFUSED_STREAM, CANCEL = 0, 1, 7, 8
+_ERROR_NAMES = (
+    *("NO_ERROR", "PROTOCOL_ERROR", "INTERNAL_ERROR", "FLOW_CONTROL_ERROR", "SETTINGS_TIMEOUT", "STREAM_CLOSED"),
+    *("FRAME_SIZE_ERROR", "REFUSED_STREAM", "CANCEL", "COMPRESSION_ERROR", "CONNECT_ERROR", "ENHANCE_YOUR_CALM"),
+    *("INADEQUATE_SECURITY", "HTTP_1_1_REQUIRED"),
+)
 #: Settings.
 ENABLE_PUSH, MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_HEADER_LIST_SIZE = 2, 3, 4, 6
 
@@ -58,6 +65,11 @@ _NO_HEADER_TABLE = b"\x20"
 #: Headers may start with two changes of the table's size. The limit of their size does not count these.
 _match_many_table_sizes = re.compile(rb"(?:[\x20-\x3e]|\x3f[\x80-\xff]*+[\x00-\x7f]){9}").match
 _NO_HEADERS: tuple[bytes, Mapping[str, str]] = (b"", {})
+
+
+def error_name(code: int) -> str:
+    """Return the name of an error code."""
+    return _ERROR_NAMES[code] if code < len(_ERROR_NAMES) else str(code)
 
 
 def encode_headers(headers: Iterable[tuple[str, str]]) -> bytes:
@@ -142,7 +154,7 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
         """The other side has sent everything."""
 
     @abstractmethod
-    def on_reset(self, stream: S) -> None:
+    def on_reset(self, stream: S, code: int) -> None:
         """The other side has closed a stream in both directions."""
 
     @abstractmethod
@@ -150,12 +162,15 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
         """More data may be sent on a stream; None for any stream."""
 
     @abstractmethod
-    def on_going_away(self, code: int) -> None:
-        """The other side accepts no new streams. With L{NO_ERROR}, the present ones may continue."""
+    def on_going_away(self, code: int, last_number: int) -> None:
+        """The other side accepts no new streams. With L{NO_ERROR}, those up to C{last_number} may continue."""
 
     @abstractmethod
     def on_violation(self, error: PeerMisbehaved) -> None:
         """The other side has violated the protocol. The connection is closed after this call."""
+
+    def on_ping_response(self) -> None:
+        """The other side has responded to L{send_ping}."""
 
     def postpones_frames(self) -> bool:
         """Whether the next received frames must wait. If so, the subclass calls L{dataReceived} again later."""
@@ -185,7 +200,7 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
         """The most bytes of the next L{send_data}. It may be negative."""
         return min(self._sendable, self._initial_window + stream.credit, FRAME_BYTES_MAX)
 
-    def send_data(self, stream: S, data: bytes | bytearray, *, is_last: bool = False) -> None:
+    def send_data(self, stream: S, data: bytes | bytearray | memoryview, *, is_last: bool = False) -> None:
         """Send one frame of data, for which there is L{room}."""
         self._sendable -= len(data)
         stream.credit -= len(data)
@@ -194,6 +209,10 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
     def send_reset(self, number: int, code: int) -> None:
         """Close a stream in both directions."""
         self._send_frame(_RST_STREAM, 0, number, _NUMBER.pack(code))
+
+    def send_going_away(self, code: int) -> None:
+        """Announce the end of the connection."""
+        self._send_frame(_GOAWAY, 0, 0, _GOAWAY_HEAD.pack(0 if self._is_client else NUMBER_MAX, code))
 
     def send_ping(self) -> None:
         """Make the other side send something."""
@@ -234,7 +253,7 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
         self.write_frames()
         self.transport.loseConnection()
 
-    def _send_frame(self, kind: int, flags: int, number: int, payload: bytes | bytearray) -> None:
+    def _send_frame(self, kind: int, flags: int, number: int, payload: bytes | bytearray | memoryview) -> None:
         self._frames.append(_FRAME_HEAD.pack(len(payload) << 8 | kind, flags, number) + payload)
 
     # ---- receiving ----
@@ -244,7 +263,7 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
         try:
             self._received = self._handle_frames(self._received + data)
         except (PeerMisbehaved, HPACKError, UnicodeDecodeError, struct.error) as error:
-            self._send_frame(_GOAWAY, 0, 0, _GOAWAY_HEAD.pack(0 if self._is_client else NUMBER_MAX, PROTOCOL_ERROR))
+            self.send_going_away(PROTOCOL_ERROR)
             self.on_violation(PeerMisbehaved(f"http2: {error}"))
             self.close()
         finally:
@@ -291,13 +310,16 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
             self._open_window(number, _NUMBER.unpack(payload)[0] & NUMBER_MAX)
         elif kind == _RST_STREAM:
             if number in self.streams:
-                self.on_reset(self.streams[number])
+                self.on_reset(self.streams[number], *_NUMBER.unpack(payload))
         elif kind == _GOAWAY:
-            self.on_going_away(_GOAWAY_HEAD.unpack_from(payload)[1])
+            last_number, code = _GOAWAY_HEAD.unpack_from(payload)
+            self.on_going_away(code, last_number & NUMBER_MAX)
         elif kind == _PUSH_PROMISE:
             raise PeerMisbehaved("push is not enabled")
         elif kind == _PING and not flags & _ACK:
             self._send_frame(_PING, _ACK, 0, *_PING_DATA.unpack(payload))
+        elif kind == _PING:
+            self.on_ping_response()
         elif kind == _SETTINGS and not flags & _ACK:
             self._apply_settings(dict(_SETTING.iter_unpack(payload)))
 

@@ -359,7 +359,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
             (self.host, "gRPC"), "gRPC with {peer}: {what}", peer=format_address(self._peer), what=str(error)
         )
 
-    def on_going_away(self, code: int) -> None:
+    def on_going_away(self, code: int, last_number: int) -> None:
         self._is_going_away = True
         if code != http2.NO_ERROR or not self.streams:
             self.close()
@@ -405,7 +405,7 @@ class _Connection(TimeoutMixin, HTTP2Protocol[ServerCall]):
         elif stream.ending is None:
             self._server.jobs.run(self, self._start_call, stream)
 
-    def on_reset(self, stream: ServerCall) -> None:
+    def on_reset(self, stream: ServerCall, code: int) -> None:
         self._remove_stream(stream)
 
     def _start_conversation(self, stream: ServerCall, converse: Converse) -> None:

@@ -15,10 +15,12 @@ from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.checks.peers import AGENT, TRUSTING, PeerCase, secure
-from txconsul.agent.checks.grpc import GRPCCheck, health_request, serving_status
+from txconsul.agent.checks.grpc import GRPCCheck, serving_status
 from txconsul.agent.checks.ports import H2PingCheck
-from txconsul.errors import PeerMisbehaved
-from txconsul.net.http.http2 import ALPN, HTTP2Client
+from txconsul.errors import CallLost
+from txconsul.grpc.client import Ping
+from txconsul.grpc.framing import frame_message
+from txconsul.grpc.http2 import ALPN
 from txconsul.net.tls.certificates import ANONYMOUS
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 
@@ -54,7 +56,7 @@ class Serving(Protocol):
             if isinstance(event, RequestReceived):
                 self.asked.append({bytes(name): bytes(value) for name, value in event.headers})
             elif isinstance(event, DataReceived):
-                self.bodies[event.stream_id] = event.data
+                self.bodies[event.stream_id] = self.bodies.get(event.stream_id, b"") + event.data
             elif isinstance(event, StreamEnded):
                 self.answer(event.stream_id)
         self.flush()
@@ -67,6 +69,11 @@ class Serving(Protocol):
             self.connection.send_data(stream, body, end_stream=not trailers)
         if trailers:
             self.connection.send_headers(stream, trailers, end_stream=True)
+
+
+def health_request(service: str) -> bytes:
+    """A HealthCheckRequest."""
+    return frame_message(bytes([0x0A, len(service)]) + service.encode() if service else b"")
 
 
 def served(body: bytes, status: str = "0", message: str = "") -> Answer:
@@ -160,7 +167,7 @@ class GRPCTests(PeerCase):
             ("none", "rpc error: code = NotFound desc = no such service"),
             ("page", "rpc error: code = Unimplemented desc = unexpected HTTP status code received from server: 404"),
             ("cut", f"rpc error: code = Internal desc = {unusable} the message is cut off"),
-            ("big", f"rpc error: code = Internal desc = {unusable} the message is cut off"),
+            ("big", f"rpc error: code = Internal desc = {unusable} a message is compressed"),
         ):
             result = await self.ask(f"{address}/{service}")
             self.assertEqual(result, CheckResult(status=CRITICAL, output=text))
@@ -202,32 +209,25 @@ class GRPCTests(PeerCase):
 class BytesTests(SynchronousTestCase):
     """Any bytes from a server."""
 
-    def test_request(self) -> None:
-        """A service's name may be long."""
-        self.assertEqual(health_request(""), bytes(5))
-        self.assertEqual(health_request("a" * 300)[:8], bytes([0, 0, 0, 1, 47, 0x0A, 0xAC, 2]))
-
     def test_statuses(self) -> None:
         """Unknown fields are ignored."""
-        fields = bytes([0x12, 2, 8, 5, 0x19, *range(8), 0x25, *range(4), 8, 1])
-        self.assertEqual(serving_status(bytes([0, 0, 0, 0, len(fields)]) + fields), "SERVING")
-        self.assertEqual(serving_status(bytes(5)), "UNKNOWN")
-        for bad in (b"", bytes(4), bytes([1, 0, 0, 0, 0]), bytes([0, 0, 0, 0, 1, 8]), bytes([0, 0, 0, 0, 2, 0x0B, 0])):
+        self.assertEqual(serving_status(bytes([0x12, 2, 8, 5, 0x19, *range(8), 0x25, *range(4), 8, 1])), "SERVING")
+        self.assertEqual(serving_status(b""), "UNKNOWN")
+        for bad in (bytes([8]), bytes([0x0B, 0])):
             self.assertRaises(ValueError, serving_status, bad)
 
     @given(st.binary(max_size=40))
     def test_anyMessage(self, message: bytes) -> None:
         """Any bytes are a status or a ValueError."""
-        for data in (message, bytes([0, 0, 0, 0, len(message)]) + message):
-            with contextlib.suppress(ValueError):
-                self.assertIsInstance(serving_status(data), str)
+        with contextlib.suppress(ValueError):
+            self.assertIsInstance(serving_status(message), str)
 
     @given(st.lists(st.binary(max_size=60), max_size=4), st.booleans())
     def test_anyBytes(self, pieces: list[bytes], settings: bool) -> None:
         """Whatever a server sends, the ping ends at the latest with the connection."""
-        client = HTTP2Client()
+        client = Ping()
         client.makeConnection(StringTransport())
-        found = client.ping()
+        found = client.ended
         ended: list[Any] = []
         found.addBoth(ended.append)
         if settings:
@@ -236,5 +236,4 @@ class BytesTests(SynchronousTestCase):
             client.dataReceived(piece)
         client.connectionLost()
         self.assertEqual(len(ended), 1)
-        ended[0].trap(PeerMisbehaved)
-        client.close()
+        ended[0].trap(CallLost)

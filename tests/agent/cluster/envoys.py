@@ -82,12 +82,7 @@ class Stream:
         )
         calling._saying[0] = first
         self.envoy: Envoy = calling.envoy
-        self.call = call = Call(PATH, "agent", calling.begin)
-        http: Any = call.http
-        send_headers = http.send_headers
-        http.send_headers = lambda number, headers: send_headers(
-            number, [*headers, (b"x-consul-token", secret.encode())]
-        )
+        self.call = call = Call(PATH, "agent", calling.begin, [("x-consul-token", secret)])
         call.ended.addErrback(self._on_end)
         factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
         case.cluster.client.connect(f"tcp:{agent.address}:{GRPC_PORT}", factory)

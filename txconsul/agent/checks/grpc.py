@@ -6,26 +6,25 @@ Source: Consul's documentation of gRPC checks; gRPC's "Health Checking Protocol"
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from google.protobuf.message import DecodeError
 from twisted.internet.defer import Deferred
 from twisted.internet.defer import TimeoutError as DeferredTimeout
-from twisted.internet.protocol import Factory
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.codec.protobuf import build_message, declare_messages
-from txconsul.errors import PeerMisbehaved, TxconsulError
-from txconsul.grpc.framing import PREFIX_BYTES, frame_message, status_and_message
-from txconsul.grpc.server import StatusCode
+from txconsul.errors import CallLost, PeerMisbehaved, TxconsulError
+from txconsul.grpc.client import Call, UnaryConversation
+from txconsul.grpc.framing import CallFailed, status_and_message
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.language.host_port import split_address
-from txconsul.net.dialing import LOOPBACK, CannotDial, DialTarget, TLSOptions, dial
-from txconsul.net.http.http2 import HTTP2Client, Response
+from txconsul.net.dialing import LOOPBACK, CannotDial, DialTarget, TLSOptions, dial, factory_for
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 
-PATH = b"/grpc.health.v1.Health/Check"
+PATH = "/grpc.health.v1.Health/Check"
 #: Names of gRPC's status codes.
 CODES = (
     *("OK", "Canceled", "Unknown", "InvalidArgument", "DeadlineExceeded", "NotFound", "AlreadyExists"),
@@ -56,34 +55,18 @@ class RPCFailed(TxconsulError):
         super().__init__(f"rpc error: code = {code} desc = {description}")
 
 
-def health_request(service: str) -> bytes:
+def serving_status(message: bytes) -> str:
     """
-    Encode a HealthCheckRequest, with gRPC's length prefix.
-
-    @param service: empty for the whole server.
-
-    >>> health_request("pay")
-    b'\\x00\\x00\\x00\\x00\\x05\\n\\x03pay'
-    """
-    return frame_message(build_message(_MESSAGES["HealthCheckRequest"], service=service).SerializeToString())
-
-
-def serving_status(body: bytes) -> str:
-    """
-    Decode the status from the body of a HealthCheckResponse.
+    Decode the status from a HealthCheckResponse.
 
     @raise ValueError: it is damaged.
 
-    >>> serving_status(bytes([0, 0, 0, 0, 2, 8, 1]))
+    >>> serving_status(bytes([8, 1]))
     'SERVING'
     """
-    if len(body) < PREFIX_BYTES or len(body) != PREFIX_BYTES + int.from_bytes(body[1:PREFIX_BYTES]):
-        raise ValueError("the message is cut off")
-    if body[0]:
-        raise ValueError("the message is compressed")
     response: Any = _MESSAGES["HealthCheckResponse"]()
     try:
-        response.ParseFromString(body[PREFIX_BYTES:])
+        response.ParseFromString(message)
     except DecodeError as error:
         raise ValueError(str(error) or "the message is damaged") from None
     return STATUSES[response.status] if response.status < len(STATUSES) else str(response.status)
@@ -118,59 +101,49 @@ class GRPCCheck:
         return CheckResult(status=CRITICAL, output=text)
 
     async def _run(self) -> CheckResult:
-        client = await self._connect()
+        request = build_message(_MESSAGES["HealthCheckRequest"], service=self._service)
+        question = UnaryConversation(request.SerializeToString())
+        authority = (self._tls.name("") if self._tls is not None else "") or self._address
+        metadata = [("grpc-timeout", f"{max(int(self._timeout * 1000), 1)}m")]
+        call = Call(PATH, authority, question.begin, metadata, "http" if self._tls is None else "https")
+        await self._connect(call)
         try:
-            response = await client.request(self._request_headers(), health_request(self._service))
-        except PeerMisbehaved as error:
-            raise RPCFailed("Unavailable", f"connection error: {error}") from error
-        finally:
-            client.close()
-        status = _status_of(response)
+            await call.ended
+            if question.answer is None:
+                raise ValueError("the message is cut off")
+            status = serving_status(question.answer)
+        except (TxconsulError, ValueError) as error:
+            raise _call_error(error, call.headers) from error
         if status != SERVING:
             return CheckResult(status=CRITICAL, output=f"gRPC {self._target} serving status: {status}")
         return CheckResult(status=PASSING, output=f"gRPC check {self._target}: success")
 
-    async def _connect(self) -> HTTP2Client:
+    async def _connect(self, call: Call) -> None:
         try:
             host, port = split_address(self._address)
             target = DialTarget(host or LOOPBACK, port, self._tls)
-            factory = Factory.forProtocol(HTTP2Client)
-            client: HTTP2Client = await dial(self._network, target, factory, self._timeout)
+            await dial(self._network, target, factory_for(lambda: call), self._timeout)
         except (CannotDial, ValueError) as error:
             message = f'connection error: desc = "transport: Error while dialing: {error}"'
             raise RPCFailed("Unavailable", message) from error
         except PeerMisbehaved as error:
             message = f'connection error: desc = "transport: authentication handshake failed: {error}"'
             raise RPCFailed("Unavailable", message) from error
-        return client
-
-    def _request_headers(self) -> list[tuple[bytes, bytes]]:
-        authority = (self._tls.name("") if self._tls is not None else "") or self._address
-        return [
-            (b":method", b"POST"),
-            (b":scheme", b"http" if self._tls is None else b"https"),
-            (b":path", PATH),
-            (b":authority", authority.encode()),
-            (b"te", b"trailers"),
-            (b"content-type", b"application/grpc"),
-            (b"user-agent", b"txconsul"),
-            (b"grpc-timeout", b"%dm" % max(int(self._timeout * 1000), 1)),
-        ]
 
     def stop(self) -> None:
         """See L{ICheck}."""
 
 
-def _status_of(response: Response) -> str:
-    """Return the serving status. @raise RPCFailed: the call failed, or the response is invalid."""
-    if b"grpc-status" not in response.headers:
-        status = response.headers.get(b":status", b"")
+def _call_error(error: Exception, headers: Mapping[bytes, bytes]) -> RPCFailed:
+    """Return the error of gRPC's clients for a failed call, or for an invalid response."""
+    if isinstance(error, CallLost):
+        return RPCFailed("Unavailable", f"connection error: {error}")
+    is_grpc = headers.get(b"content-type", b"").startswith(b"application/grpc")
+    if b"grpc-status" not in headers and (isinstance(error, CallFailed) or not is_grpc):
+        status = headers.get(b":status", b"")
         code = _BY_HTTP_STATUS.get(status, "Unknown")
-        raise RPCFailed(code, f"unexpected HTTP status code received from server: {status.decode('ascii', 'replace')}")
-    number, text = status_and_message(response.headers)
-    if number != StatusCode.OK:
-        raise RPCFailed(CODES[number] if number < len(CODES) else f"Code({number})", text)
-    try:
-        return serving_status(response.body)
-    except ValueError as error:
-        raise RPCFailed("Internal", f"grpc: failed to unmarshal the received message: {error}") from error
+        return RPCFailed(code, f"unexpected HTTP status code received from server: {status.decode()}")
+    if isinstance(error, CallFailed):
+        number, text = status_and_message(headers)
+        return RPCFailed(CODES[number] if number < len(CODES) else f"Code({number})", text)
+    return RPCFailed("Internal", f"grpc: failed to unmarshal the received message: {error}")

@@ -16,7 +16,7 @@ from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.errors import PeerMisbehaved
+from txconsul.errors import CallLost, PeerMisbehaved
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.language.host_port import split_address
 from txconsul.net.dialing import LOOPBACK, CannotDial, DialTarget, TLSOptions, dial
@@ -72,21 +72,19 @@ class H2PingCheck(_PortCheck):
     """An HTTP/2 server must respond to a ping."""
 
     async def _run(self) -> CheckResult:
-        from txconsul.net.http.http2 import HTTP2Client  # most agents do not need HTTP/2
+        from txconsul.grpc.client import Ping  # most agents do not need HTTP/2
 
-        factory = Factory.forProtocol(HTTP2Client)
+        factory = Factory.forProtocol(Ping)
         try:
             host, port = split_address(self._address)
             client = await dial(self._network, DialTarget(host or LOOPBACK, port, self._tls), factory, self._timeout)
         except (CannotDial, PeerMisbehaved, ValueError) as error:
             return CheckResult(status=CRITICAL, output=f"Failed to dial to {self._address}: {error}")
         try:
-            await client.ping().addTimeout(self._timeout, self._network.clock)
-        except (PeerMisbehaved, DeferredTimeout) as error:
+            await client.ended.addTimeout(self._timeout, self._network.clock)
+        except (CallLost, DeferredTimeout) as error:
             message = "context deadline exceeded" if isinstance(error, DeferredTimeout) else str(error)
             return CheckResult(status=CRITICAL, output=f"HTTP2 ping failed: {message}")
-        finally:
-            client.close()
         return CheckResult(status=PASSING, output="HTTP2 ping was successful")
 
 

@@ -27,6 +27,7 @@ from txconsul.door.method_registry import call_method
 from txconsul.endpoints.peering import exchange_secret
 from txconsul.errors import BadRequest, Unavailable
 from txconsul.grpc.client import Call
+from txconsul.grpc.http2 import ALPN
 from txconsul.grpc.metrics import GRPCClientMetrics, GRPCMetrics
 from txconsul.grpc.server import GRPCServer, Keepalive, ServerCall
 from txconsul.grpc.unary import UnaryResponse
@@ -51,7 +52,7 @@ from txconsul.state.mesh.ca import ROOTS
 RETRY_SECONDS = 5.0
 #: The most seconds for a connection attempt.
 DIAL_SECONDS = 5.0
-_HTTP2 = (b"h2",)
+_HTTP2 = (ALPN,)
 
 
 class PeerPort(StateWatcher):

@@ -11,12 +11,10 @@ from hyperframe.frame import GoAwayFrame
 from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.errors import CallLost, PeerMisbehaved
-from txconsul.grpc.client import Call, UnaryConversation
+from txconsul.errors import CallLost
+from txconsul.grpc.client import Call, Ping, UnaryConversation
 from txconsul.grpc.framing import frame_message
-from txconsul.net.http.http2 import HTTP2Client
 
-HEADERS = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/a"), (b":authority", b"b")]
 COVERS = GoAwayFrame(last_stream_id=1)
 FAILURES = (GoAwayFrame(last_stream_id=0), GoAwayFrame(last_stream_id=1, error_code=ErrorCodes.INTERNAL_ERROR))
 
@@ -39,32 +37,15 @@ def respond(client: Any, goaway: GoAwayFrame) -> None:
 class GoAwayTests(SynchronousTestCase):
     """A GOAWAY frame ends a call only if it has an error, or if the server has not accepted the call."""
 
-    def client(self) -> HTTP2Client:
-        """The client of health checks."""
-        client = HTTP2Client()
-        client.makeConnection(StringTransport())
-        return client
-
-    def test_request(self) -> None:
-        """The request of a gRPC check."""
-        for goaway in (COVERS, *FAILURES):
-            client = self.client()
-            response = client.request(HEADERS, b"")
-            respond(client, goaway)
-            if goaway is COVERS:
-                self.assertEqual(self.successResultOf(response).body, frame_message(b"yes"))
-            else:
-                self.failureResultOf(response, PeerMisbehaved)
-
     def test_ping(self) -> None:
         """The ping of an H2PING check needs no stream."""
-        client = self.client()
-        response = client.ping()
-        respond(client, GoAwayFrame(last_stream_id=0))
-        self.successResultOf(response)
+        ping = Ping()
+        ping.makeConnection(StringTransport())
+        respond(ping, GoAwayFrame(last_stream_id=0))
+        self.successResultOf(ping.ended)
 
     def test_call(self) -> None:
-        """A call to a cluster peer."""
+        """A call to a cluster peer, or of a gRPC check."""
         for goaway in (COVERS, *FAILURES):
             question = UnaryConversation(b"")
             call = Call("/a", "b", question.begin)

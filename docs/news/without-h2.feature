@@ -1,0 +1,1 @@
+txconsul no longer needs the package `h2`.
