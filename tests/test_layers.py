@@ -194,6 +194,14 @@ class LayerTests(SynchronousTestCase):
         needless = [edge for edge in listed if edge not in edges or not find_cycle({**others, edge: ""})]
         self.assertEqual(needless, [], "remove these from OWNERS")
 
+    def test_oneTLSAndOneHTTP2(self) -> None:
+        """Only C{net/tls} drives OpenSSL's handshake, and all HTTP/2 uses C{grpc/http2.py}."""
+        shaking = [module for module, path in modules().items() if ".bio_write(" in path.read_text()]
+        self.assertEqual([module for module in shaking if not module.startswith("txconsul.net.tls.")], [])
+        users = {(name.split(".")[0], module) for module, path in modules().items() for name, _ in imports(path)}
+        found = {user for user in users if user[0] in ("h2", "hyperframe", "hpack")}
+        self.assertEqual(found, {("hpack", "txconsul.grpc.http2")})
+
     def test_foldersAreSmall(self) -> None:
         """A folder with more modules gets subpackages."""
         sizes = Counter(path.parent for path in modules().values() if path.name != "__init__.py")

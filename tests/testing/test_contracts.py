@@ -102,7 +102,12 @@ class FileTests(contracts.CheckKindContract, SynchronousTestCase):
     status = PASSING
 
     def make_kind(self) -> Any:
-        return FileCheck(lambda: succeed(CheckResult(status=self.status)))
+        return FileCheck(self.run_check)
+
+    def run_check(self) -> Any:
+        if self.status != PASSING:
+            raise FileNotFoundError()
+        return succeed(CheckResult(status=PASSING))
 
     def break_server(self) -> None:
         self.status = CRITICAL

@@ -33,13 +33,13 @@ from txconsul.rpc.dialer import Peer
 from txconsul.rpc.frames import BODY_BYTES_MAX, FEATURE
 from txconsul.rpc.router import RoutableServer, Router
 from txconsul.rpc.snapshot.client import RemoteArchive
+from txconsul.rpc.snapshot.messages import SIZED_SNAPSHOTS
 from txconsul.rpc_api.bodies import TYPED_MARK, LongReplyForm, RawReply, RequestForm
 from txconsul.rpc_api.body_cache import BodyCache
 from txconsul.rpc_api.methods import CALLED, SERVED, RPCMethod
 from txconsul.rpc_api.remote_errors import HOP, error_from_message
 from txconsul.rpc_api.result_cache import PendingRead, ResultCache
 from txconsul.rpc_api.result_chunks import CHUNKS_MARK
-from txconsul.serf.server_members import SIZED_SNAPSHOTS
 from txconsul.sized_cache import Budget
 from txconsul.steps import Steps, finish
 

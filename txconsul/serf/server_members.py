@@ -27,8 +27,6 @@ READ_REPLICAS = "rr"
 FOLLOWER_READS = "fr"
 #: The feature of servers and client agents that apply rate limits and locality-aware routing in the service mesh.
 LIMITS_AND_LOCALITY = "ll"
-#: The feature of servers that save and restore snapshots without a half-close of the connection.
-SIZED_SNAPSHOTS = "ss"
 #: Longer strings cannot be 64-bit numbers.
 _DIGITS_MAX = 20
 _WORD = 1 << 63

@@ -12,16 +12,10 @@ from txconsul import CONSUL_VERSION, __version__
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.rpc import frames
+from txconsul.rpc.snapshot.messages import SIZED_SNAPSHOTS
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.server_members import (
-    FOLLOWER_READS,
-    LIMITS_AND_LOCALITY,
-    READ_REPLICAS,
-    SIZED_SNAPSHOTS,
-    build_of,
-    server_of,
-)
+from txconsul.serf.server_members import FOLLOWER_READS, LIMITS_AND_LOCALITY, READ_REPLICAS, build_of, server_of
 
 #: The oldest and the newest supported version of the protocol between agents (C{protocol}).
 PROTOCOL_MIN, PROTOCOL_MAX = 2, 3

@@ -15,6 +15,8 @@ from txconsul.codec import gomsgpack
 from txconsul.codec.msgpack_scanner import MessageScanner
 from txconsul.records.base import OMIT_WIRE, Duration, Record
 
+#: The feature of servers that save and restore snapshots without a half-close of the connection.
+SIZED_SNAPSHOTS = "ss"
 #: Maximum size of these messages: a few names, a token, an error text.
 MESSAGE_BYTES_MAX = 1 << 16
 
@@ -34,7 +36,7 @@ class SnapshotOptions(Record, frozen=True):
 
     @ivar op: an L{Op}.
     @ivar sized: the request ends after C{archive_bytes}, not with a half-close. Only for servers that announce
-        L{SIZED_SNAPSHOTS<txconsul.serf.server_members.SIZED_SNAPSHOTS>}.
+        L{SIZED_SNAPSHOTS}.
     """
 
     datacenter: str = ""

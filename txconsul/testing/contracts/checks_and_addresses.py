@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from functools import cached_property
 from unittest import SkipTest
 
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred, fail, maybeDeferred
 from twisted.python.failure import Failure
 from zope.interface.verify import verifyObject
 
@@ -68,7 +68,7 @@ class CheckKindContract(_AsksServer):
         return check
 
     async def _status(self, check: ICheck) -> str:
-        outcome = await self._wait_for(check.run(), _TIMEOUT_SECONDS + 1)
+        outcome = await self._wait_for(maybeDeferred(check.run), _TIMEOUT_SECONDS + 1)
         if isinstance(outcome, Failure):
             return CRITICAL
         assert isinstance(outcome, CheckResult), f"{outcome!r} is not a CheckResult"
@@ -112,7 +112,7 @@ class CheckKindContract(_AsksServer):
         """A run can be cancelled. After C{stop}, no connection and no timer remains."""
         check = self._make_check()
         await self._status(check)
-        running = check.run()
+        running = maybeDeferred(check.run)
         running.cancel()
         await self._wait_for(running, 0)
         check.stop()
@@ -142,7 +142,10 @@ class AddressProviderContract(_AsksServer):
         return self.make_provider()
 
     def _look_up(self) -> Deferred[object]:
-        lookup: Deferred[object] = self._provider.addresses(dict(self.settings), self._network)
+        try:
+            lookup: Deferred[object] = self._provider.addresses(dict(self.settings), self._network)
+        except Exception:  # as the agent does
+            return fail()
         return lookup
 
     def test_interface(self) -> None:

@@ -36,7 +36,7 @@ _TRAFFIC: Mapping[Link, Sequence[Traffic]] = {
 }
 #: The default size of gossip's largest packet.
 _PACKET_BYTES = 1400
-_ECHO = Factory.forProtocol(Echo)
+_ECHO: Factory[Any] = Factory.forProtocol(Echo)
 
 
 def server_context(directory: Path, node_name: str, datacenter: str, link: Link, traffic: Traffic) -> TransportContext:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import cast
+
 from OpenSSL import SSL
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IHandshakeListener, IProtocol, IReactorTime, ITransport
@@ -14,6 +16,7 @@ from txconsul.errors import Unavailable
 from txconsul.net.tls.errors import tls_error
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.transport import Creator, TLSTransport
+from txconsul.transports.context import MutualTLS
 from txconsul.transports.tls.wire import ALERT_RECORD, HANDSHAKE_RECORD, INCOMPATIBLE
 
 #: Seconds after which a connection is closed. So a certificate that has expired, or whose CA was removed, loses access.
@@ -35,12 +38,17 @@ class GossipConnection(TLSTransport):
     @ivar received_at: when the data arrived that is being delivered.
     """
 
-    def __init__(self, creator: Creator, handshakes: HandshakeQueue, clock: IReactorTime, *, is_client: bool) -> None:
-        self.established: Deferred[None] = Deferred(lambda _: hasattr(self, "transport") and self.abortConnection())
+    def __init__(self, tls: MutualTLS, handshakes: HandshakeQueue, clock: IReactorTime, *, is_client: bool) -> None:
+        self.established: Deferred[None] = Deferred(self._on_cancelled)
+        creator = cast(Creator, tls)
         super().__init__(creator, _Handshake(self.established), is_client=is_client, handshakes=handshakes)
         self.received_at = 0.0
         self._is_first_read = True
         self._clock = clock
+
+    def _on_cancelled(self, _: Deferred[None]) -> None:
+        if hasattr(self, "transport"):
+            self.abortConnection()
 
     def attach(self, protocol: IProtocol) -> None:
         """Connect a protocol, which replaces the earlier one."""
