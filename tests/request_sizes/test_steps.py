@@ -109,5 +109,5 @@ class OtherClientsTests(SynchronousTestCase):
             clients[-1].transport.write(start)
         cluster.advance(0.01)
         beside = lines()
-        self.assertLess(beside, alone + 4 * len(clients))
+        self.assertLess(beside, alone + 2 * len(clients))
         self.assertTrue(all(client.is_open for client in clients))

@@ -214,7 +214,7 @@ class SizeTests(SynchronousTestCase):
         for unknown in (0.0, 0.1):
             for seed in range(5):
                 operations = simulated(Register(), 1000, 10, Random(seed), unknown=unknown)
-                with at_most_lines(500_000):
+                with at_most_lines(250_000):
                     self.assertIsNone(check(operations, Register()))
 
     def test_planted(self) -> None:
