@@ -74,6 +74,11 @@ def run(agent: ExecAgent, *words: str, stdin: bytes = b"") -> Outcome:
 class ExecTests(SynchronousTestCase):
     """Against an agent whose pool runs commands."""
 
+    def test_exitAfterOutput(self) -> None:
+        """The exit code follows the output, also if one response lists both, where its key is the first."""
+        found = run(ExecAgent({"job": b"{}", "n1/ack": b"", "n1/exit": b"0", "n1/out/00000": b"a"}), "echo", "a")
+        self.assertEqual(found.out.decode().splitlines()[:2], ["    n1: a", "==> n1: finished with exit code 0"])
+
     def test_shown(self) -> None:
         """Each line has the node's name before it. The output has each exit status, and their number."""
         agent = ExecAgent(

@@ -196,7 +196,7 @@ class OutputPrinter:
         self._index = response.index
         new = [key for key in keys or () if isinstance(key, str) and key not in self._seen]
         self._seen.update(new)
-        for key in new:
+        for key in sorted(new, key=lambda key: key.endswith(f"/{EXIT}")):  # by its name, it precedes the output
             self._show_key(key)
         return any(key != self._directory + JOB for key in new)
 
