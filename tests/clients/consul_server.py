@@ -62,6 +62,8 @@ class Ours(RaftPeer):
 
 #: Entries of the index table that only one of the programs has.
 _OWN_INDEXES = (b"peer.~:mesh", b"mesh-topology", b"gateway-services")
+#: Fields of prepared queries that Consul 1.21 does not have, with their defaults. It ignores them in our snapshots.
+_NEWER_FIELDS = ((b"IncludeAll", False), (b"SkipLocalDatacenter", False))
 
 
 def records_of(frozen: bytes) -> list[tuple[int, bytes]]:
@@ -69,7 +71,7 @@ def records_of(frozen: bytes) -> list[tuple[int, bytes]]:
 
     def in_order(value: Any) -> Any:
         if isinstance(value, dict):
-            return {key: in_order(inner) for key, inner in sorted(value.items())}
+            return {key: in_order(inner) for key, inner in sorted(value.items()) if (key, inner) not in _NEWER_FIELDS}
         return [in_order(inner) for inner in value] if isinstance(value, list) else value
 
     def comparable(type_: int, value: Any) -> Any:

@@ -42,6 +42,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificReq
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.mesh.ca import CAConfiguration, CARequest
+from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest
 from txconsul.records.mesh.intentions import (
     IntentionMatchEntry,
     IntentionQueryCheck,
@@ -66,9 +67,11 @@ _MANAGER = Context(token="4a8f2c11-7d3e-4b6a-9c55-0e1f2a3b4c5d")
 #: Methods that Consul has by gRPC only, that its agents work out from other methods, or that only txconsul has.
 _OURS = frozenset(
     {
+        "ACL.AuthorizeAny",
         "Catalog.NameWithSuffix",
         "Catalog.ReverseLookup",
         "ConfigEntry.ResolvedExportedServices",
+        "ConfigEntry.Validate",
         "Health.Failing",
         "KVS.ApplyExpiring",
         "KVS.ApplyKeepingExpiry",
@@ -79,6 +82,8 @@ _OURS = frozenset(
         "KVS.Replications",
         "KVS.Search",
         "Operator.AgentReport",
+        "Operator.Diagnose",
+        "Operator.DismissServer",
         "Operator.Members",
         "Operator.TransferLeader",
         "Status.ReadIndex",
@@ -280,6 +285,7 @@ class ServerTests(TestCase):
         examples: dict[type[Any], Any] = {
             NodeSpecificRequest: NodeSpecificRequest(datacenter="dc1", node="n"),
             ServiceSpecificRequest: ServiceSpecificRequest(datacenter="dc1", service_name="web"),
+            IntentionUpstreamsRequest: IntentionUpstreamsRequest(datacenter="dc1", service_name="web"),
             # their server crashes without these fields
             CoordinateUpdateRequest: CoordinateUpdateRequest(datacenter="dc1", node="n", coord=ORIGIN),
             PreparedQueryRequest: PreparedQueryRequest(datacenter="dc1", op="create", query=PreparedQuery()),
