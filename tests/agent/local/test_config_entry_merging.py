@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.logger import LogLevel, capturedLogs
@@ -117,6 +118,18 @@ class AskingTests(SynchronousTestCase):
         self.successResultOf(late)
         self.entries.stopService()
         self.assertEqual(self.clock.getDelayedCalls(), [])
+
+    def test_oneJob(self) -> None:
+        """All services have one job. It fails while the query of one of them does, whatever the others get."""
+        self.entries.startService()
+        self.entries.follow(SIDECAR, "")
+        self.entries.follow(replace(SIDECAR, id="other"), "")
+        self.door.asked[0][1].errback(NoKnownServers())
+        self.door.asked[1][1].callback(ReadResponse(7, ServiceConfigResponse()))
+        self.assertEqual([job.status(0).state for job in self.entries.jobs], ["retrying"])
+        self.entries.forget(SIDECAR.id)
+        self.assertEqual([job.status(0).state for job in self.entries.jobs], ["ok"])
+        self.entries.stopService()
 
     def test_disabled(self) -> None:
         """C{enable_central_service_config = false}; and services without entries."""
