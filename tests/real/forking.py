@@ -84,9 +84,11 @@ def _server() -> socket.socket:
 
 def _serve(requests: socket.socket) -> None:
     """Fork a program for each request, until the socket is closed."""
-    import txconsul.agent.startup
-    import txconsul.agent.startup_validation
-    import txconsul.cli.commands.agent  # noqa: F401
+    import twisted.application.twist._twist  # noqa: F401
+
+    from txconsul.testing import preloaded
+
+    preloaded.load()
 
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     signal.signal(signal.SIGINT, signal.SIG_DFL)

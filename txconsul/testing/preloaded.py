@@ -155,8 +155,8 @@ def _start_background_process(listener: socket.socket, seconds: int) -> None:
 # ---- the background process ----
 
 
-def serve(descriptor: int, seconds: int) -> None:
-    """Fork a process for each command, until there was none for so many seconds."""
+def load() -> None:
+    """Prepare this process for forking agents: load all that they use."""
     import gc
 
     import twisted.internet.epollreactor  # noqa: F401
@@ -168,6 +168,11 @@ def serve(descriptor: int, seconds: int) -> None:
     _warm_up()
     gc.collect()
     gc.freeze()  # so that the collector of an agent does not copy the memory that it shares with this process
+
+
+def serve(descriptor: int, seconds: int) -> None:
+    """Fork a process for each command, until there was none for so many seconds."""
+    load()
     os.chdir("/")
     listener = socket.socket(fileno=descriptor)
     listener.settimeout(seconds)
