@@ -85,7 +85,7 @@ class Options(dict[str, object]):
         """
         if self._refused:
             return "\nRun 'twist txconsul --help' for the list of options.\n"
-        return f"{self.getSynopsis()}\n\n{defaults_text(AGENT_FLAGS)}"
+        return f"{self.getSynopsis()}\n\n{defaults_text(AGENT_FLAGS, 'Options, with one dash or two:')}"
 
     def getSynopsis(self) -> str:
         """The usage in one line."""

@@ -111,11 +111,6 @@ class Call:
         """Whether standard output is a terminal, not a file or pipe."""
         return self._stdout.isatty()
 
-    @property
-    def stale(self) -> dict[str, str]:
-        """The query parameter C{stale} if the flag C{-stale} is set; otherwise empty."""
-        return {"stale": ""} if self.flags["stale"] else {}
-
     def required_flag(self, flag: str, missing: str = "") -> str:
         """
         The value of a string flag that must be set.

@@ -33,7 +33,7 @@ def _keys(client: Client, prefix: str) -> Iterable[str]:
     """The keys with this prefix, up to the next slash."""
     from txconsul.cli.kv_requests import keys
 
-    return keys(client, prefix, "/", False)
+    return keys(client, prefix, "/")
 
 
 def _service_names(client: Client, prefix: str) -> Iterable[str]:

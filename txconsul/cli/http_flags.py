@@ -49,8 +49,13 @@ SERVER_FLAGS = (
         "stale",
         OPTIONAL_BOOL,
         "Let any server answer, not only the leader: sooner, and also while there is no leader, but perhaps with "
-        "older data. Writes are not affected.",
+        "older data.",
     ),
+)
+#: For commands that write. One that changes what it has read must not write old data back.
+SERVER_WRITE_FLAGS = (
+    DATACENTER_FLAG,
+    Flag("stale", OPTIONAL_BOOL, "Without effect: this command writes, which needs the leader.", into="unused"),
 )
 
 PARTITION_FLAG = Flag(
@@ -69,3 +74,4 @@ TENANCY_FLAGS = (
 
 #: What most commands take.
 HTTP_FLAGS = CLIENT_FLAGS + SERVER_FLAGS + TENANCY_FLAGS
+HTTP_WRITE_FLAGS = CLIENT_FLAGS + SERVER_WRITE_FLAGS + TENANCY_FLAGS

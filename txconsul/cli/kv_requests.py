@@ -35,21 +35,21 @@ def strip_slash(key: str) -> str:
     return key.removeprefix("/")
 
 
-def fetch(client: Client, key: str, stale: bool) -> Entry | None:
+def fetch(client: Client, key: str) -> Entry | None:
     """One key, or None where there is none."""
-    entries = list(_decode_entries(_read(client, key, {}, stale)))
+    entries = list(_decode_entries(_read(client, key, {})))
     return entries[0] if entries else None
 
 
-def list_entries(client: Client, prefix: str, stale: bool) -> Iterator[Entry]:
+def list_entries(client: Client, prefix: str) -> Iterator[Entry]:
     """All keys with a prefix, as they arrive."""
-    return _decode_entries(_read(client, prefix, {"recurse": ""}, stale))
+    return _decode_entries(_read(client, prefix, {"recurse": ""}))
 
 
-def keys(client: Client, prefix: str, separator: str, stale: bool) -> Iterator[str]:
+def keys(client: Client, prefix: str, separator: str) -> Iterator[str]:
     """The names of keys with a prefix, cut after the first separator behind the prefix, as they arrive."""
     params = {"keys": "", **({"separator": separator} if separator else {})}
-    return map(str, _response_items(_read(client, prefix, params, stale)))
+    return map(str, _response_items(_read(client, prefix, params)))
 
 
 def put(client: Client, key: str, value: bytes, params: Mapping[str, str], flags: int = 0, ttl: int = 0) -> bool:
@@ -111,9 +111,8 @@ def _decode_entry(fields: Mapping[str, Any]) -> Entry:
     )
 
 
-def _read(client: Client, key: str, params: Mapping[str, str], stale: bool) -> Response:
-    query = {**params, **({"stale": ""} if stale else {})}
-    return client.call("GET", key_path(key), query, allowed=(200, 404))
+def _read(client: Client, key: str, params: Mapping[str, str]) -> Response:
+    return client.call("GET", key_path(key), params, allowed=(200, 404))
 
 
 def _response_items(response: Response) -> Iterator[Any]:

@@ -25,10 +25,10 @@ class FlagTests(SynchronousTestCase):
     """What each flag sets."""
 
     def test_allOfConsuls(self) -> None:
-        """All flags of Consul's agent exist; of ours C{-transport}, and a short one that is not listed."""
+        """All flags of Consul's agent exist; of ours C{-transport} and C{-dc}. The help lists each."""
         listed = {flag.name for flag in AGENT_FLAGS if not flag.hidden}
-        self.assertEqual(listed, {*NAMES.split(), "transport"})
-        self.assertEqual({flag.name for flag in AGENT_FLAGS if flag.hidden}, {"dc"})
+        self.assertEqual(listed, {*NAMES.split(), "transport", "dc"})
+        self.assertEqual(len(listed), len(AGENT_FLAGS))
 
     def test_everyFlagSetsAKeyOfItsType(self) -> None:
         """The value of each flag has the type of its key."""

@@ -24,7 +24,7 @@ from txconsul.net.http.errors import TransportFailed
 from txconsul.watches.change_detection import ChangeDetector, Cursor, WatchUpdate
 from txconsul.watches.plan import parse
 
-LEADER = {f"GET /v1/status/leader{dc}": answer('"127.0.0.1:8300"') for dc in ("", "?dc=dc2")}
+LEADER = {f"GET /v1/status/leader{dc}": answer('"127.0.0.1:8300"') for dc in ("", "?dc=dc2&stale=")}
 
 
 class WatchTests(SynchronousTestCase):

@@ -89,7 +89,7 @@ AGENT_FLAGS: tuple[Flag, ...] = (
     ),
     Flag("config-file", LIST, "File to read, JSON or HCL by its extension. May be repeated.", into=_CONFIG_FILES),
     Flag("config-format", TEXT, "Format of all files whatever their extension: 'hcl' or 'json'."),
-    Flag("dc", OPTIONAL_STRING, "Short for -datacenter.", into="datacenter", hidden=True),
+    Flag("dc", OPTIONAL_STRING, "Short for -datacenter.", into="datacenter"),
     Flag("dev", OPTIONAL_BOOL, "Development: one server that keeps everything in memory."),
     Flag("hcl", LIST, "A piece of configuration in HCL, read after everything else. May be repeated."),
     Flag("join", LIST, "Older spelling of -retry-join. May be repeated."),

@@ -10,7 +10,7 @@ from txconsul.cli.api_client import ApiError, Client
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.commands.event import FILTER_FLAGS, agent_filters
-from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.interrupts import Interrupted, interruptible
 from txconsul.cli.sessions import ExecSession
 from txconsul.client.errors import ClientError
@@ -41,7 +41,7 @@ _BAD_EXIT = 2
     ),
     Flag("verbose", BOOL, "Show each step."),
     *CLIENT_FLAGS,
-    *SERVER_FLAGS,
+    *SERVER_WRITE_FLAGS,
 )
 def run(call: Call) -> int | None:
     """
@@ -237,7 +237,7 @@ class OutputPrinter:
 
     def _read_value(self, key: str) -> bytes | None:
         try:
-            entry = kv_requests.fetch(self._client, key, stale=False)
+            entry = kv_requests.fetch(self._client, key)
         except ApiError as error:
             self._call.print_error(f"Failed to read key '{key}': {error}")
             return None

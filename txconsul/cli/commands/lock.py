@@ -9,7 +9,7 @@ import threading
 from txconsul.children import CannotStartProgram
 from txconsul.cli.child_process import Child, exit_message, shell_words
 from txconsul.cli.command_call import Call, Failed, command, failing
-from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
 from txconsul.cli.kv_requests import strip_slash
 from txconsul.cli.locks import CommandLock, command_lock
@@ -36,7 +36,7 @@ _NOT_ACQUIRED = "Shutdown triggered or timeout during lock acquisition"
     Flag("try", DURATION, "An older name of -timeout.", into="timeout"),
     Flag("verbose", BOOL, "Show each step."),
     *CLIENT_FLAGS,
-    *SERVER_FLAGS,
+    *SERVER_WRITE_FLAGS,
 )
 def run(call: Call) -> int:
     """

@@ -7,7 +7,7 @@ import os
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.object_requests import call_api
 from txconsul.cli.files import replace_file
-from txconsul.cli.http_flags import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_WRITE_FLAGS
 from txconsul.cli.input_data import read_text
 from txconsul.language.go.flags import KEY_VALUES, STRING, Flag
 from txconsul.net.os_errors import file_error
@@ -27,7 +27,7 @@ def _write(name: str, secret: str) -> None:
     Flag("method", STRING, "Name of the auth method. Required."),
     Flag("token-sink-file", STRING, "File for the token's secret. Required."),
     Flag("type", STRING, "Type of the auth method; without effect.", hidden=True),
-    *HTTP_FLAGS,
+    *HTTP_WRITE_FLAGS,
 )
 def login(call: Call) -> None:
     """
@@ -59,7 +59,7 @@ def login(call: Call) -> None:
         raise Failed(f"Error writing token to file sink: {file_error(error, flags['token-sink-file'])}") from None
 
 
-@command(*HTTP_FLAGS)
+@command(*HTTP_WRITE_FLAGS)
 def logout(call: Call) -> None:
     """
     Usage: txconsul logout [options]

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.http_flags import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_WRITE_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import INT, KEY_VALUES, LIST, STRING, Flag
 from txconsul.language.go.strconv import atoi
@@ -109,7 +109,7 @@ _SERVICE_FLAGS = (
 )
 
 
-@command(*_SERVICE_FLAGS, *HTTP_FLAGS)
+@command(*_SERVICE_FLAGS, *HTTP_WRITE_FLAGS)
 def register(call: Call) -> None:
     """
     Usage: txconsul services register [options] [FILE...]
@@ -193,7 +193,7 @@ def _services_of_files(call: Call) -> list[dict[str, object]]:
     return definitions
 
 
-@command(Flag("id", STRING, "ID of the service, instead of files."), *HTTP_FLAGS)
+@command(Flag("id", STRING, "ID of the service, instead of files."), *HTTP_WRITE_FLAGS)
 def deregister(call: Call) -> None:
     """
     Usage: txconsul services deregister [options] [FILE...]

@@ -127,11 +127,9 @@ def follow(
 
 
 def _parameters(call: Call) -> dict[str, object]:
-    """The parameters of the watch. Token and datacenter belong to the client."""
+    """The parameters of the watch. Token, datacenter and C{-stale} belong to the client."""
     names = ("type", "key", "prefix", "service", "filter", "tag", "state", "name")
     parameters: dict[str, object] = {name: call.flags[name] for name in names if call.flags[name]}
-    if call.flags["stale"]:
-        parameters["stale"] = True
     passing = call.flags["passingonly"]
     if passing:
         try:

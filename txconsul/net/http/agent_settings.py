@@ -33,7 +33,7 @@ class ClientSettings(NamedTuple):
     @ivar prefix: the path of a reverse proxy, before the path of each request. It starts with a slash, or is empty.
     @ivar auth: user and password for HTTP's basic authentication.
     @ivar server_name: expected in the agent's certificate; empty for the host of the address.
-    @ivar params: parameters of every request: dc, ns, partition.
+    @ivar params: parameters of every request: dc, ns, partition, stale.
     """
 
     address: str = _DEFAULT_ADDRESS
@@ -108,7 +108,7 @@ def read_settings(parsed: Parsed, environment: Mapping[str, str], warn: Callable
         server_name=server_name.strip("[]"),
         # Consul stops verifying if it does not know the word; here a typing error keeps it on
         verify=_env_bool("CONSUL_HTTP_SSL_VERIFY", environment, True, warn),
-        params=tuple((key, value) for key, value in params.items() if value),
+        params=tuple(pair for pair in params.items() if pair[1]) + ((("stale", ""),) if flags.get("stale") else ()),
     )
 
 

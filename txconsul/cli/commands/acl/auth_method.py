@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.acl.format import FORMAT, META, auth_method_lines, show_all, show_auth_method
 from txconsul.cli.commands.acl.object_requests import AUTH_METHOD, changed_fields
-from txconsul.cli.http_flags import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.cli.input_data import decode_json, load_text
 from txconsul.language.go.flags import BOOL, DURATION, STRING, Flag
 
@@ -24,7 +24,7 @@ _FIELD_FLAGS = (
     Flag("kubernetes-service-account-jwt", STRING, "Token of a service account that may review other tokens."),
     FORMAT,
     META,
-    *HTTP_FLAGS,
+    *HTTP_WRITE_FLAGS,
 )
 
 
@@ -156,7 +156,7 @@ def update(call: Call) -> None:
     )
 
 
-@command(_NAME, *HTTP_FLAGS)
+@command(_NAME, *HTTP_WRITE_FLAGS)
 def delete(call: Call) -> None:
     """
     Usage: txconsul acl auth-method delete [options]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.format import FORMAT, META, binding_rule_lines, show, show_all
 from txconsul.cli.commands.acl.object_requests import BINDING_RULE, changed_fields
-from txconsul.cli.http_flags import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, Flag
 
 _ID = Flag("id", STRING, "ID of the rule; its beginning is enough. Required.")
@@ -17,7 +17,7 @@ _FIELD_FLAGS = (
     Flag("selector", STRING, "Expression over the auth method's variables: the logins that the rule is for."),
     FORMAT,
     META,
-    *HTTP_FLAGS,
+    *HTTP_WRITE_FLAGS,
 )
 
 
@@ -101,7 +101,7 @@ def update(call: Call) -> None:
     show(call, BINDING_RULE.update(client, id, fields), binding_rule_lines)
 
 
-@command(_ID, *HTTP_FLAGS)
+@command(_ID, *HTTP_WRITE_FLAGS)
 def delete(call: Call) -> None:
     """
     Usage: txconsul acl binding-rule delete [options]

@@ -6,7 +6,7 @@ from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.format import FORMAT, show, token_lines
 from txconsul.cli.commands.acl.object_requests import call_api
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.http_flags import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_WRITE_FLAGS
 from txconsul.cli.input_data import load_text, read_text, text_from
 from txconsul.codec.apipath import api_path
 from txconsul.net.os_errors import file_error, system_error
@@ -22,7 +22,7 @@ def _read_secret(call: Call, name: str) -> str:
         raise Failed(f"{error_prefix}: Failed to read file: {reason}") from None
 
 
-@command(FORMAT, *HTTP_FLAGS)
+@command(FORMAT, *HTTP_WRITE_FLAGS)
 def bootstrap(call: Call) -> None:
     """
     Usage: txconsul acl bootstrap [options] [SECRET_FILE]
@@ -45,7 +45,7 @@ def bootstrap(call: Call) -> None:
 _TYPES = ("agent", "default", "dns", "recovery", "replication", "config_file_service_registration")
 
 
-@command(*HTTP_FLAGS)
+@command(*HTTP_WRITE_FLAGS)
 def set_agent_token(call: Call) -> None:
     """
     Usage: txconsul acl set-agent-token [options] TYPE TOKEN

@@ -7,7 +7,7 @@ from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.format import FORMAT, META, policy_lines, show_all, show_policy
 from txconsul.cli.commands.acl.object_requests import POLICY, call_api, changed_fields, get_optional, id_or_name
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.http_flags import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.cli.input_data import load_text
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
@@ -21,7 +21,7 @@ _FIELD_FLAGS = (
     Flag("valid-datacenter", LIST, "Datacenter where the policy is valid; all by default. May be repeated."),
     FORMAT,
     META,
-    *HTTP_FLAGS,
+    *HTTP_WRITE_FLAGS,
 )
 
 
@@ -139,7 +139,7 @@ def update(call: Call) -> None:
     show_policy(call, POLICY.update(client, id, {**current, **changed_fields(call, changes), "ID": id}))
 
 
-@command(_ID, _NAME, *HTTP_FLAGS)
+@command(_ID, _NAME, *HTTP_WRITE_FLAGS)
 def delete(call: Call) -> None:
     """
     Usage: txconsul acl policy delete [options]

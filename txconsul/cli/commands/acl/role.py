@@ -20,7 +20,7 @@ from txconsul.cli.commands.acl.link_flags import (
 )
 from txconsul.cli.commands.acl.object_requests import POLICY, ROLE, Item, changed_fields, get_optional, id_or_name
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.http_flags import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, STRING, Flag
 
@@ -71,7 +71,7 @@ def read(call: Call) -> None:
     *POLICY_FLAGS,
     *IDENTITY_FLAGS,
     *TEMPLATE_FLAGS,
-    *HTTP_FLAGS,
+    *HTTP_WRITE_FLAGS,
 )
 def create(call: Call) -> None:
     """
@@ -107,7 +107,7 @@ def create(call: Call) -> None:
     *POLICY_FLAGS,
     *IDENTITY_FLAGS,
     *TEMPLATE_UPDATE_FLAGS,
-    *HTTP_FLAGS,
+    *HTTP_WRITE_FLAGS,
 )
 def update(call: Call) -> None:
     """
@@ -142,7 +142,7 @@ def update(call: Call) -> None:
     show(call, ROLE.update(client, id, fields), role_lines)
 
 
-@command(_ID, _NAME, *HTTP_FLAGS)
+@command(_ID, _NAME, *HTTP_WRITE_FLAGS)
 def delete(call: Call) -> None:
     """
     Usage: txconsul acl role delete [options]

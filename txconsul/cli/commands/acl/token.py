@@ -22,7 +22,7 @@ from txconsul.cli.commands.acl.link_flags import (
 )
 from txconsul.cli.commands.acl.object_requests import POLICY, ROLE, TOKEN, ACLObjectKind, Item, call_api, changed_fields
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.http_flags import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, DURATION, STRING, Flag
 
@@ -105,7 +105,7 @@ def read(call: Call) -> None:
     *ROLE_FLAGS,
     *IDENTITY_FLAGS,
     *TEMPLATE_FLAGS,
-    *HTTP_FLAGS,
+    *HTTP_WRITE_FLAGS,
 )
 def create(call: Call) -> None:
     """
@@ -151,7 +151,7 @@ def create(call: Call) -> None:
         Flag(f"merge-{what}", BOOL, "An older way to say -append-.", hidden=True)
         for what in ("policies", "roles", "service-identities", "node-identities")
     ),
-    *HTTP_FLAGS,
+    *HTTP_WRITE_FLAGS,
 )
 def update(call: Call) -> None:
     """
@@ -208,7 +208,7 @@ def _identities_after_update(call: Call, kind: str, current: list[Item] | None) 
     Flag("description", STRING, "What the new token is for; by default the old one's description."),
     FORMAT,
     *_ACCESSOR_FLAGS,
-    *HTTP_FLAGS,
+    *HTTP_WRITE_FLAGS,
 )
 def clone(call: Call) -> None:
     """
@@ -224,7 +224,7 @@ def clone(call: Call) -> None:
     show(call, call_api(client, "PUT", api_path(TOKEN.path, id, "clone"), "Error cloning token", fields), token_lines)
 
 
-@command(*_ACCESSOR_FLAGS, *HTTP_FLAGS)
+@command(*_ACCESSOR_FLAGS, *HTTP_WRITE_FLAGS)
 def delete(call: Call) -> None:
     """
     Usage: txconsul acl token delete [options]

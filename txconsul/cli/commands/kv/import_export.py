@@ -13,7 +13,7 @@ from txconsul.cli import kv_requests
 from txconsul.cli.api_client import ApiError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.files import is_seekable, temporary_file
-from txconsul.cli.http_flags import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_WRITE_FLAGS
 from txconsul.cli.input_data import open_source, source_name, source_pieces
 from txconsul.language.go.base64 import BadBase64, decode_base64
 from txconsul.language.go.flags import STRING, Flag
@@ -37,7 +37,7 @@ class ExportEntry:
     namespace: str = ""
 
 
-@command(Flag("prefix", STRING, "Prefix for every key."), *HTTP_FLAGS)
+@command(Flag("prefix", STRING, "Prefix for every key."), *HTTP_WRITE_FLAGS)
 def run(call: Call) -> None:
     """
     Usage: txconsul kv import [options] DATA

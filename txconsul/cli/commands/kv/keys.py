@@ -11,7 +11,7 @@ from txconsul.cli import kv_requests
 from txconsul.cli.api_client import ApiError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.go_error_messages import to_bytes
-from txconsul.cli.http_flags import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.cli.kv_requests import Entry
 from txconsul.language.go.flags import BOOL, DURATION, STRING, UINT, Flag
 
@@ -50,15 +50,15 @@ def get(call: Call) -> None:
     recurse, names = call.flags["recurse"], call.flags["keys"]
     if not key and not (recurse or names):
         raise Failed("Error! Missing KEY argument")
-    client, stale = call.client(), bool(call.flags["stale"])
+    client = call.client()
     with failing("Error querying Consul agent", ApiError):
         if names and not recurse:
-            call.print_lines(kv_requests.keys(client, key, call.flags["separator"], stale))
+            call.print_lines(kv_requests.keys(client, key, call.flags["separator"]))
         elif recurse:
             between = b"\n" if call.flags["detailed"] else b""
-            entries = enumerate(kv_requests.list_entries(client, key, stale))
+            entries = enumerate(kv_requests.list_entries(client, key))
             call.print_lines((between if number else b"") + _format_entry(entry, call) for number, entry in entries)
-        elif entry := kv_requests.fetch(client, key, stale):
+        elif entry := kv_requests.fetch(client, key):
             call.print(_format_entry(entry, call))
         else:
             raise Failed(f"Error! No key exists at: {key}")
@@ -102,7 +102,7 @@ def _format_details(entry: Entry, value: bytes | None) -> bytes:
     Flag("release", BOOL, "Release the lock on the key. Needs the -session that holds it."),
     Flag("session", STRING, "ID of the session for -acquire and -release."),
     Flag("ttl", DURATION, "Delete the key after this time, unless it is written again. By default, it stays."),
-    *HTTP_FLAGS,
+    *HTTP_WRITE_FLAGS,
 )
 def put(call: Call) -> None:
     """
@@ -189,7 +189,7 @@ def _key_and_value(call: Call) -> tuple[str, bytes]:
     Flag("cas", BOOL, "Delete only if the key's ModifyIndex is that of -modify-index."),
     Flag("modify-index", UINT, "The ModifyIndex for -cas."),
     Flag("recurse", BOOL, "Delete all keys with the prefix."),
-    *HTTP_FLAGS,
+    *HTTP_WRITE_FLAGS,
 )
 def delete(call: Call) -> None:
     """
@@ -249,7 +249,7 @@ def export(call: Call) -> None:
     prefix = kv_requests.strip_slash(call.rest[0] if call.rest else "")
     client = call.client()
     with failing("Error querying Consul agent", ApiError):
-        call.print_lines(_json_lines(kv_requests.list_entries(client, prefix, bool(call.flags["stale"]))))
+        call.print_lines(_json_lines(kv_requests.list_entries(client, prefix)))
 
 
 def _json_lines(entries: Iterable[Entry]) -> Iterator[str]:

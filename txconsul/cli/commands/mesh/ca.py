@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from txconsul.cli.command_call import Call, Failed, command
-from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.input_data import decode_json, read_text
 from txconsul.language.go.flags import BOOL, STRING, Flag
 from txconsul.net.os_errors import file_error
@@ -22,7 +22,7 @@ def get_config(call: Call) -> None:
       key that was configured is part of it.
     """
     client = call.client("Error initializing client: ")
-    config = client.call("GET", _PATH, call.stale, error_prefix="Error querying CA configuration").fields()
+    config = client.call("GET", _PATH, error_prefix="Error querying CA configuration").fields()
     call.print(json.dumps(config, indent="\t", ensure_ascii=False))
 
 
@@ -35,7 +35,7 @@ def get_config(call: Call) -> None:
         " connections until they have the new one.",
     ),
     *CLIENT_FLAGS,
-    *SERVER_FLAGS,
+    *SERVER_WRITE_FLAGS,
 )
 def set_config(call: Call) -> None:
     """

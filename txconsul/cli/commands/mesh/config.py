@@ -6,7 +6,7 @@ import json
 
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.http_flags import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, STRING, UINT, Flag
 
@@ -65,7 +65,7 @@ _INSECURE = "services take traffic without mutual TLS, which anybody on the netw
 @command(
     Flag("cas", BOOL, "Write only if the entry's ModifyIndex is that of -modify-index."),
     Flag("modify-index", UINT, "The ModifyIndex for -cas. 0 means that the entry must not exist."),
-    *HTTP_FLAGS,
+    *HTTP_WRITE_FLAGS,
 )
 def write(call: Call) -> None:
     """
@@ -108,7 +108,7 @@ def write(call: Call) -> None:
     Flag("kind", STRING, "Kind of the entry."),
     Flag("modify-index", UINT, "The ModifyIndex for -cas."),
     Flag("name", STRING, "Name of the entry."),
-    *HTTP_FLAGS,
+    *HTTP_WRITE_FLAGS,
 )
 def delete(call: Call) -> None:
     """

@@ -7,7 +7,7 @@ from typing import Any
 from txconsul.cli.api_client import Client
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import INT, LIST, STRING, Flag
 
@@ -19,7 +19,7 @@ from txconsul.language.go.flags import INT, LIST, STRING, Flag
     Flag("protocol", STRING, "`protocol` of the listener, which must be that of the service.", default="tcp"),
     Flag("host", LIST, "Host `name` of the requests for this service, for HTTP listeners. May be repeated."),
     *CLIENT_FLAGS,
-    *SERVER_FLAGS,
+    *SERVER_WRITE_FLAGS,
     repeats_errors=True,
     error_prefix="Failed to parse args: ",
 )

@@ -10,7 +10,7 @@ from typing import Any
 from txconsul.cli.api_client import Client
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.http_flags import HTTP_FLAGS
+from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.cli.input_data import decode_json, read_text
 from txconsul.cli.tables import table
 from txconsul.codec.apipath import api_path
@@ -132,7 +132,7 @@ def _format_local_time(time: str | None) -> str:
     Flag("file", BOOL, "The arguments are files with an intention each."),
     Flag("replace", BOOL, "Replace an intention for the same services."),
     Flag("meta", KEY_VALUES, "Metadata of the intention, as key=value. May be repeated."),
-    *HTTP_FLAGS,
+    *HTTP_WRITE_FLAGS,
 )
 def create(call: Call) -> None:
     """
@@ -219,7 +219,7 @@ def _replace_existing(client: Client, intention: Mapping[str, object]) -> bool:
     return True
 
 
-@command(*HTTP_FLAGS)
+@command(*HTTP_WRITE_FLAGS)
 def delete(call: Call) -> None:
     """
     Usage: txconsul intention delete [options] SOURCE DESTINATION

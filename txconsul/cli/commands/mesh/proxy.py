@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.mesh.sidecar_registration import SIDECAR_FLAGS, proxy_id
-from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
 from txconsul.language.host_port import split_address
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     Flag("log-level", STRING, "How much to log: trace, debug, info, warn or error.", default="info"),
     Flag("log-json", BOOL, "Write the log as JSON."),
     *CLIENT_FLAGS,
-    *SERVER_FLAGS,
+    *SERVER_WRITE_FLAGS,
 )
 def run(call: Call) -> int:
     """

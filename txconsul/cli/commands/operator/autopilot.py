@@ -6,10 +6,10 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from txconsul.cli.api_client import Client, Params
+from txconsul.cli.api_client import Client
 from txconsul.cli.command_call import Call, command
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.language.duration import format_duration
 from txconsul.language.go.flags import OPTIONAL_BOOL, OPTIONAL_DURATION, OPTIONAL_STRING, OPTIONAL_UINT, STRING, Flag
 
@@ -28,13 +28,13 @@ _SETTINGS = (
 _QUOTED = frozenset({"RedundancyZoneTag", "UpgradeVersionTag"})
 
 
-def _fetch_config(client: Client, params: Params) -> dict[str, object]:
+def _fetch_config(client: Client) -> dict[str, object]:
     """
     Autopilot's settings, as in the API.
 
     @raise Failed: the request fails.
     """
-    return client.call("GET", _PATH, params, error_prefix="Error querying Autopilot configuration").fields()
+    return client.call("GET", _PATH, error_prefix="Error querying Autopilot configuration").fields()
 
 
 @command(*CLIENT_FLAGS, *SERVER_FLAGS)
@@ -44,7 +44,7 @@ def get_config(call: Call) -> None:
 
       Shows autopilot's settings: how the leader adds and removes servers.
     """
-    config = _fetch_config(call.client("Error initializing client: "), call.stale)
+    config = _fetch_config(call.client("Error initializing client: "))
     for name in _SETTINGS:
         value = config.get(name, "")
         if name in _QUOTED:
@@ -75,7 +75,7 @@ _DURATIONS = frozenset({"last-contact-threshold", "server-stabilization-time"})
     Flag("disable-upgrade-migration", OPTIONAL_BOOL, "Stored, but without effect. Only Consul Enterprise uses it."),
     Flag("upgrade-version-tag", OPTIONAL_STRING, "Stored, but without effect. Only Consul Enterprise uses it."),
     *CLIENT_FLAGS,
-    *SERVER_FLAGS,
+    *SERVER_WRITE_FLAGS,
 )
 def set_config(call: Call) -> int:
     """
@@ -86,7 +86,7 @@ def set_config(call: Call) -> int:
       at the same time.
     """
     client = call.client("Error initializing client: ")
-    config = _fetch_config(client, {})
+    config = _fetch_config(client)
     for flag, name in _FIELDS.items():
         value = call.flags[flag]
         if value is not None:
@@ -128,9 +128,7 @@ def state(call: Call) -> None:
       Shows the health of each server, and how many servers may fail.
     """
     client = call.client("Error initializing client: ")
-    state = client.call(
-        "GET", "/v1/operator/autopilot/state", call.stale, error_prefix="Error querying Autopilot state"
-    ).fields()
+    state = client.call("GET", "/v1/operator/autopilot/state", error_prefix="Error querying Autopilot state").fields()
     if call.wants_json():
         call.print(json.dumps(state, indent=4, ensure_ascii=False))
     else:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from txconsul.cli.api_client import ApiError
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.tables import table
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, Flag
@@ -59,9 +59,7 @@ def list_peers(call: Call) -> None:
     """
     client = call.client("Error initializing client: ")
     error_prefix = "Error getting peers: Failed to retrieve raft configuration"
-    configuration = client.call(
-        "GET", "/v1/operator/raft/configuration", call.stale, error_prefix=error_prefix
-    ).fields()
+    configuration = client.call("GET", "/v1/operator/raft/configuration", error_prefix=error_prefix).fields()
     call.print(peers_table(configuration))
 
 
@@ -69,7 +67,7 @@ def list_peers(call: Call) -> None:
     Flag("address", STRING, "Address of the server, IP:port."),
     Flag("id", STRING, "ID of the server."),
     *CLIENT_FLAGS,
-    *SERVER_FLAGS,
+    *SERVER_WRITE_FLAGS,
 )
 def remove_peer(call: Call) -> None:
     """
@@ -93,7 +91,7 @@ def remove_peer(call: Call) -> None:
 _FAILED = "Error transfering leadership: Failed to transfer leadership"
 
 
-@command(Flag("id", STRING, "ID of the new leader."), *CLIENT_FLAGS, *SERVER_FLAGS)
+@command(Flag("id", STRING, "ID of the new leader."), *CLIENT_FLAGS, *SERVER_WRITE_FLAGS)
 def transfer_leader(call: Call) -> None:
     """
     Usage: txconsul operator raft transfer-leader [options]

@@ -12,7 +12,7 @@ from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.snapshot.file import file_argument, verify_snapshot
 from txconsul.cli.files import replace_file, sync_folder
 from txconsul.cli.go_error_messages import go_quoted
-from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.language.go.flags import OPTIONAL_STRING, Flag
 from txconsul.net.os_errors import file_error, system_error
 from txconsul.system.files import sync
@@ -51,7 +51,7 @@ def save(call: Call) -> None:
     name = _file_name(client, file, (call.flags["append-filename"] or "").split(","))
     unverified = name + ".unverified"
     try:
-        response = client.call("GET", "/v1/snapshot", call.stale, error_prefix="Error saving snapshot")
+        response = client.call("GET", "/v1/snapshot", error_prefix="Error saving snapshot")
         _write(response, unverified)
         expiring = verify_snapshot(unverified)
         _rename_durably(unverified, name)
@@ -129,7 +129,7 @@ def _list_field(value: object, key: str) -> list[dict[str, object]]:
     return [item for item in items if isinstance(item, dict)] if isinstance(items, list) else []
 
 
-@command(*CLIENT_FLAGS, *SERVER_FLAGS)
+@command(*CLIENT_FLAGS, *SERVER_WRITE_FLAGS)
 def restore(call: Call) -> None:
     """
     Usage: txconsul snapshot restore [options] FILE

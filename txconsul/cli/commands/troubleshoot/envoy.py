@@ -23,7 +23,7 @@ _FLAGS = (
         "ENVOY_ADMIN_ENDPOINT says.",
     ),
     # Consul accepts these, but no agent is asked.
-    *(flag._replace(hidden=True) for flag in (*CLIENT_FLAGS, *SERVER_FLAGS)),
+    *(flag._replace(usage="Without effect.", hidden=True) for flag in (*CLIENT_FLAGS, *SERVER_FLAGS)),
 )
 
 

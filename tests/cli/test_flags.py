@@ -1,0 +1,239 @@
+"""Each flag of each command changes its requests or its output, or its help says that it has no effect."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+import time
+from contextlib import chdir
+from importlib import import_module
+from io import BytesIO
+from pathlib import Path
+from string import Template
+from types import SimpleNamespace
+
+from cryptography import x509
+from cryptography.hazmat.primitives import serialization
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.cli.invoking import answer, invoke
+from txconsul.cli.api_client import Client, Response
+from txconsul.cli.command_table import COMMANDS
+from txconsul.cli.commands import debug, watch
+from txconsul.cli.commands import exec as remote_exec
+from txconsul.cli.commands.mesh.firewall import Firewall
+from txconsul.cli.commands.troubleshoot import ports
+from txconsul.cli.dispatch import command_function, dispatch
+from txconsul.cli.http_flags import HTTP_FLAGS
+from txconsul.testing import MemoryCluster
+
+#: The flags of the agent are settings; see tests/agent/configuration/test_flags.py.
+FLAGS = {name: command_function(row).flags for name, row in COMMANDS.items() if row.target and name != ("agent",)}
+WITHOUT_EFFECT = re.compile("[Ww]ithout effect|no effect|which is the default|Not available")
+#: These need a process or a data directory, so their own modules test the effects. Here they must only read each flag.
+NOT_RUN = {("connect", "proxy"), ("lock",), ("operator", "raft", "recover")}
+VALUES = {"stale": "true", "token-file": "../token"}
+FILES = {
+    "agent.conf": '{"data_dir": "data", "bind_addr": "127.0.0.1"}',
+    "ca.json": '{"Provider": "consul"}',
+    "entry.json": '{"Kind": "service-defaults", "Name": "web"}',
+    "intention.json": '{"SourceName": "a", "DestinationName": "b", "Action": "allow"}',
+    "keys.json": '[{"key": "a", "value": "YQ=="}]',
+    "templated.json": '{"TemplatedPolicy": {"builtin/service": [{"Name": "web"}]}}',
+    "token": "secret",
+}
+#: A command ends at these requests, because they take time or are for Envoy.
+LAST_REQUESTS = ("/v1/agent/monitor", "/v1/event/fire/_rexec", "/config_dump")
+REQUESTS_MAX = 12
+#: The response to a write: the fields that commands show.
+WRITTEN = dict.fromkeys(["ID", "AccessorID", "SecretID", "PeeringToken", "Description", "Selector", "Rules"], "x")
+WRITTEN |= {"Success": True, "CreateIndex": 1, "ModifyIndex": 1, "Hash": "", "Local": False}
+WRITTEN |= dict.fromkeys(["Name", "Type", "AuthMethod", "BindType", "BindName"], "x")
+WRITTEN |= {"CreateTime": "2020-01-01T00:00:00Z", "Config": {}}
+
+
+def examples():
+    """Yield the name of the command and the arguments for each example."""
+    for line in Path(__file__).with_name("flag_examples.txt").read_text().splitlines():
+        if not line.startswith("#"):
+            words = shlex.split(line)
+            name = max((name for name in FLAGS if tuple(words[: len(name)]) == name), key=len)
+            yield name, words[len(name) :]
+
+
+def name_of(word):
+    return word[1:].partition("=")[0] if word.startswith("-") else ""
+
+
+def content_of(path):
+    """What a file has, without random numbers and times."""
+    if path.is_dir() or path.name.endswith((".gz", "-key.pem")):
+        return None
+    if path.suffix != ".pem":
+        return path.read_bytes()
+    certificate = x509.load_pem_x509_certificate(path.read_bytes())
+    extensions = [repr(one.value) for one in certificate.extensions if "KeyIdentifier" not in repr(one.value)]
+    days = (certificate.not_valid_after_utc - certificate.not_valid_before_utc).days
+    return re.sub(r"\d{9,}", "", str(certificate.subject)), days, extensions
+
+
+class Finished(BaseException):
+    """The command has done all that the test looks at."""
+
+
+class FlagTests(SynchronousTestCase):
+    """Reads get the responses of a server in memory. Writes are only recorded, so that its state stays the same."""
+
+    def setUp(self):
+        self.directory = Path(self.mktemp()).resolve()
+        (self.directory / "authorities").mkdir(parents=True)
+        self.enterContext(chdir(self.directory))
+        acl = {"enabled": True, "default_policy": "allow", "tokens": {"initial_management": "root"}}
+        settings = {"acl": acl, "encrypt": "A" * 43 + "=", "ports": {"grpc": 8502}}
+        self.cluster = self.enterContext(MemoryCluster(configuration=settings))
+        self.responses, self.effects = {}, []
+        self.write_files()
+        self.ids = self.write_state()
+        self.patch(remote_exec, "time", SimpleNamespace(sleep=self.effects.append, monotonic=time.monotonic))
+        self.patch(debug, "capture_streams", lambda call, plan, wait: self.finish(plan))
+        self.patch(os, "execvpe", lambda program, *_: self.finish(program))
+        self.patch(watch, "sleep", self.effects.append)
+        self.patch(watch, "run_child", lambda words, *_: self.finish(words))
+        self.patch(Firewall, "apply", lambda firewall, rules: self.finish((vars(firewall), rules)))
+        self.patch(ports, "_is_open", lambda host, port: False)
+
+    def write_files(self):
+        invoke("tls", "ca", "create")
+        shutil.copy("consul-agent-ca.pem", "authorities")
+        key = x509.load_pem_x509_certificate(Path("consul-agent-ca.pem").read_bytes()).public_key()
+        pem = key.public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
+        self.jwt = {"JWTValidationPubKeys": [pem.decode()], "JWTSupportedAlgs": ["ES256"]}
+        for name, text in {**FILES, "jwt.json": json.dumps(self.jwt)}.items():
+            Path(name).write_text(text)
+
+    def write_state(self):
+        """Write what the examples read, and return the IDs."""
+
+        def put(path, body, method="PUT"):
+            response = self.ask(method, f"/v1/{path}", body)
+            self.assertEqual(response.status, 200, response.text)
+            return response.json() if response.body else None
+
+        linked = {"Policies": [{"Name": "global-management"}], "ServiceIdentities": [{"ServiceName": "old"}]}
+        linked |= {"NodeIdentities": [{"NodeName": "old", "Datacenter": "dc1"}], "Description": "old"}
+        put("acl/auth-method", {"Name": "ci", "Type": "jwt", "Config": self.jwt, "Description": "old"})
+        put("acl/role", {"Name": "old"})
+        rule = {"AuthMethod": "ci", "BindType": "service", "BindName": "old", "Description": "old"}
+        ids = {
+            "policy": put("acl/policy", {"Name": "shop", "Description": "old"})["ID"],
+            "role": put("acl/role", {"Name": "shop", **linked})["ID"],
+            "rule": put("acl/binding-rule", rule)["ID"],
+            "token": put("acl/token", {"Roles": [{"Name": "old"}], **linked})["AccessorID"],
+        }
+        sidecar = {"SidecarService": {"Proxy": {"Config": {"envoy_prometheus_bind_addr": "127.0.0.1:9"}}}}
+        put("agent/service/register", {"Name": "web", "Port": 80, "Tags": ["t"], "Connect": sidecar})
+        put("agent/service/register", {"Name": "edge", "Port": 81, "Kind": "mesh-gateway"})
+        put("config", FILES["entry.json"])
+        put("connect/intentions", {"SourceName": "web", "DestinationName": "db", "Action": "allow"}, "POST")
+        put("peering/token", {"PeerName": "east", "ServerExternalAddresses": ["10.0.0.9:8503"]}, "POST")
+        exported = [{"Name": "db", "Consumers": [{"Peer": "east"}]}]
+        put("config", {"Kind": "exported-services", "Name": "default", "Services": exported})
+        for key in ("a/b", "c"):
+            put(f"kv/{key}", "1")
+        self.cluster.advance(15)
+        Path("snapshot").write_bytes(self.ask("GET", "/v1/snapshot").body)
+        return ids
+
+    def ask(self, method, target, body=b""):
+        return self.cluster["server1"].ask(method, target, body, {"X-Consul-Token": "root"})
+
+    def finish(self, effect):
+        self.effects.append(effect)
+        raise Finished
+
+    def connect(self, settings):
+        return Client(settings, lambda request: self.respond(settings, request))
+
+    def respond(self, settings, request):
+        body = request.body if isinstance(request.body, bytes) else b""
+        self.effects.append((settings._replace(params=()), request.method, request.target, body))
+        if request.target.startswith(LAST_REQUESTS) or len(self.effects) > REQUESTS_MAX:
+            raise Finished
+        if request.method == "GET" or "/preview/" in request.target:
+            target = re.sub(r"(dc|ns|partition)=other&?|(?<=index=)\d+", "", request.target)
+            if target not in self.responses:
+                self.responses[target] = self.ask(request.method, target, body)
+            found = self.responses[target]
+            return Response(found.status, found.headers, BytesIO(found.body))
+        has_fields = re.match("/v1/(acl|peering|session|event|operator/raft)/", request.target)
+        return answer(json.dumps(WRITTEN if has_fields else True))
+
+    def outcome(self, name, arguments):
+        """Run a command in an empty directory. Return its exit status, output, requests, other effects and files."""
+        words = [*name, *(Template(word).substitute(self.ids) for word in arguments)]
+        out, err, directory = BytesIO(), BytesIO(), self.directory / "run"
+        self.effects.clear()
+        directory.mkdir()
+        with chdir(directory):
+            try:
+                status = dispatch(words, {}, BytesIO(), out, err, self.connect)
+            except Finished:
+                status = 0
+        files = {path.name: content_of(path) for path in directory.rglob("*")}
+        shutil.rmtree(directory)
+        return status, out.getvalue(), re.sub(rb"[-\dT:.]+Z ", b"", err.getvalue()), list(self.effects), files
+
+    def test_eachHasEffect(self):
+        """An example without one of its flags does something else, and so does one with a flag for HTTP."""
+        wrong, seen = [], set()
+        for name, arguments in examples():
+            whole = self.outcome(name, arguments)
+            if whole[0] == 1 or whole != self.outcome(name, arguments):
+                wrong.append(f"{' '.join((*name, *arguments))}: fails or varies: {whole[2][:200]!r}")
+                continue
+            changes = {word: [other for other in arguments if other != word] for word in arguments if name_of(word)}
+            if name not in seen:
+                seen.add(name)
+                for flag in filter(HTTP_FLAGS.__contains__, FLAGS[name]):
+                    word = f"-{flag.name}={VALUES.get(flag.name, 'other')}"
+                    changes[word] = [word, *arguments]
+            wrong += [f"{' '.join(name)} {word}" for word in changes if self.outcome(name, changes[word]) == whole]
+        self.assertFalse(wrong, "\n" + "\n".join(wrong))
+
+    def test_stale(self):
+        """With C{-stale}, a command that reads works without a leader. One that writes never reads stale data."""
+        self.cluster.add().start()
+        self.cluster.advance(30)
+        self.cluster["server2"].kill()
+        self.cluster.until(lambda: self.cluster.leader() is None)
+        wrong = []
+        for name, arguments in examples():
+            if flag := next((flag for flag in FLAGS[name] if flag.name == "stale"), None):
+                reads = flag in HTTP_FLAGS
+                status, _, error, effects, _ = self.outcome(name, ["-stale", *arguments])
+                if (status == 1 and reads) or ("stale=" in str(effects)) != reads:
+                    wrong.append(f"{' '.join((*name, *arguments))}: {error}")
+        self.assertFalse(wrong, "\n" + "\n".join(wrong))
+
+
+class ExampleTests(SynchronousTestCase):
+    def test_allFlags(self):
+        """A new command or flag needs an example, unless its help says that it has no effect."""
+        used = {name: set() for name in FLAGS}
+        for name, arguments in examples():
+            used[name] |= {*map(name_of, arguments), *(flag.name for flag in HTTP_FLAGS)}
+        for name in NOT_RUN:
+            source = Path(import_module(COMMANDS[name].target.partition(":")[0], "txconsul.cli").__file__).read_text()
+            read = re.findall(r'(?:flags\[|required_flag\()"([\w-]+)"', source) + re.findall("print_(verbose)", source)
+            used[name] = {flag.name for flag in FLAGS[name] if flag.key in read or flag in HTTP_FLAGS}
+        used["connect", "proxy"] |= {"sidecar-for", "proxy-id"}  # the code for Envoy reads them
+        missing = [
+            f"{' '.join(name)} -{flag.name}"
+            for name, flags in FLAGS.items()
+            for flag in flags
+            if flag.name not in used[name] and not WITHOUT_EFFECT.search(flag.usage)
+        ]
+        self.assertEqual(missing, [])
