@@ -6,6 +6,7 @@ import json
 import socket
 import ssl
 
+from tests.mesh.envoy_json import envoy_address
 from tests.mesh.harness import Address, MeshTestCase, Response, certificate_files, examples, new_address
 
 
@@ -149,11 +150,6 @@ class BootstrapTests(MeshTestCase):
         outcome = self.cluster.agent.command(*words[1:])
         self.assertEqual((outcome.err, outcome.out.decode()), ("", output))
         self.assertEventually(listener.send, b"db: hello")
-
-
-def envoy_address(address: Address) -> dict[str, object]:
-    """Envoy's C{Address}."""
-    return {"socket_address": {"address": address.host, "port_value": address.port}}
 
 
 TEMPLATE = """{

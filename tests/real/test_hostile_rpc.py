@@ -15,6 +15,7 @@ from contextlib import ExitStack, contextmanager
 from random import Random
 
 from tests.real.process import DEADLINE_SECONDS, ProcessTestCase
+from tests.yamux.framing import data, frame
 from txconsul.codec.gomsgpack import pack
 from txconsul.rpc.call import REQUEST_BYTES_MAX, RPCRequestReader, request
 
@@ -24,16 +25,6 @@ WINDOW = 256 * 1024
 #: VmHWM may grow by this much. Unfinished requests up to the limit of 64 MiB take about 145 MiB.
 GROWTH_MAX = 180 * MIB
 SYN, ACK = 1, 2
-
-
-def frame(kind: int, flags: int, id: int, length: int, payload: bytes = b"") -> bytes:
-    """One frame of yamux."""
-    return struct.pack(">BBHII", 0, kind, flags, id, length) + payload
-
-
-def data(id: int, payload: bytes, flags: int = 0) -> bytes:
-    """A frame of data."""
-    return frame(0, flags, id, len(payload), payload)
 
 
 PING = request(1, "Status.Ping", b"\x80")

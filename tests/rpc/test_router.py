@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
 from random import Random
-from typing import NamedTuple
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.rpc.linked import Known
 from txconsul.errors import DatacenterUnreachable, NoKnownServers, NoPathToDatacenter
 from txconsul.rpc.router import (
     REBALANCE_JITTER_SECONDS,
@@ -21,22 +20,11 @@ from txconsul.rpc.router import (
 )
 from txconsul.serf.server_members import FOLLOWER_READS
 
-
-class One(NamedTuple):
-    """A server."""
-
-    name: str
-    address: str
-    datacenter: str = "dc1"
-    read_replica: bool = False
-    flags: Mapping[str, int] = {}
+A, B, C = (Known(name, f"10.0.0.{number}:8300") for number, name in enumerate("abc", 1))
+FAR, FARTHER = Known("x.dc2", "10.2.0.1:8300", "dc2"), Known("y.dc2", "10.2.0.2:8300", "dc2")
 
 
-A, B, C = (One(name, f"10.0.0.{number}:8300") for number, name in enumerate("abc", 1))
-FAR, FARTHER = One("x.dc2", "10.2.0.1:8300", "dc2"), One("y.dc2", "10.2.0.2:8300", "dc2")
-
-
-def knowing(*servers: One, seed: int = 1, own: tuple[str, ...] = ()) -> Router:
+def knowing(*servers: Known, seed: int = 1, own: tuple[str, ...] = ()) -> Router:
     """Return a router with servers of its datacenter, at time 0."""
     router = Router("dc1", Random(seed), own)
     for one in servers:
@@ -72,7 +60,7 @@ class LocalTests(SynchronousTestCase):
         """A server with a new address keeps its place, and is only found by the new address."""
         router = knowing(A, B)
         order = [one.name for one in router.locals()]
-        moved = One("a", "10.0.0.9:8300")
+        moved = Known("a", "10.0.0.9:8300")
         router.lan_changed(moved, True, 1.0)
         self.assertEqual([one.name for one in router.locals()], order)
         self.assertIsNone(router.at(A.address))
@@ -84,7 +72,7 @@ class LocalTests(SynchronousTestCase):
     def test_addressTakenOver(self) -> None:
         """A server that takes over another's address stays when the other one is removed."""
         router = knowing(A)
-        heir = One("h", A.address)
+        heir = Known("h", A.address)
         router.lan_changed(heir, True, 1.0)
         router.lan_changed(A, False, 2.0)
         self.assertIs(router.at(A.address), heir)
@@ -133,7 +121,7 @@ class DistantTests(SynchronousTestCase):
     def test_distance(self) -> None:
         """The nearest datacenter is first, by the median of its servers; those without a distance are last, by name."""
         seconds = {"a": 9.0, "x.dc2": 0.3, "y.dc2": 0.5, "z.dc3": 0.4}
-        servers = [A, FAR, FARTHER, One("z.dc3", "10.3.0.1:8300", "dc3"), One("q.dc0", "10.4.0.1:8300", "dc0")]
+        servers = [A, FAR, FARTHER, Known("z.dc3", "10.3.0.1:8300", "dc3"), Known("q.dc0", "10.4.0.1:8300", "dc0")]
         found = by_distance(servers, "dc1", lambda one: seconds.get(one.name, float("inf")))
         self.assertEqual(found, ["dc1", "dc3", "dc2", "dc0"])
 
@@ -141,7 +129,7 @@ class DistantTests(SynchronousTestCase):
 class ReplicaTests(SynchronousTestCase):
     """Read replicas get only reads."""
 
-    replica = One("r", "10.0.0.9:8300", read_replica=True, flags={FOLLOWER_READS: 1})
+    replica = Known("r", "10.0.0.9:8300", read_replica=True, flags={FOLLOWER_READS: 1})
 
     def test_choice(self) -> None:
         """Writes go to voters, stale reads to any server, and other reads to the replica."""

@@ -7,16 +7,11 @@ from typing import Any
 from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.testing import MemoryAgent, MemoryCluster, Response
+from tests.agent.cluster.secured import ROOT, ask
+from txconsul.testing import MemoryAgent, MemoryCluster
 
-ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
 #: Agents keep for so many seconds what they know of a token (C{acl.token_ttl}).
 TOKEN_SECONDS = 30
-
-
-def ask(agent: MemoryAgent, method: str, path: str, body: Any = b"", secret: str = ROOT) -> Response:
-    """A request with a token."""
-    return agent.ask(method, f"/v1/{path}", body, {"X-Consul-Token": secret})
 
 
 class AccessTests(SynchronousTestCase):
