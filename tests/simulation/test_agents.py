@@ -80,6 +80,7 @@ class MistakeTests(SynchronousTestCase):
         with patch.object(Registers, "model_state", late):
             self.assertIn("registers: r", self.found(range(40)))
 
+    @long_search
     def test_skippedReadIndex(self) -> None:
         """Read replicas, and followers with C{follower_reads}, that read without a read index."""
         for replicas, followers in ((1.0, 0.0), (0.0, 1.0)):

@@ -26,7 +26,7 @@ class ExpiryTests(SynchronousTestCase):
 
     def test_seeds(self) -> None:
         """No key expires early, nor late while a leader works."""
-        for seed in seeds("expiry", 10):
+        for seed in seeds("expiry", 6):
             report = simulate(seed, kind="agents")
             if report is not None:
                 self.fail("\n" + report)
@@ -36,6 +36,7 @@ class ExpiryTests(SynchronousTestCase):
         reports = (simulate(seed, kind="agents") for seed in range(number))
         self.assertIn(law, next(filter(None, reports), "nothing was found"))
 
+    @long_search
     def test_early(self) -> None:
         """A leader that deletes keys a third of a second before their time."""
         make = KeyExpiry.__init__

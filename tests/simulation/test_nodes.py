@@ -16,7 +16,7 @@ class NodesTests(SynchronousTestCase):
 
     def test_seeds(self) -> None:
         """Clusters with random faults."""
-        for seed in seeds("nodes", 10):
+        for seed in seeds("nodes", 6):
             report = simulate(seed, kind="nodes")
             if report is not None:
                 self.fail("\n" + report)

@@ -2,7 +2,7 @@
 Makes this process's Python look like that of Windows to txconsul's modules. It is Linux all the same: the standard
 library and Twisted keep their calls, and the functions of kernel32 are imitated with process groups.
 
-C{python -m tests.cli.windows.imitation CODE ARGUMENTS...} runs Python code so. With the variable C{NO_CONSOLE},
+C{python imitation.py CODE ARGUMENTS...} runs Python code so. With the variable C{NO_CONSOLE},
 Ctrl-Break cannot be sent. The file that C{GUARD_FILE} names is created once a job would be killed with this process.
 """
 

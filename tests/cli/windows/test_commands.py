@@ -14,12 +14,13 @@ from unittest.mock import patch
 
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
+from tests.cli.windows import imitation
 from tests.cli.windows.imitation import BREAK
 from tests.real.process import DEADLINE_SECONDS, ROOT, Process, ProcessTestCase, environment, fetch, until
 from txconsul.cli import files, main
 from txconsul.net.os_errors import system_error
 
-_PYTHON = (sys.executable, "-m", "tests.cli.windows.imitation")
+_PYTHON = (sys.executable, imitation.__file__)
 _COMMAND = (*_PYTHON, "from txconsul.__main__ import run; sys.exit(run())")
 _NEEDS = "does not run on Windows: it needs Linux, macOS or WSL.\n"
 
