@@ -10,9 +10,13 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors
-from txconsul.swim.lzw import BadCompression, compress, decompress
+from txconsul.swim.lzw import BadCompression, compress, decompress_in_pieces
 
 ENOUGH = 1 << 24
+
+
+def decompress(data, bytes_max):
+    return b"".join(decompress_in_pieces(data, bytes_max))
 
 
 class LzwTests(SynchronousTestCase):

@@ -25,8 +25,6 @@ SEGMENT_MAGIC = b"txcraft\n"
 BATCH_MAGIC = b"\xb7tXb"
 #: The first batch starts here, so that later writes never touch the header's sector (4096 is the largest in use).
 BATCHES_FROM = 4096
-#: Positions and lengths within a segment are 32-bit numbers.
-BATCH_BYTES_MAX = 2**32 - 1
 
 #: magic, version, sequence, salt, number of the first batch, end of the previous segment.
 _SEGMENT = Struct("<8sIQ8sQQ")

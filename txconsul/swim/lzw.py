@@ -83,18 +83,13 @@ def compress_in_pieces(data: bytes) -> Iterator[bytes]:
     yield bytes(out)
 
 
-def decompress(data: bytes | memoryview, bytes_max: int) -> bytes:
+def decompress_in_pieces(data: bytes | memoryview, bytes_max: int) -> Iterator[bytes]:
     """
-    Decompress. Data after the end code is ignored.
+    Decompress, and yield the result in pieces. Data after the end code is ignored.
 
     @param bytes_max: larger output is refused before it takes memory.
     @raise BadCompression: the data ends early, uses an undefined code, or is too large.
     """
-    return b"".join(decompress_in_pieces(data, bytes_max))
-
-
-def decompress_in_pieces(data: bytes | memoryview, bytes_max: int) -> Iterator[bytes]:
-    """Decompress C{data} like L{decompress}, and yield the result in pieces."""
     table: list[bytes] = [*_LITERALS, b"", b""]
     pieces: list[bytes] = []
     total = 0
