@@ -11,7 +11,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import invoke
-from txconsul.cli.api_client import Client, Request, Response
+from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.testing import MemoryCluster
 
@@ -25,14 +25,14 @@ class Shell:
     def __init__(self) -> None:
         self._cluster = MemoryCluster().start()
 
-    def connect(self, settings: ClientSettings) -> Client:
+    def connect(self, settings: ClientSettings) -> APIClient:
         """See L{tests.cli.invoking.Agent}."""
-        return Client(settings, self._exchange)
+        return APIClient(settings, self._exchange)
 
-    def _exchange(self, request: Request) -> Response:
+    def _exchange(self, request: APIRequest) -> APIResponse:
         assert request.body is None or isinstance(request.body, bytes)
         found = self._cluster["server1"].ask(request.method, request.target, request.body or b"")
-        return Response(
+        return APIResponse(
             found.status, {name.lower(): value for name, value in found.headers.items()}, BytesIO(found.body)
         )
 

@@ -7,7 +7,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.cli.api_client import ApiError, Client
+from txconsul.cli.api_client import APIClient, ApiError
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -56,7 +56,7 @@ class ServedTestCase(SynchronousTestCase):
         self.addCleanup(server.shutdown)
         return server
 
-    def failure(self, client: Client, path: str = "/v1/x") -> str:
+    def failure(self, client: APIClient, path: str = "/v1/x") -> str:
         """The cause of a failed request."""
         error = self.assertRaises(ApiError, lambda: client.call("GET", path).read())
         return str(error)

@@ -7,24 +7,26 @@ from dataclasses import dataclass, field
 from io import BytesIO
 from typing import Protocol
 
-from txconsul.cli.api_client import Client, Request, Response
+from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
 from txconsul.cli.dispatch import dispatch
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
 
 
-def answer(body: bytes | str = b"", status: int = 200, **headers: str) -> Response:
+def answer(body: bytes | str = b"", status: int = 200, **headers: str) -> APIResponse:
     """An agent's answer. Header names have underscores for dashes."""
     data = body.encode() if isinstance(body, str) else body
     if status == 404:
         headers.setdefault("X_Consul_Default_Acl_Policy", "allow")
-    return Response(status, {name.lower().replace("_", "-"): value for name, value in headers.items()}, BytesIO(data))
+    return APIResponse(
+        status, {name.lower().replace("_", "-"): value for name, value in headers.items()}, BytesIO(data)
+    )
 
 
 class Agent(Protocol):
     """An agent that commands can connect to."""
 
-    def connect(self, settings: ClientSettings) -> Client: ...
+    def connect(self, settings: ClientSettings) -> APIClient: ...
 
 
 @dataclass
@@ -45,16 +47,16 @@ class FakeAgent:
     @ivar settings: those that the last command spoke with.
     """
 
-    answers: dict[str, Response | Exception | Callable[[Request], Response]] = field(default_factory=dict)
-    requests: list[Request] = field(default_factory=list)
+    answers: dict[str, APIResponse | Exception | Callable[[APIRequest], APIResponse]] = field(default_factory=dict)
+    requests: list[APIRequest] = field(default_factory=list)
     bodies: list[bytes] = field(default_factory=list)
     settings: ClientSettings | None = None
 
-    def connect(self, settings: ClientSettings) -> Client:
+    def connect(self, settings: ClientSettings) -> APIClient:
         self.settings = settings
-        return Client(settings, self._exchange)
+        return APIClient(settings, self._exchange)
 
-    def _exchange(self, request: Request) -> Response:
+    def _exchange(self, request: APIRequest) -> APIResponse:
         self.requests.append(request)
         body = request.body or b""
         self.bodies.append(body if isinstance(body, bytes) else b"".join(body))
@@ -63,7 +65,7 @@ class FakeAgent:
             raise TransportFailed(f"no answer prepared for {request.method} {request.target}")
         if isinstance(found, Exception):
             raise found
-        return found if isinstance(found, Response) else found(request)
+        return found if isinstance(found, APIResponse) else found(request)
 
 
 def invoke(

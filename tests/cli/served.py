@@ -9,7 +9,7 @@ from tests.api.asking import Asking, settings
 from tests.cli.invoking import Outcome, invoke
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES
-from txconsul.cli.api_client import Client, Request, Response
+from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
 from txconsul.net.http.agent_settings import ClientSettings
 
 
@@ -34,15 +34,15 @@ class ServedAgent:
         """Run C{txconsul WORDS...} against it."""
         return invoke(*words, agent=self, stdin=stdin)
 
-    def connect(self, settings: ClientSettings) -> Client:
+    def connect(self, settings: ClientSettings) -> APIClient:
         """A client of this agent."""
-        return Client(settings, self._exchange)
+        return APIClient(settings, self._exchange)
 
-    def _exchange(self, request: Request) -> Response:
+    def _exchange(self, request: APIRequest) -> APIResponse:
         body = request.body or b""
         data = body if isinstance(body, bytes) else b"".join(body)
         found = self.asking.ask(request.method, request.target, data)
         lines = (line.partition(b":") for line in found.head.split(b"\r\n") if line)
         headers = {name.decode("latin-1").lower(): value.strip().decode("latin-1") for name, _, value in lines}
         whole = found.body if isinstance(found.body, bytes) else b"".join(found.body)
-        return Response(found.status, headers, BytesIO(whole))
+        return APIResponse(found.status, headers, BytesIO(whole))

@@ -20,14 +20,14 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.echo_server import Handler, ServedTestCase
 from tests.cli.invoking import FakeAgent, answer
-from txconsul.cli.api_client import ApiError, Client, StatusError
+from txconsul.cli.api_client import APIClient, ApiError, StatusError
 from txconsul.cli.transport import connect
 from txconsul.codec.apipath import api_path
 from txconsul.net.http.agent_settings import BadSettings, ClientSettings
 
 
 class RequestTests(SynchronousTestCase):
-    """The requests of L{Client}."""
+    """The requests of L{APIClient}."""
 
     def sent(self, settings: ClientSettings, target: str, **more: object) -> FakeAgent:
         """The request for C{/v1/x} of a client with these settings."""
@@ -103,7 +103,7 @@ class UnixServer(ThreadingHTTPServer):
 class SocketTests(ServedTestCase):
     """L{connect} over TCP and socket files."""
 
-    def raw(self, reply: bytes | Callable[[socket.socket], None]) -> Client:
+    def raw(self, reply: bytes | Callable[[socket.socket], None]) -> APIClient:
         """A client of a server that sends this to the first connection, and closes."""
         listener = socket.create_server(("127.0.0.1", 0))
 

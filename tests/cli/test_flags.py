@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives import serialization
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import answer, invoke
-from txconsul.cli.api_client import Client, Response
+from txconsul.cli.api_client import APIClient, APIResponse
 from txconsul.cli.command_table import COMMANDS
 from txconsul.cli.commands import debug, watch
 from txconsul.cli.commands import exec as remote_exec
@@ -155,7 +155,7 @@ class FlagTests(SynchronousTestCase):
         raise Finished
 
     def connect(self, settings):
-        return Client(settings, lambda request: self.respond(settings, request))
+        return APIClient(settings, lambda request: self.respond(settings, request))
 
     def respond(self, settings, request):
         body = request.body if isinstance(request.body, bytes) else b""
@@ -167,7 +167,7 @@ class FlagTests(SynchronousTestCase):
             if target not in self.responses:
                 self.responses[target] = self.ask(request.method, target, body)
             found = self.responses[target]
-            return Response(found.status, found.headers, BytesIO(found.body))
+            return APIResponse(found.status, found.headers, BytesIO(found.body))
         has_fields = re.match("/v1/(acl|peering|session|event|operator/raft)/", request.target)
         return answer(json.dumps(WRITTEN if has_fields else True))
 

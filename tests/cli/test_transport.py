@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.cli.api_client import Request
+from txconsul.cli.api_client import APIRequest
 from txconsul.cli.transport import encode_request
 from txconsul.net.http.errors import TransportFailed
 
 
 def encode(method, body, **headers):
-    return b"".join(encode_request(Request(method, "/a", "", headers, body), "agent"))
+    return b"".join(encode_request(APIRequest(method, "/a", "", headers, body), "agent"))
 
 
 class RequestTests(SynchronousTestCase):

@@ -1,9 +1,9 @@
 """
 A small client of an agent's HTTP API: one request after the other, responses as a whole or as a stream.
 
-L{Client} makes requests from paths and parameters and checks the status of responses. A I{transport} carries them: that
-of L{txconsul.cli.transport} uses sockets, that of tests is a function. Errors have the messages of Go's HTTP client,
-since scripts look for them.
+L{APIClient} makes requests from paths and parameters and checks the status of responses. A I{transport} carries them:
+that of L{txconsul.cli.transport} uses sockets, that of tests is a function. Errors have the messages of Go's HTTP
+client, since scripts look for them.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class Source(Protocol):
     def close(self) -> None: ...
 
 
-class Request(NamedTuple):
+class APIRequest(NamedTuple):
     """
     One request, ready for the wire.
 
@@ -81,7 +81,7 @@ class Request(NamedTuple):
     body: Body = None
 
 
-class Response:
+class APIResponse:
     """
     The response to a request.
 
@@ -182,10 +182,10 @@ class Response:
         return int(text) if text.isascii() and text.isdigit() else 0
 
 
-Transport = Callable[[Request], Response]
+Transport = Callable[[APIRequest], APIResponse]
 
 
-class Client:
+class APIClient:
     """Makes requests to one agent."""
 
     def __init__(self, settings: ClientSettings, transport: Transport) -> None:
@@ -202,7 +202,7 @@ class Client:
         headers: Mapping[str, str] | None = None,
         allowed: tuple[int, ...] = (200,),
         error_prefix: str = "",
-    ) -> Response:
+    ) -> APIResponse:
         """
         Make a request, and check the response's status. Its body is not read yet.
 
@@ -219,7 +219,7 @@ class Client:
             raise StatusError(response.status, text, error_prefix)
         return response
 
-    def _exchange(self, request: Request, error_prefix: str) -> Response:
+    def _exchange(self, request: APIRequest, error_prefix: str) -> APIResponse:
         """The response after all redirects to paths of the same agent. A body in pieces cannot be sent again."""
         for _ in range(_REDIRECTS_MAX):
             try:
@@ -237,7 +237,7 @@ class Client:
         text = f"{request.method.capitalize()} {go_quoted(request.url)}: stopped after {_REDIRECTS_MAX} redirects"
         raise ApiError(text, error_prefix)
 
-    def _request(self, method: str, path: str, params: Params, body: Body, headers: Mapping[str, str]) -> Request:
+    def _request(self, method: str, path: str, params: Params, body: Body, headers: Mapping[str, str]) -> APIRequest:
         settings = self._settings
         if not _is_escaped(path):
             raise ValueError(f"not a path of apipath: {path!r}")
@@ -250,7 +250,7 @@ class Client:
         if query:
             target += "?" + query
         url = f"{settings.scheme}://{settings.host}{target}"
-        return Request(method, target, url, {**headers, **settings.credentials}, body)
+        return APIRequest(method, target, url, {**headers, **settings.credentials}, body)
 
 
 def _is_path(target: str) -> bool:

@@ -10,7 +10,8 @@ from txconsul.children import input_file
 from txconsul.cli.interrupts import Interrupted, Interruptions
 
 if sys.platform == "win32":
-    from txconsul.cli.windows.child import Child, shell_words
+    from txconsul.cli.windows.child import WindowsChild as Child
+    from txconsul.cli.windows.child import shell_words
 else:
     from txconsul.cli.posix_child import Child, shell_words
 
@@ -23,7 +24,7 @@ def run_child(words: Sequence[str], environment: Mapping[str, str], stdin: bytes
 
     @param stdin: the data on its standard input.
     @return: its exit status, or the negative number of the signal that ended it.
-    @raise CannotStart: the program cannot be started.
+    @raise CannotStartProgram: the program cannot be started.
     @raise Interrupted: a signal came, and the process group was ended.
     """
     child = None

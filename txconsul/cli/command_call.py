@@ -19,13 +19,13 @@ from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import Flag, FlagError, HelpRequested, Parsed, defaults_text, parse
 
 if TYPE_CHECKING:
-    from txconsul.cli.api_client import Client
+    from txconsul.cli.api_client import APIClient
     from txconsul.net.http.agent_settings import ClientSettings
 
 #: Bytes of lines that are written at once.
 _BUFFER_BYTES_MAX = 1 << 16
 
-Connect = Callable[["ClientSettings"], "Client"]
+Connect = Callable[["ClientSettings"], "APIClient"]
 
 
 class Failed(TxconsulError):
@@ -140,7 +140,7 @@ class Call:
         if len(self.rest) > count:
             raise Failed(f"Too many arguments (expected {count}, got {len(self.rest)})")
 
-    def client(self, error_prefix: str = "Error connecting to Consul agent: ") -> Client:
+    def client(self, error_prefix: str = "Error connecting to Consul agent: ") -> APIClient:
         """
         A new client for the agent that flags and environment name.
 

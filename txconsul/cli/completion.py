@@ -19,28 +19,28 @@ from txconsul.cli.dispatch import command_function
 from txconsul.language.go.flags import Flag, Parsed
 
 if TYPE_CHECKING:
-    from txconsul.cli.api_client import Client
+    from txconsul.cli.api_client import APIClient
 
 #: How long the agent may take. A later response is not waited for.
 SECONDS_MAX = 1.0
 
 _PROGRAM_FLAGS = ("autocomplete-install", "autocomplete-uninstall", "help", "version")
 
-Fetch = Callable[["Client", str], Iterable[str]]
+Fetch = Callable[["APIClient", str], Iterable[str]]
 
 
-def _keys(client: Client, prefix: str) -> Iterable[str]:
+def _keys(client: APIClient, prefix: str) -> Iterable[str]:
     """The keys with this prefix, up to the next slash."""
     from txconsul.cli.kv_requests import keys
 
     return keys(client, prefix, "/")
 
 
-def _service_names(client: Client, prefix: str) -> Iterable[str]:
+def _service_names(client: APIClient, prefix: str) -> Iterable[str]:
     return client.call("GET", "/v1/catalog/services").fields()
 
 
-def _node_names(client: Client, prefix: str) -> Iterable[str]:
+def _node_names(client: APIClient, prefix: str) -> Iterable[str]:
     return [str(node["Node"]) for node in client.call("GET", "/v1/catalog/nodes").objects()]
 
 

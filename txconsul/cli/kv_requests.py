@@ -11,12 +11,12 @@ from base64 import b64decode, b64encode
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from txconsul.cli.api_client import ApiError, Client, Response
+from txconsul.cli.api_client import APIClient, ApiError, APIResponse
 from txconsul.codec.apipath import key_path
 from txconsul.language.duration import format_duration
 
 
-class Entry(NamedTuple):
+class KeyAndValue(NamedTuple):
     """One key with its value."""
 
     key: str
@@ -35,24 +35,24 @@ def strip_slash(key: str) -> str:
     return key.removeprefix("/")
 
 
-def fetch(client: Client, key: str) -> Entry | None:
+def fetch(client: APIClient, key: str) -> KeyAndValue | None:
     """One key, or None where there is none."""
     entries = list(_decode_entries(_read(client, key, {})))
     return entries[0] if entries else None
 
 
-def list_entries(client: Client, prefix: str) -> Iterator[Entry]:
+def list_entries(client: APIClient, prefix: str) -> Iterator[KeyAndValue]:
     """All keys with a prefix, as they arrive."""
     return _decode_entries(_read(client, prefix, {"recurse": ""}))
 
 
-def keys(client: Client, prefix: str, separator: str) -> Iterator[str]:
+def keys(client: APIClient, prefix: str, separator: str) -> Iterator[str]:
     """The names of keys with a prefix, cut after the first separator behind the prefix, as they arrive."""
     params = {"keys": "", **({"separator": separator} if separator else {})}
     return map(str, _response_items(_read(client, prefix, params)))
 
 
-def put(client: Client, key: str, value: bytes, params: Mapping[str, str], flags: int = 0, ttl: int = 0) -> bool:
+def put(client: APIClient, key: str, value: bytes, params: Mapping[str, str], flags: int = 0, ttl: int = 0) -> bool:
     """
     Write a key.
 
@@ -73,12 +73,12 @@ def set_operation(key: str, value: bytes, flags: int) -> bytes:
     return json.dumps({"KV": {"Verb": "set", "Key": key, "Value": b64encode(value).decode(), "Flags": flags}}).encode()
 
 
-def transact(client: Client, operations: Sequence[bytes]) -> None:
+def transact(client: APIClient, operations: Sequence[bytes]) -> None:
     """Do all operations in one transaction. If the agent refuses one, none is done."""
     client.call("PUT", "/v1/txn", body=b"[" + b",".join(operations) + b"]").read()
 
 
-def delete(client: Client, key: str, params: Mapping[str, str]) -> bool:
+def delete(client: APIClient, key: str, params: Mapping[str, str]) -> bool:
     """
     Delete a key, or with C{recurse} all keys with a prefix.
 
@@ -87,18 +87,18 @@ def delete(client: Client, key: str, params: Mapping[str, str]) -> bool:
     return b"true" in client.call("DELETE", key_path(key), params).read()
 
 
-def _decode_entries(response: Response) -> Iterator[Entry]:
+def _decode_entries(response: APIResponse) -> Iterator[KeyAndValue]:
     try:
         yield from map(_decode_entry, _response_items(response))
     except (KeyError, TypeError, ValueError, OverflowError) as error:
         raise ApiError(f"the agent's answer is no list of keys: {error}") from None
 
 
-def _decode_entry(fields: Mapping[str, Any]) -> Entry:
+def _decode_entry(fields: Mapping[str, Any]) -> KeyAndValue:
     key = fields["Key"]
     if not isinstance(key, str):
         raise TypeError(f"a key is {type(key).__name__}")
-    return Entry(
+    return KeyAndValue(
         key=key,
         value=b64decode(fields.get("Value") or ""),
         flags=int(fields.get("Flags", 0)),
@@ -111,11 +111,11 @@ def _decode_entry(fields: Mapping[str, Any]) -> Entry:
     )
 
 
-def _read(client: Client, key: str, params: Mapping[str, str]) -> Response:
+def _read(client: APIClient, key: str, params: Mapping[str, str]) -> APIResponse:
     return client.call("GET", key_path(key), params, allowed=(200, 404))
 
 
-def _response_items(response: Response) -> Iterator[Any]:
+def _response_items(response: APIResponse) -> Iterator[Any]:
     if response.status == 404:
         response.read()
         return iter(())

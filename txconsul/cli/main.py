@@ -11,7 +11,7 @@ import sys
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from txconsul.cli.api_client import Client
+    from txconsul.cli.api_client import APIClient
     from txconsul.net.http.agent_settings import ClientSettings
 
 #: A shell's exit statuses for programs that a signal has ended.
@@ -54,7 +54,7 @@ def _is_closed_pipe(error: OSError) -> bool:
     return isinstance(error, BrokenPipeError)
 
 
-def _connect(settings: ClientSettings) -> Client:
+def _connect(settings: ClientSettings) -> APIClient:
     from txconsul.cli.transport import connect
 
     return connect(settings)

@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
-from txconsul.cli.api_client import Client
+from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call, Failed
 from txconsul.client.connection import ClientOptions, Connection, Params
 from txconsul.client.errors import ClientError, Refused
@@ -54,7 +54,7 @@ class CommandConnection(Connection):
         super().__init__([ClientSettings()], {}, options, None)  # this address is never used
         self._command = call
         self.error_prefixes = error_prefixes
-        self._idle: list[Client] = []
+        self._idle: list[APIClient] = []
         if logging.lastResort is not None:  # commands report failures in their own words
             logging.lastResort.setLevel(logging.ERROR)
 

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import suppress
 
-from txconsul.cli.api_client import Client, Request, Response
+from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
 from txconsul.cli.watchdog import Watchdog
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
@@ -27,16 +27,16 @@ _METHODS_WITH_BODY = ("PATCH", "POST", "PUT")
 _PAUSED = "the agent does not respond: it accepts connections, but its process is paused or overloaded"
 
 
-def connect(settings: ClientSettings) -> Client:
+def connect(settings: ClientSettings) -> APIClient:
     """
     Make a client that connects at its first request.
 
     @raise BadSettings: TLS files cannot be used.
     """
-    return Client(settings, _Sockets(AgentDialer(settings)).exchange)
+    return APIClient(settings, _Sockets(AgentDialer(settings)).exchange)
 
 
-def encode_request(request: Request, host: str) -> Iterator[bytes]:
+def encode_request(request: APIRequest, host: str) -> Iterator[bytes]:
     """
     Encode a request, in pieces.
 
@@ -84,7 +84,7 @@ class _Sockets:
         self._dialer = dialer
         self._idle: socket.socket | None = None
 
-    def exchange(self, request: Request) -> Response:
+    def exchange(self, request: APIRequest) -> APIResponse:
         """Send a request, and return its response. See L{txconsul.cli.api_client.Transport}."""
         sock = self._get_connection()
         is_blocking = "&index=" in "&" + request.target.partition("?")[2]
@@ -116,7 +116,7 @@ class _Sockets:
             self._idle.close()
         self._idle = sock
 
-    def _send_and_receive(self, sock: socket.socket, request: Request) -> Response:
+    def _send_and_receive(self, sock: socket.socket, request: APIRequest) -> APIResponse:
         route = endpoints(sock)
         write_failure: TransportFailed | None = None
         try:
@@ -137,7 +137,7 @@ class _Sockets:
             is_alert = self._dialer.tls_error_text(error) not in ("", "EOF")
             raise write_failure if write_failure and not is_alert else self.failure(error, route, "read") from None
         body = _Body(self, sock, reader, route, may_reuse=write_failure is None)
-        return Response(reader.status, reader.headers, body, body.interrupt)
+        return APIResponse(reader.status, reader.headers, body, body.interrupt)
 
     def failure(self, error: OSError, route: str, operation: str) -> TransportFailed:
         """Convert an error of a socket."""

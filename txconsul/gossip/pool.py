@@ -320,7 +320,7 @@ class GossipPool(Service):
         Fire a user event, which all members receive, this one included.
 
         @param coalesce: members may deliver only the last one of several events with this name.
-        @raise TooLarge: name and payload have too many bytes; see L{txconsul.serf.settings.MessageTooLarge}.
+        @raise MessageTooLarge: name and payload have too many bytes; see L{txconsul.serf.settings.MessageTooLarge}.
         """
         self.do(lambda node, now: node.event(name, payload, now, coalesce=coalesce))
 

@@ -71,7 +71,7 @@ class CompiledTemplate:
     """
     A compiled template.
 
-    @raise BadTemplate: the text has a syntax error.
+    @raise BadQueryTemplate: the text has a syntax error.
     """
 
     def __init__(self, text: str) -> None:
@@ -98,7 +98,7 @@ def interpolate(text: str, variables: Mapping[str, str]) -> str:
     """
     Fill in a template with other variables, and without functions.
 
-    @raise BadTemplate: the text has a syntax error.
+    @raise BadQueryTemplate: the text has a syntax error.
     @raise BadEvaluation: it uses an unknown name, or a value does not fit.
 
     >>> interpolate("ops-${value.env}", {"value.env": "prod"})

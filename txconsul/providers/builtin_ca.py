@@ -71,7 +71,7 @@ class BuiltinCA:
         @param entropy: returns so many unpredictable bytes.
         @param now: the time of day, in seconds since 1970.
         @param primary: whether this is the primary datacenter, whose authority has the root certificate.
-        @raise BadSettings: the configuration is invalid.
+        @raise BadCASettings: the configuration is invalid.
         """
         self._settings = settings = settings_for("consul", configuration.config, primary)
         self._cluster_id = configuration.cluster_id

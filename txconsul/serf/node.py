@@ -272,7 +272,7 @@ class SerfNode:
         Send a user event to all members, including this one.
 
         @return: its Lamport time.
-        @raise TooLarge: name and payload are too long.
+        @raise MessageTooLarge: name and payload are too long.
         """
         l_time = self._user_events.broadcast(name, payload, coalesce=coalesce)
         self.swim.schedule_gossip(now)
@@ -286,7 +286,7 @@ class SerfNode:
         Send a query to all members, including this one, or to those that pass its filters.
 
         @return: a key, which L{QueryAck}, L{QueryAnswer} and L{QueryEnded} contain.
-        @raise TooLarge: the query is too long.
+        @raise MessageTooLarge: the query is too long.
         """
         key = self._queries.ask(name, payload, now, parameters)
         self.swim.schedule_gossip(now)
@@ -297,7 +297,7 @@ class SerfNode:
         """
         Respond to a received query.
 
-        @raise TooLarge: the response is too long; the caller may send another one.
+        @raise MessageTooLarge: the response is too long; the caller may send another one.
         @raise InvalidRequest: it has a response already, or has timed out.
         """
         self._queries.answer(key, payload, now)

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.cli.invoking import Outcome, answer, invoke
 from tests.net.tls.issued import CA, SERVER, authority, certificate_pem, key_pem
 from txconsul.agent.doctor.examiner import SHARED_SECONDS
-from txconsul.cli.api_client import Client, Request
+from txconsul.cli.api_client import APIClient, APIRequest
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.testing import MemoryAgent, MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
@@ -27,11 +27,11 @@ class Connected:
     def __init__(self, agent: MemoryAgent) -> None:
         self.agent = agent
 
-    def connect(self, settings: ClientSettings) -> Client:
+    def connect(self, settings: ClientSettings) -> APIClient:
         """Return a client of the agent."""
-        return Client(settings, self._exchange)
+        return APIClient(settings, self._exchange)
 
-    def _exchange(self, request: Request) -> Any:
+    def _exchange(self, request: APIRequest) -> Any:
         response = self.agent.ask(request.method, request.target, b"", request.headers)
         return answer(response.text, response.status)
 

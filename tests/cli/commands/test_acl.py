@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.cli.invoking import Outcome
 from tests.http.controlled import ROOT, Controlled
 from tests.providers.sample_plugins import Believing
-from txconsul.cli.api_client import Client, Request, Response
+from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
 from txconsul.cli.command_table import COMMANDS
 from txconsul.cli.dispatch import dispatch
 from txconsul.net.http.agent_settings import ClientSettings
@@ -24,16 +24,16 @@ class ACLCommandTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.it = Controlled()
 
-    def connect(self, settings: ClientSettings) -> Client:
+    def connect(self, settings: ClientSettings) -> APIClient:
         """Make a request to the agent."""
 
-        def exchange(request: Request) -> Response:
+        def exchange(request: APIRequest) -> APIResponse:
             headers = {name.lower().replace("-", "_"): value for name, value in request.headers.items()}
             body = request.body or b""
             answer = self.it.ask(request.method, request.target, body, **headers)  # type: ignore[arg-type]
-            return Response(answer.status, {}, BytesIO(answer.body))  # type: ignore[arg-type]
+            return APIResponse(answer.status, {}, BytesIO(answer.body))  # type: ignore[arg-type]
 
-        return Client(settings, exchange)
+        return APIClient(settings, exchange)
 
     def run_(self, *words: str, token: str = ROOT, stdin: bytes = b"") -> Outcome:
         """Run a command."""

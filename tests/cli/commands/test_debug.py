@@ -12,7 +12,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, Outcome, answer, invoke
-from txconsul.cli.api_client import Request, Response
+from txconsul.cli.api_client import APIRequest, APIResponse
 from txconsul.cli.commands import debug
 from txconsul.cli.interrupts import Interrupted
 from txconsul.net.http.errors import TransportFailed
@@ -45,7 +45,7 @@ class MonitorTests(SynchronousTestCase):
 
     def monitor(self, *pieces: bytes | BaseException) -> Outcome:
         """The output for a log."""
-        return invoke("monitor", agent=FakeAgent({MONITOR: Response(200, {}, Pieces(*pieces))}))
+        return invoke("monitor", agent=FakeAgent({MONITOR: APIResponse(200, {}, Pieces(*pieces))}))
 
     def test_lines(self) -> None:
         """Whole lines are shown as they arrive. The end of the agent is a failure with a message."""
@@ -225,7 +225,7 @@ class DebugTests(SynchronousTestCase):
     def test_noAgent(self) -> None:
         """An agent that does not answer, or has no version, ends the command."""
 
-        def refused(request: Request) -> Response:
+        def refused(request: APIRequest) -> APIResponse:
             raise TransportFailed("connection refused")
 
         self.agent.answers["GET /v1/agent/self"] = refused

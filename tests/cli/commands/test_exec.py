@@ -10,7 +10,7 @@ from urllib.parse import parse_qs, urlsplit
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import Outcome, invoke
-from txconsul.cli.api_client import Client, Request, Response
+from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
 from txconsul.net.http.agent_settings import ClientSettings
 
 DIRECTORY = "_rexec/s-1/"
@@ -31,11 +31,11 @@ class ExecAgent:
         self.acquired = True
         self.servers: list[Any] = [{"Node": {"Node": "far"}}]
 
-    def connect(self, settings: ClientSettings) -> Client:
+    def connect(self, settings: ClientSettings) -> APIClient:
         """See C{FakeAgent}."""
-        return Client(settings, self._exchange)
+        return APIClient(settings, self._exchange)
 
-    def _exchange(self, request: Request) -> Response:
+    def _exchange(self, request: APIRequest) -> APIResponse:
         from tests.cli.invoking import answer
 
         url = urlsplit(request.target)
@@ -54,7 +54,7 @@ class ExecAgent:
         }.get(path, True)
         return answer(json.dumps(said))
 
-    def _kv(self, method: str, key: str, query: dict[str, list[str]]) -> Response:
+    def _kv(self, method: str, key: str, query: dict[str, list[str]]) -> APIResponse:
         from tests.cli.invoking import answer
 
         if method != "GET":

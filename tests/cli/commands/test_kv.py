@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
-from txconsul.cli.api_client import Response
+from txconsul.cli.api_client import APIResponse
 from txconsul.net.http.errors import TransportFailed
 
 
@@ -66,7 +66,7 @@ class GetTests(SynchronousTestCase):
 
     def test_wrongAddress(self) -> None:
         """A 404 that is not from an agent's API is an error, not an empty export."""
-        agent = FakeAgent({"GET /v1/kv/a?recurse=": lambda request: Response(404, {}, BytesIO(b"no such page"))})
+        agent = FakeAgent({"GET /v1/kv/a?recurse=": lambda request: APIResponse(404, {}, BytesIO(b"no such page"))})
         for words in (("get", "-recurse"), ("export",)):
             outcome = invoke("kv", *words, "a", agent=agent)
             self.assertEqual(outcome.status, 1)

@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.children import CannotStartProgram, start_program
-from txconsul.cli.api_client import Request, Response
+from txconsul.cli.api_client import APIRequest, APIResponse
 from txconsul.cli.child_process import exit_message, run_child, shell_words
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.watch import CursorFile, follow
@@ -145,7 +145,7 @@ class FollowTests(SynchronousTestCase):
     def test_retries(self) -> None:
         """After errors, requests are repeated with longer and longer pauses. Unchanged data is not handled again."""
         index7, index9 = answer("{}", X_Consul_Index="7"), answer('{"a": []}', X_Consul_Index="9")
-        script: list[Response | Exception] = [
+        script: list[APIResponse | Exception] = [
             index7,
             TransportFailed("EOF"),
             answer("no leader", 500),
@@ -155,7 +155,7 @@ class FollowTests(SynchronousTestCase):
         ]
         asked: list[str] = []
 
-        def next_one(request: Request) -> Response:
+        def next_one(request: APIRequest) -> APIResponse:
             asked.append(request.target)
             found = script.pop(0)
             if isinstance(found, Exception):

@@ -19,7 +19,7 @@ from zope.interface import implementer
 from txconsul.errors import PeerMisbehaved
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
-from txconsul.net.http.client import HTTPClient, Request, same_host
+from txconsul.net.http.client import HTTPClient, OutgoingRequest, same_host
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult
 
 #: Headers of each request, unless the definition has its own.
@@ -92,7 +92,7 @@ class HTTPCheck:
         return CheckResult(status=CRITICAL, output=f'{verb} "{self._url}": {message}')
 
     @cached_property
-    def _request(self) -> Request:
+    def _request(self) -> OutgoingRequest:
         return self._client.prepare(self._url, self._method, self._headers, self._body)
 
     async def _run(self) -> CheckResult:

@@ -189,7 +189,7 @@ class Start(Protocol):
 
     C{arguments} are the program and its arguments, and C{output} receives its output. C{stdin} is a file, read from its
     current position; None for no input. C{environment} has additional variables. C{stderr} is a file for standard
-    error; None to add it to the output. The function raises L{CannotStart}.
+    error; None to add it to the output. The function raises L{CannotStartProgram}.
     """
 
     def __call__(

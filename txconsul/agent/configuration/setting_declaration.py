@@ -1,8 +1,8 @@
 """
 How a setting is declared: once, at the field that has its value.
 
-A field of L{Configuration}, or of one of its sections, says what the setting does, its name in C{/v1/agent/self}, and
-what else differs from the usual::
+A field of L{AgentConfiguration}, or of one of its sections, says what the setting does, its name in C{/v1/agent/self},
+and what else differs from the usual::
 
     class Limits(Section, frozen=True, kw_only=True):
         rpc_max_burst: int = setting("Calls at once above C{rpc_rate}.", "RPCMaxBurst", default=1000, reload=True)
@@ -96,7 +96,7 @@ class Setting(msgspec.Struct, frozen=True):
     @ivar neutral: for a setting without effect, the value that matches the actual behaviour. It causes no warning.
     @ivar flag: the flag that sets it.
     @ivar reload: a reload changes it.
-    @ivar path: the attribute of L{Configuration}, with a dot after the section. Empty if there is none.
+    @ivar path: the attribute of L{AgentConfiguration}, with a dot after the section. Empty if there is none.
     """
 
     help: str = ""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from txconsul.cli.api_client import ApiError, Client, Response
+from txconsul.cli.api_client import APIClient, ApiError, APIResponse
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS
@@ -65,7 +65,7 @@ def monitor(call: Call) -> int:
         return 1
 
 
-def _show_log(call: Call, response: Response) -> None:
+def _show_log(call: Call, response: APIResponse) -> None:
     """Print the agent's log stream as it arrives, in whole lines."""
     rest = b""
     try:
@@ -124,7 +124,7 @@ def maint(call: Call) -> None:
     call.print(f"{what.capitalize()} maintenance is now {state}" + (f" for {go_quoted(service)}" if service else ""))
 
 
-def _show_maintenance(call: Call, client: Client) -> None:
+def _show_maintenance(call: Call, client: APIClient) -> None:
     config = client.call("GET", "/v1/agent/self", error_prefix="Error querying Consul agent").fields().get("Config")
     name = config.get("NodeName", "") if isinstance(config, dict) else ""
     checks = client.call("GET", "/v1/agent/checks", error_prefix="Error getting checks").fields()

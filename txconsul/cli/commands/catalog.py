@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from txconsul.cli.api_client import Client, Params
+from txconsul.cli.api_client import APIClient, Params
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.cli.http_flags import CLIENT_FLAGS, HTTP_FLAGS, PARTITION_FLAG, SERVER_FLAGS
@@ -84,11 +84,11 @@ def _load_filter(call: Call) -> str:
         return load_text(call.flags["filter"], call.stdin)
 
 
-def _all_nodes(client: Client, params: Params) -> Sequence[Mapping[str, object]]:
+def _all_nodes(client: APIClient, params: Params) -> Sequence[Mapping[str, object]]:
     return client.call("GET", "/v1/catalog/nodes", params, error_prefix="Error listing nodes").objects()
 
 
-def _nodes_of_service(client: Client, service: str, params: Params) -> Sequence[Mapping[str, object]]:
+def _nodes_of_service(client: APIClient, service: str, params: Params) -> Sequence[Mapping[str, object]]:
     path, error_prefix = api_path("/v1/catalog/service", service), "Error listing nodes for service"
     instances = client.call("GET", path, params, error_prefix=error_prefix).objects()
     return [{**instance, "Meta": instance.get("NodeMeta")} for instance in instances]
@@ -145,12 +145,12 @@ def services(call: Call) -> None:
     call.print(align(to_bytes("\n".join(lines) + "\n")).strip())
 
 
-def _all_services(client: Client, params: Params) -> dict[str, list[str]]:
+def _all_services(client: APIClient, params: Params) -> dict[str, list[str]]:
     tags_by_service = client.call("GET", "/v1/catalog/services", params, error_prefix="Error listing services").fields()
     return {name: list(tags or ()) for name, tags in tags_by_service.items()}
 
 
-def _services_of_node(client: Client, node: str, params: Params) -> dict[str, list[str]]:
+def _services_of_node(client: APIClient, node: str, params: Params) -> dict[str, list[str]]:
     path = api_path("/v1/catalog/node", node)
     node_services = client.call("GET", path, params, error_prefix="Error listing services for node").fields()
     services: dict[str, list[str]] = {}

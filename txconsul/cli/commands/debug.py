@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from txconsul.cli.api_client import ApiError, Client, Response
+from txconsul.cli.api_client import APIClient, ApiError, APIResponse
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.operator.raft import peers_table
 from txconsul.cli.files import replace_file
@@ -141,7 +141,7 @@ def record(call: Call, wait: Callable[[float], object]) -> None:
     call.print(f"    Saved debug archive: {name}")
 
 
-def _prepare(call: Call, client: Client) -> tuple[CapturePlan, str]:
+def _prepare(call: Call, client: APIClient) -> tuple[CapturePlan, str]:
     """
     Check the flags and the agent, and make the folder.
 
@@ -232,7 +232,7 @@ _FOLDER = "%Y-%m-%dT%H-%M-%SZ"
 _LAST_SECONDS = 2.0
 
 
-def capture_static(call: Call, client: Client, recording: CapturePlan) -> None:
+def capture_static(call: Call, client: APIClient, recording: CapturePlan) -> None:
     """Record the host, the agent and the members. A request that fails is reported and left out."""
     for target, path, params in _STATIC:
         if target not in recording.targets:
@@ -316,13 +316,13 @@ class _Stream(threading.Thread):
     @ivar error_message: the error, or an empty string.
     """
 
-    def __init__(self, client: Client, name: str, path: str, params: dict[str, str]) -> None:
+    def __init__(self, client: APIClient, name: str, path: str, params: dict[str, str]) -> None:
         super().__init__(daemon=True)
         self._client = client
         self._name = name
         self._path = path
         self._params = params
-        self._response: Response | None = None
+        self._response: APIResponse | None = None
         self._ended = False
         self.error_message = ""
 
@@ -348,7 +348,7 @@ class _Stream(threading.Thread):
         self.join(_LAST_SECONDS)
 
 
-def capture_peers(call: Call, client: Client, recording: CapturePlan) -> None:
+def capture_peers(call: Call, client: APIClient, recording: CapturePlan) -> None:
     """Write the table of C{txconsul operator raft list-peers}, into a file with the name that Consul gives it."""
     name = recording.path("listpeers.json")
     try:

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 
 from txconsul.cli import kv_requests
-from txconsul.cli.api_client import ApiError, Client
+from txconsul.cli.api_client import APIClient, ApiError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.commands.event import FILTER_FLAGS, agent_filters
@@ -94,7 +94,7 @@ def _command_spec(call: Call) -> CommandSpec | None:
     )
 
 
-def _session_fields(call: Call, client: Client, agent_config: dict[str, object]) -> dict[str, object]:
+def _session_fields(call: Call, client: APIClient, agent_config: dict[str, object]) -> dict[str, object]:
     """
     Describe a session whose keys are deleted with it. In another datacenter it belongs to the node of a server there,
     since the agent's own node is not in that catalog.
@@ -112,7 +112,7 @@ def _session_fields(call: Call, client: Client, agent_config: dict[str, object])
     return session
 
 
-def _find_server(client: Client) -> str:
+def _find_server(client: APIClient) -> str:
     """
     The node of a server in another datacenter.
 
@@ -126,7 +126,7 @@ def _find_server(client: Client) -> str:
     return str(node["Node"])
 
 
-def _run_job(call: Call, client: Client, session: str, spec: CommandSpec, filters: dict[str, str]) -> int:
+def _run_job(call: Call, client: APIClient, session: str, spec: CommandSpec, filters: dict[str, str]) -> int:
     prefix = call.flags["prefix"]
     job = f"{prefix}/{session}/{JOB}"
     with failing("Failed to create job file", ApiError):
@@ -160,7 +160,7 @@ class OutputPrinter:
     @ivar failed: on how many it has ended with another status than 0.
     """
 
-    def __init__(self, call: Call, client: Client, directory: str) -> None:
+    def __init__(self, call: Call, client: APIClient, directory: str) -> None:
         """@param directory: the prefix of the keys, with a slash at its end."""
         self.acknowledged = self.exited = self.failed = 0
         self._call = call

@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from txconsul.cli.api_client import ApiError, Client, StatusError
+from txconsul.cli.api_client import APIClient, ApiError, StatusError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, TENANCY_FLAGS
@@ -60,7 +60,7 @@ def _split_names(text: str, what: str) -> list[str]:
     return names
 
 
-def _read_entry(client: Client, name: str) -> dict[str, object]:
+def _read_entry(client: APIClient, name: str) -> dict[str, object]:
     """The current exported-services entry, or an empty one if there is none."""
     try:
         return client.call("GET", api_path("/v1/config", _KIND, name)).fields()
@@ -86,7 +86,7 @@ def _add_consumers(entry: dict[str, Any], name: str, namespace: str, new: list[d
                 consumers.append(consumer)
 
 
-def _write_entry(client: Client, entry: Mapping[str, object]) -> None:
+def _write_entry(client: APIClient, entry: Mapping[str, object]) -> None:
     params = {"cas": str(entry.get("ModifyIndex", 0))}
     written = client.call("PUT", "/v1/config", params, body=entry, error_prefix="Error writing config entry").json()
     if written is not True:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from txconsul.cli.api_client import Client
+from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.go_error_messages import go_quoted
@@ -57,7 +57,7 @@ def run(call: Call) -> int | None:
     return None
 
 
-def _agent_node_name(client: Client, wan: bool) -> str:
+def _agent_node_name(client: APIClient, wan: bool) -> str:
     config = client.call("GET", "/v1/agent/self", error_prefix="Unable to look up agent info").fields().get("Config")
     if not isinstance(config, dict):
         raise Failed("Unable to look up agent info: it has no Config")
@@ -65,7 +65,7 @@ def _agent_node_name(client: Client, wan: bool) -> str:
     return f"{name}.{config.get('Datacenter', '')}" if wan else name
 
 
-def _node_positions(client: Client, nodes: list[str]) -> tuple[Position | None, Position | None]:
+def _node_positions(client: APIClient, nodes: list[str]) -> tuple[Position | None, Position | None]:
     """The coordinates of two nodes in the same segment."""
     by_segment: tuple[dict[str, Position], dict[str, Position]] = ({}, {})
     for entry in _decode_coordinates(_fetch_coordinates(client, "/v1/coordinate/nodes")):
@@ -75,7 +75,7 @@ def _node_positions(client: Client, nodes: list[str]) -> tuple[Position | None, 
     return closest_segment(*by_segment)
 
 
-def _server_positions(client: Client, nodes: list[str]) -> tuple[Position | None, Position | None]:
+def _server_positions(client: APIClient, nodes: list[str]) -> tuple[Position | None, Position | None]:
     """The coordinates of two servers in the same area."""
     names = [tuple(name.split(".")) for name in nodes]
     if any(len(parts) != 2 for parts in names):
@@ -93,7 +93,7 @@ def _server_positions(client: Client, nodes: list[str]) -> tuple[Position | None
     return None, None
 
 
-def _fetch_coordinates(client: Client, path: str) -> list[dict[str, Any]]:
+def _fetch_coordinates(client: APIClient, path: str) -> list[dict[str, Any]]:
     return client.call("GET", path, error_prefix="Error getting coordinates").objects()
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from txconsul.children import CannotStartProgram
-from txconsul.cli.api_client import ApiError, Client
+from txconsul.cli.api_client import APIClient, ApiError
 from txconsul.cli.child_process import exit_message, run_child, shell_words
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
@@ -99,7 +99,7 @@ def run(call: Call) -> int:
 
 
 def follow(
-    client: Client,
+    client: APIClient,
     plan: Plan,
     progress: ChangeDetector,
     handle: Callable[[WatchUpdate], bool],

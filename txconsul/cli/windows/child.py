@@ -40,7 +40,7 @@ def shell_words(words: Sequence[str], environment: Mapping[str, str]) -> Sequenc
     return [shell, "-c", line]  # PowerShell and bash
 
 
-class Child:
+class WindowsChild:
     """A running child process."""
 
     def __init__(self, words: Sequence[str], environment: Mapping[str, str], stdin: int | None) -> None:

@@ -108,7 +108,7 @@ def configuration(server: ServerContext, request: DCSpecificRequest, authorizer:
 
 @server("ConnectCA.ConfigurationSet", CARequest, RoutingRule.WRITE)
 def set_configuration(server: ServerContext, request: CARequest, authorizer: Authorizer) -> Deferred[None]:
-    """Change the configuration of the authority; see L{Authority.configure}."""
+    """Change the configuration of the authority; see L{MeshAuthority.configure}."""
     authorizer.require("write", "operator")
     return server.authority.configure(request.config or CAConfiguration())
 

@@ -48,7 +48,7 @@ MayFollow = Callable[[SplitResult, SplitResult], bool]
 _FACTORY = factory_for(HTTPClientProtocol)
 
 
-class Request(NamedTuple):
+class OutgoingRequest(NamedTuple):
     """
     A request of an L{HTTPClient}.
 
@@ -112,7 +112,9 @@ class HTTPClient:
         """Send a request; see L{prepare} and L{send}."""
         return await self.send(self.prepare(raw_url, method, headers, body))
 
-    def prepare(self, raw_url: str, method: str = "GET", headers: Headers = _NONE, body: bytes = b"") -> Request:
+    def prepare(
+        self, raw_url: str, method: str = "GET", headers: Headers = _NONE, body: bytes = b""
+    ) -> OutgoingRequest:
         """
         Encode a request, which can then be sent any number of times.
 
@@ -128,9 +130,9 @@ class HTTPClient:
             host, port = split_address(proxy.netloc.rpartition("@")[2], PORTS["http"])
         elif proxy is not None:
             connect = tunnel(self._network, proxy)
-        return Request(url, method, headers, body, data, DialTarget(host or LOOPBACK, port, tls), connect)
+        return OutgoingRequest(url, method, headers, body, data, DialTarget(host or LOOPBACK, port, tls), connect)
 
-    async def send(self, request: Request) -> Response:
+    async def send(self, request: OutgoingRequest) -> Response:
         """
         Send a request, and follow redirects.
 
@@ -146,7 +148,7 @@ class HTTPClient:
             request, response = redirected, await self._send_once(redirected)
         return response
 
-    def _redirect(self, request: Request, response: Response) -> Request | None:
+    def _redirect(self, request: OutgoingRequest, response: Response) -> OutgoingRequest | None:
         """Return the request that follows a redirect; None if it is not followed."""
         url, method, headers, body = request.url, request.method, request.headers, request.body
         location = response.headers.get("location")
@@ -162,7 +164,7 @@ class HTTPClient:
             method, body = ("HEAD" if method == "HEAD" else "GET"), b""
         return self.prepare(raw_url, method, headers, body)
 
-    async def _send_once(self, request: Request) -> Response:
+    async def _send_once(self, request: OutgoingRequest) -> Response:
         origin = request.url[:2]
         connection = self._connection
         if connection is not None and connection.usable and self._connected_to == origin:
@@ -179,7 +181,7 @@ class HTTPClient:
         self._connected_to = origin
         return await self._write(connection, request)
 
-    def _write(self, connection: HTTPClientProtocol, request: Request) -> Deferred[Response]:
+    def _write(self, connection: HTTPClientProtocol, request: OutgoingRequest) -> Deferred[Response]:
         sent = connection.request(request.data, body_size_max=self._body_size_max, head_only=request.method == "HEAD")
         return sent.addErrback(as_go_error)
 

@@ -1,5 +1,6 @@
 """
-Settings without a field of their own in L{Configuration}: some are part of another one's value, most have no effect.
+Settings without a field of their own in L{AgentConfiguration}: some are part of another one's value, most have no
+effect.
 
 Source: Consul's "Agent configuration file reference".
 """

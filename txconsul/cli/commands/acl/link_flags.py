@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from txconsul.cli.api_client import Client
+from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call, Failed
 from txconsul.cli.commands.acl.object_requests import ACLObjectKind, Item
 from txconsul.cli.go_error_messages import go_quoted
@@ -73,7 +73,7 @@ def require_link(call: Call, noun: str, flags: Sequence[str], last: str) -> None
         raise Failed("Cannot combine the use of templated-policy flag with templated-policy-file")
 
 
-def links(client: Client, resource: ACLObjectKind, names: Iterable[str], ids: Iterable[str]) -> list[Item]:
+def links(client: APIClient, resource: ACLObjectKind, names: Iterable[str], ids: Iterable[str]) -> list[Item]:
     """
     Links to policies or roles. The agent looks up the names.
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from txconsul.cli.api_client import Client, Content
+from txconsul.cli.api_client import APIClient, Content
 from txconsul.cli.command_call import Call, Failed
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.codec.apipath import api_path
@@ -20,7 +20,7 @@ Item = dict[str, Any]
 _UUID_CHARACTERS = 36
 
 
-def call_api(client: Client, method: str, path: str, error_prefix: str, body: Content = None, **params: str) -> Any:
+def call_api(client: APIClient, method: str, path: str, error_prefix: str, body: Content = None, **params: str) -> Any:
     """
     Make a request, and return the agent's response as JSON.
 
@@ -30,7 +30,7 @@ def call_api(client: Client, method: str, path: str, error_prefix: str, body: Co
     return client.call(method, path, params, body=body, error_prefix=error_prefix).json()
 
 
-def get_optional(client: Client, path: str, error_prefix: str) -> Item | None:
+def get_optional(client: APIClient, path: str, error_prefix: str) -> Item | None:
     """
     Get the ACL object at a path; None if it does not exist.
 
@@ -64,12 +64,12 @@ class ACLObjectKind(NamedTuple):
         """The path of requests for one object; its id follows."""
         return f"/v1/acl/{self.name.replace(' ', '-')}"
 
-    def list_all(self, client: Client, **params: str) -> list[Item]:
+    def list_all(self, client: APIClient, **params: str) -> list[Item]:
         """Get all ACL objects of this kind from the agent."""
         error_prefix = f"Failed to retrieve the {self.name} list"
         return call_api(client, "GET", f"/v1/acl/{self.plural}", error_prefix, None, **params) or []
 
-    def full_id(self, client: Client, id: str, error_prefix: str = "") -> str:
+    def full_id(self, client: APIClient, id: str, error_prefix: str = "") -> str:
         """
         Expand a prefix of an ID, or an alias, to the whole ID.
 
@@ -88,7 +88,7 @@ class ACLObjectKind(NamedTuple):
             raise Failed(f"{error_prefix}: {self.unknown_id.format(name=self.name, id=id)}")
         return ids[0]
 
-    def read(self, client: Client, id: str, error_prefix: str = "") -> Item:
+    def read(self, client: APIClient, id: str, error_prefix: str = "") -> Item:
         """
         Get the ACL object with this ID from the agent.
 
@@ -100,7 +100,7 @@ class ACLObjectKind(NamedTuple):
             raise Failed(f"{self.name.capitalize()} not found with {self.id_name} {go_quoted(id)}")
         return item
 
-    def read_for_update(self, client: Client, id: str) -> Item:
+    def read_for_update(self, client: APIClient, id: str) -> Item:
         """
         Get the ACL object with this ID, with the error message of an update.
 
@@ -108,18 +108,18 @@ class ACLObjectKind(NamedTuple):
         """
         return self.read(client, id, f"Error when retrieving current {self.name}")
 
-    def create(self, client: Client, fields: Item) -> Item:
+    def create(self, client: APIClient, fields: Item) -> Item:
         """Make an object, and return it as the agent does."""
         created: Item = call_api(client, "PUT", self.path, f"Failed to create new {self.name}", fields)
         return created
 
-    def update(self, client: Client, id: str, fields: Item) -> Item:
+    def update(self, client: APIClient, id: str, fields: Item) -> Item:
         """Replace an object's fields, and return it as the agent does."""
         error_prefix = f"Error updating {self.name} {go_quoted(id)}"
         changed: Item = call_api(client, "PUT", api_path(self.path, id), error_prefix, fields)
         return changed
 
-    def delete(self, call: Call, client: Client, id: str) -> None:
+    def delete(self, call: Call, client: APIClient, id: str) -> None:
         """Delete an object, and print a message."""
         call_api(client, "DELETE", api_path(self.path, id), f"Error deleting {self.name} {go_quoted(id)}")
         call.print(f"{self.name.capitalize()} {go_quoted(id)} deleted successfully")

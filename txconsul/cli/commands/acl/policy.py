@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from txconsul.cli.api_client import Client
+from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.format import FORMAT, META, policy_lines, show_all, show_policy
 from txconsul.cli.commands.acl.object_requests import POLICY, call_api, changed_fields, get_optional, id_or_name
@@ -41,7 +41,7 @@ def _load_rules(call: Call) -> str:
     return text
 
 
-def _full_id(client: Client, id: str, name: str) -> str:
+def _full_id(client: APIClient, id: str, name: str) -> str:
     """
     The ID of the policy with an ID or a name.
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from txconsul.cli.api_client import Client
+from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.format import FORMAT, META, role_lines, show, show_all
 from txconsul.cli.commands.acl.link_flags import (
@@ -28,7 +28,7 @@ _ID = Flag("id", STRING, "ID of the role; its beginning is enough.")
 _NAME = Flag("name", STRING, "Name of the role.")
 
 
-def _get_role_by_name(client: Client, name: str, error_prefix: str) -> Item | None:
+def _get_role_by_name(client: APIClient, name: str, error_prefix: str) -> Item | None:
     return get_optional(client, api_path("/v1/acl/role/name", name), error_prefix)
 
 

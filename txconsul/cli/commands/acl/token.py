@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from txconsul.cli.api_client import Client
+from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.acl.format import FORMAT, META, show, show_all, token_lines
 from txconsul.cli.commands.acl.link_flags import (
@@ -34,7 +34,7 @@ _MISSING = "Must specify the -accessor-id parameter"
 _MISSING_UPDATE = "Cannot update a token without specifying the -accessor-id parameter"
 
 
-def _accessor_id(call: Call, client: Client, missing: str, error_prefix: str = "") -> str:
+def _accessor_id(call: Call, client: APIClient, missing: str, error_prefix: str = "") -> str:
     """
     The accessor ID that the flags name.
 
@@ -183,7 +183,9 @@ def update(call: Call) -> None:
     show(call, call_api(client, "PUT", api_path(TOKEN.path, id), f"Failed to update token {id}", fields), token_lines)
 
 
-def _links_after_update(call: Call, client: Client, resource: ACLObjectKind, current: list[Item] | None) -> list[Item]:
+def _links_after_update(
+    call: Call, client: APIClient, resource: ACLObjectKind, current: list[Item] | None
+) -> list[Item]:
     flags, kind = call.flags, resource.name
     names, ids = flags[f"{kind}-name"], flags[f"{kind}-id"]
     more_names, more_ids = flags[f"append-{kind}-name"], flags[f"append-{kind}-id"]

@@ -12,7 +12,7 @@ from txconsul.cli.api_client import ApiError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
-from txconsul.cli.kv_requests import Entry
+from txconsul.cli.kv_requests import KeyAndValue
 from txconsul.language.go.flags import BOOL, DURATION, STRING, UINT, Flag
 
 
@@ -64,7 +64,7 @@ def get(call: Call) -> None:
             raise Failed(f"Error! No key exists at: {key}")
 
 
-def _format_entry(entry: Entry, call: Call) -> bytes:
+def _format_entry(entry: KeyAndValue, call: Call) -> bytes:
     value = b64encode(entry.value) if call.flags["base64"] else entry.value
     only_name = call.flags["keys"]
     if call.flags["detailed"]:
@@ -74,7 +74,7 @@ def _format_entry(entry: Entry, call: Call) -> bytes:
     return to_bytes(entry.key) + b":" + value if call.flags["recurse"] else value
 
 
-def _format_details(entry: Entry, value: bytes | None) -> bytes:
+def _format_details(entry: KeyAndValue, value: bytes | None) -> bytes:
     from txconsul.cli.tables import align
 
     rows: list[tuple[str, int | str]] = [
@@ -252,7 +252,7 @@ def export(call: Call) -> None:
         call.print_lines(_json_lines(kv_requests.list_entries(client, prefix)))
 
 
-def _json_lines(entries: Iterable[Entry]) -> Iterator[str]:
+def _json_lines(entries: Iterable[KeyAndValue]) -> Iterator[str]:
     """
     The lines of a JSON array, indented with tabs. Each entry waits until the next one is there, for the comma between.
     """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from txconsul.cli.api_client import Client
+from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
@@ -54,7 +54,7 @@ def _plain_name(name: str, error_prefix: str) -> str:
     return plain
 
 
-def _update_entry(call: Call, client: Client, gateway: str, service: str) -> None:
+def _update_entry(call: Call, client: APIClient, gateway: str, service: str) -> None:
     path = api_path("/v1/config/ingress-gateway", gateway)
     error_prefix = "Error fetching existing ingress gateway configuration"
     response = client.call("GET", path, allowed=(200, 404), error_prefix=error_prefix)
@@ -86,7 +86,7 @@ def _find_or_add(holder: dict[str, Any], field: str, key: str, value: object) ->
     return items[-1]
 
 
-def _allow(call: Call, client: Client, gateway: str, service: str) -> None:
+def _allow(call: Call, client: APIClient, gateway: str, service: str) -> None:
     """Write an intention. One with permissions for some requests stays, since a plain one would allow all."""
     path, params = "/v1/connect/intentions/exact", {"source": gateway, "destination": service}
     pair = f"{go_quoted(gateway)} -> {go_quoted(service)}"

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
-from txconsul.cli.api_client import Client
+from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
@@ -20,7 +20,7 @@ from txconsul.net.os_errors import file_error
 _PATH = "/v1/connect/intentions"
 
 
-def _read(client: Client, error_prefix: str, *words: str) -> dict[str, Any] | None:
+def _read(client: APIClient, error_prefix: str, *words: str) -> dict[str, Any] | None:
     """
     The intention with an ID, or for exactly this source and destination; None where there is none.
 
@@ -39,7 +39,7 @@ def _path_of(words: Sequence[str]) -> tuple[str, dict[str, str]]:
     return f"{_PATH}/exact", {"source": source, "destination": destination}
 
 
-def _find(client: Client, words: list[str]) -> dict[str, Any]:
+def _find(client: APIClient, words: list[str]) -> dict[str, Any]:
     """
     The intention that arguments name: by its ID, or by source and destination.
 
@@ -202,7 +202,7 @@ def _read_files(names: list[str]) -> list[dict[str, object]]:
     return intentions
 
 
-def _replace_existing(client: Client, intention: Mapping[str, object]) -> bool:
+def _replace_existing(client: APIClient, intention: Mapping[str, object]) -> bool:
     """
     Replace the intention for the same services.
 

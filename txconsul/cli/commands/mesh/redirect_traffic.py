@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from ipaddress import IPv4Address, IPv4Network
 from typing import Any, NamedTuple, TypeVar
 
-from txconsul.cli.api_client import Client
+from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.mesh.firewall import Firewall
 from txconsul.cli.commands.mesh.redirection_rules import Redirection, Span
@@ -157,12 +157,12 @@ def _proxy_ports(call: Call) -> _ProxyPorts:
     )
 
 
-def _at_agent(client: Client, id: str) -> dict[str, Any]:
+def _at_agent(client: APIClient, id: str) -> dict[str, Any]:
     error_prefix = "failed to fetch proxy service from Consul Agent"
     return client.call("GET", api_path("/v1/agent/service", id), error_prefix=error_prefix).fields()
 
 
-def _in_catalog(client: Client, node: str, id: str) -> dict[str, Any]:
+def _in_catalog(client: APIClient, node: str, id: str) -> dict[str, Any]:
     response = client.call(
         "GET",
         api_path("/v1/catalog/node-services", node),
@@ -175,7 +175,7 @@ def _in_catalog(client: Client, node: str, id: str) -> dict[str, Any]:
     return services[0]
 
 
-def _exposed_check_ports(client: Client, service: str) -> Iterator[int]:
+def _exposed_check_ports(client: APIClient, service: str) -> Iterator[int]:
     checks = client.call("GET", "/v1/agent/checks", error_prefix="failed to fetch checks from Consul Agent").fields()
     for check in checks.values():
         if check.get("ServiceName") == service and check.get("ExposedPort"):

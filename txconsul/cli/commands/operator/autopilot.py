@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from txconsul.cli.api_client import Client
+from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call, command
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
@@ -28,7 +28,7 @@ _SETTINGS = (
 _QUOTED = frozenset({"RedundancyZoneTag", "UpgradeVersionTag"})
 
 
-def _fetch_config(client: Client) -> dict[str, object]:
+def _fetch_config(client: APIClient) -> dict[str, object]:
     """
     Autopilot's settings, as in the API.
 

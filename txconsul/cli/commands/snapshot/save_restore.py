@@ -7,7 +7,7 @@ import stat
 from collections.abc import Iterator
 from typing import BinaryIO
 
-from txconsul.cli.api_client import Client, Response
+from txconsul.cli.api_client import APIClient, APIResponse
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.snapshot.file import file_argument, verify_snapshot
 from txconsul.cli.files import replace_file, sync_folder
@@ -62,7 +62,7 @@ def save(call: Call) -> None:
         call.print_error(f"Warning: {expiring} keys in this snapshot expire. A server of Consul would keep them.")
 
 
-def _write(response: Response, name: str) -> None:
+def _write(response: APIResponse, name: str) -> None:
     """Write the file for its owner only, since it contains tokens."""
     try:
         descriptor = os.open(os.fsencode(name), os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
@@ -92,7 +92,7 @@ def _remove_file(name: str) -> None:
             raise Failed(f"Error removing {name}: {system_error(error)}") from None
 
 
-def _file_name(client: Client, name: str, words: list[str]) -> str:
+def _file_name(client: APIClient, name: str, words: list[str]) -> str:
     """
     The file's name with the words of C{-append-filename}.
 
