@@ -7,7 +7,9 @@ programs, servers of other versions or stored data.
 
 from __future__ import annotations
 
+import re
 import warnings
+from collections import defaultdict
 from collections.abc import Iterator
 from enum import IntEnum
 from importlib import import_module
@@ -18,6 +20,7 @@ import msgspec
 from twisted.trial.unittest import SynchronousTestCase
 
 import txconsul
+from tests.sources import modules
 from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.raft.log import EntryType, Suffrage
@@ -40,6 +43,12 @@ NUMBERS: dict[str, type[IntEnum]] = {
     "gossip state": swim.MemberState,
     "serf message": serf.SerfMessageKind,
     "serf status": serf.MemberStatus,
+}
+
+#: The names that several classes have, because all of them are public.
+PUBLIC_TWICE = {
+    "Entry": ["txconsul.client.keys.entries", "txconsul.records.raft.log"],
+    "Lock": ["txconsul.client.locks", "txconsul.testing.models"],
 }
 
 
@@ -88,6 +97,14 @@ class NamesTests(SynchronousTestCase):
             warnings.simplefilter("ignore", DeprecationWarning)
             for name in (NAMES / "python.txt").read_text().splitlines():
                 _find(name)
+
+    def test_classes(self) -> None:
+        """Different classes have different names, so that a search or a traceback says which one is meant."""
+        places = defaultdict(list)
+        for module, path in modules().items():
+            for name in re.findall(r"^ *class ([A-Z]\w*)[(:\[]", path.read_text("utf-8"), re.MULTILINE):
+                places[name].append(module)
+        self.assertEqual({name: found for name, found in places.items() if len(found) > 1}, PUBLIC_TWICE)
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ from txconsul.agent.mesh.xds_stream import RESUME_SECONDS
 from txconsul.connect import envoy_validation
 from txconsul.driver import TimeSlicer
 from txconsul.errors import Unavailable
-from txconsul.grpc.client import Call, CallFailed
+from txconsul.grpc.client import CallFailed, SingleCall
 from txconsul.grpc.server import StatusCode
 from txconsul.xds.builders import endpoints
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE
@@ -317,7 +317,7 @@ class PermissionTests(MeshTestCase):
         self.ask("PUT", f"acl/token/{ANONYMOUS}", {"Policies": [{"Name": name}]})
         self.cluster.advance(40)
 
-    def assert_refused(self, call: Call) -> None:
+    def assert_refused(self, call: SingleCall) -> None:
         """The stream has ended for lack of the permission."""
         error: Any = self.failureResultOf(call.ended, CallFailed).value
         self.assertEqual(error.status, StatusCode.PERMISSION_DENIED)

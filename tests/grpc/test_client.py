@@ -13,7 +13,7 @@ from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import CallLost, NoLeader
-from txconsul.grpc.client import Call, CallFailed, UnaryConversation
+from txconsul.grpc.client import CallFailed, SingleCall, UnaryConversation
 from txconsul.grpc.framing import frame_message
 from txconsul.grpc.server import GRPCServer, Misplaced, ServerCall, StatusCode
 from txconsul.net.throttled_log import ThrottledLog
@@ -84,14 +84,14 @@ class Talk:
         self.stays = stays
         clock = Clock()
         self.grpc = GRPCServer(clock, {}, ThrottledLog(clock), {PATH: self.converse})
-        self.call = Call(path, "there", speak or self.speak)
+        self.call = SingleCall(path, "there", speak or self.speak)
         self.server: Any = self.grpc.protocol(StringTransport().getPeer())
         self.transports = [StringTransport(), StringTransport()]
         self.server.makeConnection(self.transports[0])
         self.call.makeConnection(self.transports[1])
         self.carry()
 
-    def speak(self, call: Call) -> Speaker:
+    def speak(self, call: SingleCall) -> Speaker:
         """Return the client's side."""
         self.here = Speaker(call)
         return self.here
@@ -115,7 +115,7 @@ class Talk:
 
 
 class TalkTests(SynchronousTestCase):
-    """L{Call} and L{GRPCServer}."""
+    """L{SingleCall} and L{GRPCServer}."""
 
     def test_bothWays(self) -> None:
         """Messages of any length are sent in both directions, in order."""

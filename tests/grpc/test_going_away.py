@@ -12,7 +12,7 @@ from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import CallLost
-from txconsul.grpc.client import Call, Ping, UnaryConversation
+from txconsul.grpc.client import SingleCall, SinglePing, UnaryConversation
 from txconsul.grpc.framing import frame_message
 
 COVERS = GoAwayFrame(last_stream_id=1)
@@ -39,7 +39,7 @@ class GoAwayTests(SynchronousTestCase):
 
     def test_ping(self) -> None:
         """The ping of an H2PING check needs no stream."""
-        ping = Ping()
+        ping = SinglePing()
         ping.makeConnection(StringTransport())
         respond(ping, GoAwayFrame(last_stream_id=0))
         self.successResultOf(ping.ended)
@@ -48,7 +48,7 @@ class GoAwayTests(SynchronousTestCase):
         """A call to a cluster peer, or of a gRPC check."""
         for goaway in (COVERS, *FAILURES):
             question = UnaryConversation(b"")
-            call = Call("/a", "b", question.begin)
+            call = SingleCall("/a", "b", question.begin)
             call.makeConnection(StringTransport())
             respond(call, goaway)
             if goaway is COVERS:

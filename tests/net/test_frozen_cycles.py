@@ -9,7 +9,7 @@ from twisted.internet.protocol import Protocol
 from tests.agent.certificates.issued import SERVER, Files
 from tests.net.live_objects import count
 from txconsul.errors import ServerUnreachable
-from txconsul.grpc.client import Ping
+from txconsul.grpc.client import SinglePing
 from txconsul.net.dialing import TLSHandshake
 from txconsul.net.tls.client import ClientTLS
 from txconsul.rpc.dialer import Dialer, Peer
@@ -35,14 +35,14 @@ class ConnectionTests(Files):
 
     def test_http2(self) -> None:
         """Both sides of an H2PING check with TLS."""
-        before = count(TLSHandshake), count(Ping)
+        before = count(TLSHandshake), count(SinglePing)
         check = {"Name": "ping", "H2PING": f"{self.server.address}:8503", "TLSSkipVerify": True, "Interval": "1s"}
         self.server.ask("PUT", "/v1/agent/check/register", check)
         self.cluster.advance(5.0)
         self.assertEqual(self.server.ask("GET", "/v1/agent/checks").json()["ping"]["Status"], "passing")
         self.server.ask("PUT", "/v1/agent/check/deregister/ping")
         self.cluster.advance(60.0)
-        self.assertEqual((count(TLSHandshake), count(Ping)), before)
+        self.assertEqual((count(TLSHandshake), count(SinglePing)), before)
 
     def test_failedDial(self) -> None:
         """The protocol for a server that refuses the connection, if the dial was frozen while it waited."""

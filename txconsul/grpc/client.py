@@ -17,7 +17,7 @@ from txconsul.grpc.framing import CallFailed, Conversation, frame_message
 from txconsul.grpc.server import REQUEST_BYTES_MAX, StatusCode
 from txconsul.net.dialing import as_go_error
 
-__all__ = ["Call", "CallFailed", "Ping", "UnaryConversation"]
+__all__ = ["CallFailed", "SingleCall", "SinglePing", "UnaryConversation"]
 
 
 class _SingleUse(ClientConnection):
@@ -53,7 +53,7 @@ class _SingleUse(ClientConnection):
             self.close()
 
 
-class Ping(_SingleUse):
+class SinglePing(_SingleUse):
     """Sends a ping, and ends with its response."""
 
     def connectionMade(self) -> None:
@@ -65,7 +65,7 @@ class Ping(_SingleUse):
 
 
 @implementer(IPushProducer)
-class Call(_SingleUse):
+class SingleCall(_SingleUse):
     """
     A call of one method.
 
@@ -76,7 +76,7 @@ class Call(_SingleUse):
         self,
         path: str,
         authority: str,
-        converse: Callable[[Call], Conversation],
+        converse: Callable[[SingleCall], Conversation],
         metadata: Iterable[tuple[str, str]] = (),
         scheme: str = "https",
     ) -> None:
@@ -149,7 +149,7 @@ class Call(_SingleUse):
 class _Responses:
     """Passes the responses of a call to its conversation; see L{txconsul.grpc.channel.Listener}."""
 
-    def __init__(self, call: Call, conversation: Conversation) -> None:
+    def __init__(self, call: SingleCall, conversation: Conversation) -> None:
         self._call = call
         self._conversation = conversation
 
@@ -180,8 +180,8 @@ class UnaryConversation:
         self.answer: bytes | None = None
         self._message: bytes | None = message
 
-    def begin(self, call: Call) -> UnaryConversation:
-        """For L{Call}: send the request, and end the stream."""
+    def begin(self, call: SingleCall) -> UnaryConversation:
+        """For L{SingleCall}: send the request, and end the stream."""
         call.end()
         return self
 

@@ -18,7 +18,7 @@ from tests.agent.checks.peers import AGENT, TRUSTING, PeerCase, secure
 from txconsul.agent.checks.grpc import GRPCCheck, serving_status
 from txconsul.agent.checks.ports import H2PingCheck
 from txconsul.errors import CallLost
-from txconsul.grpc.client import Ping
+from txconsul.grpc.client import SinglePing
 from txconsul.grpc.framing import frame_message
 from txconsul.grpc.http2 import ALPN
 from txconsul.net.tls.certificates import ANONYMOUS
@@ -225,7 +225,7 @@ class BytesTests(SynchronousTestCase):
     @given(st.lists(st.binary(max_size=60), max_size=4), st.booleans())
     def test_anyBytes(self, pieces: list[bytes], settings: bool) -> None:
         """Whatever a server sends, the ping ends at the latest with the connection."""
-        client = Ping()
+        client = SinglePing()
         client.makeConnection(StringTransport())
         found = client.ended
         ended: list[Any] = []

@@ -9,7 +9,7 @@ from twisted.python.failure import Failure
 
 from tests.agent.grpc_services.calling import GRPC_PORT, ROOT, GRPCTestCase
 from tests.xds.envoy import Envoy
-from txconsul.grpc.client import Call
+from txconsul.grpc.client import SingleCall
 from txconsul.grpc.framing import CallFailed
 from txconsul.grpc.server import StatusCode
 from txconsul.testing import MemoryAgent
@@ -29,7 +29,7 @@ class Calling:
     message_bytes_max = 1 << 20
 
     def __init__(self, id: str, listeners: dict[str, str] | None = None) -> None:
-        self._call: Call | None = None
+        self._call: SingleCall | None = None
         self._saying: list[bytes] = []
         self.envoy = Envoy(self._say, id, listeners)
 
@@ -38,8 +38,8 @@ class Calling:
         if self._call is not None:
             self._call.wake()
 
-    def begin(self, call: Call) -> Calling:
-        """For L{Call}."""
+    def begin(self, call: SingleCall) -> Calling:
+        """For L{SingleCall}."""
         self._call = call
         return self
 
@@ -82,7 +82,7 @@ class Stream:
         )
         calling._saying[0] = first
         self.envoy: Envoy = calling.envoy
-        self.call = call = Call(PATH, "agent", calling.begin, [("x-consul-token", secret)])
+        self.call = call = SingleCall(PATH, "agent", calling.begin, [("x-consul-token", secret)])
         call.ended.addErrback(self._on_end)
         factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
         case.cluster.client.connect(f"tcp:{agent.address}:{GRPC_PORT}", factory)

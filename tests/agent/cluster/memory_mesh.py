@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.cluster.envoys import PATH, PORTS, SECRET, Calling
 from tests.xds.envoy import Envoy
 from txconsul.errors import CallLost
-from txconsul.grpc.client import Call
+from txconsul.grpc.client import SingleCall
 from txconsul.testing import MemoryCluster
 
 PUBLIC = "public_listener:0.0.0.0:21000"
@@ -26,7 +26,7 @@ class MeshTestCase(SynchronousTestCase):
         self.cluster = MemoryCluster(1, 1, datacenters=datacenters, configuration={**PORTS, **configuration}).start()
         self.addCleanup(self.cluster.stop)
         self.cluster.advance(3)
-        self.calls: list[Call] = []
+        self.calls: list[SingleCall] = []
         log: list[str] = []
         self.log = log
 
@@ -62,10 +62,12 @@ class MeshTestCase(SynchronousTestCase):
         service = {"Kind": kind, "Name": kind, "Port": 8443, "Proxy": {"Config": config}}
         self.ask("PUT", "agent/service/register", service)
 
-    def connect(self, id: str = "web-sidecar-proxy", listeners: dict[str, str] | None = None) -> tuple[Envoy, Call]:
+    def connect(
+        self, id: str = "web-sidecar-proxy", listeners: dict[str, str] | None = None
+    ) -> tuple[Envoy, SingleCall]:
         """Connect an Envoy without a token. @param listeners: the versions that it has already."""
         calling = Calling(id, listeners)
-        call = Call(PATH, "agent", calling.begin)
+        call = SingleCall(PATH, "agent", calling.begin)
         factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
         self.addCleanup(lambda: call.ended.addErrback(lambda reason: reason.trap(CallLost)))
         self.cluster.client.connect(f"tcp:{self.cluster['client1'].address}:8502", factory)

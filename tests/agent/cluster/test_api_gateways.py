@@ -11,7 +11,7 @@ from tests.agent.cluster.envoys import ANONYMOUS, PATH, PORTS, SECRET, Calling
 from tests.xds.envoy import Envoy
 from tests.xds.snapshots import found
 from txconsul.errors import CallLost
-from txconsul.grpc.client import Call
+from txconsul.grpc.client import SingleCall
 from txconsul.testing import MemoryCluster
 from txconsul.xds.envoy_protobuf import ROUTE
 
@@ -30,7 +30,7 @@ class APIGatewayTests(SynchronousTestCase):
         """Register the gateway at an agent, and connect its Envoy."""
         self.put("agent/service/register", {"Kind": "api-gateway", "Name": "edge", "Port": 8443}, agent)
         calling = Calling("edge")
-        call = Call(PATH, "agent", calling.begin)
+        call = SingleCall(PATH, "agent", calling.begin)
         self.addCleanup(lambda: call.ended.addErrback(lambda reason: reason.trap(CallLost)))
         factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
         self.cluster.client.connect(f"tcp:{self.cluster[agent].address}:8502", factory)

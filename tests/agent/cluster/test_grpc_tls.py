@@ -12,7 +12,7 @@ from twisted.logger import formatEvent, globalLogPublisher
 
 from tests.agent.certificates.issued import CA, CLIENT, SERVER, Files, shown
 from tests.agent.cluster.envoys import PATH, Calling
-from txconsul.grpc.client import Call
+from txconsul.grpc.client import SingleCall
 from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial
 from txconsul.net.memory import MemoryNetwork
 from txconsul.net.tls.certificates import Identity
@@ -38,7 +38,7 @@ class GRPCTLSTests(Files):
         """Register a proxy; return the names of the listeners that its Envoy gets with TLS."""
         self.assertEqual(cluster[agent].ask("PUT", "/v1/agent/service/register", SERVICE).status, 200)
         calling = Calling("web-sidecar-proxy")
-        call = Call(PATH, "agent", calling.begin)
+        call = SingleCall(PATH, "agent", calling.begin)
         factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
         options = TLSOptions(OutgoingTLS(identity), "server.dc1.consul", protocols=(b"h2",))
         dial(cluster.client, DialTarget(cluster[agent].address, 8503, options), factory, 5.0)

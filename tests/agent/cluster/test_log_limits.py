@@ -15,7 +15,7 @@ from tests.agent.certificates.issued import SERVER, Files
 from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.cluster.secured import LoggingTestCase, acl, ask
 from tests.api.route_samples import SAMPLES, Sample
-from txconsul.grpc.client import Call
+from txconsul.grpc.client import SingleCall
 from txconsul.net.dialing import DialTarget, dial
 from txconsul.net.throttled_log import LINES_MAX
 
@@ -119,7 +119,7 @@ class StrangerTests(LoggingTestCase, Files):
         ask(server, "PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": {"SidecarService": {}}})
         for number, host in enumerate(self.hosts):
             for id in ("web-sidecar-proxy", f"invented{number}"):
-                call = Call(PATH, "agent", Calling(id).begin)
+                call = SingleCall(PATH, "agent", Calling(id).begin)
                 call.ended.addErrback(lambda _: None)
                 self.connect(host, server, 8502, call)
         self.assertLimited("Envoy connected", "Envoy gets no configuration")

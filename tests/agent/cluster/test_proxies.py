@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.cluster.envoys import ANONYMOUS, PATH, PORTS, SECRET, Calling, hosts
 from tests.xds.envoy import Envoy
 from txconsul.errors import CallLost, TxconsulError
-from txconsul.grpc.client import Call, CallFailed
+from txconsul.grpc.client import CallFailed, SingleCall
 from txconsul.grpc.server import StatusCode
 from txconsul.testing import MemoryCluster
 from txconsul.xds import output
@@ -55,10 +55,10 @@ class EnvoysTests(SynchronousTestCase):
         """A service with a sidecar."""
         self.ask(agent, "agent/service/register", {"Name": name, "Port": port, "Connect": {"SidecarService": sidecar}})
 
-    def call(self, id: str, agent: str = "client1") -> tuple[Envoy, Call]:
+    def call(self, id: str, agent: str = "client1") -> tuple[Envoy, SingleCall]:
         """An Envoy that calls an agent."""
         calling = Calling(id)
-        call = Call(PATH, "agent", calling.begin)
+        call = SingleCall(PATH, "agent", calling.begin)
         factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
         # a call that is still open ends with the cluster
         self.addCleanup(lambda: call.ended.addErrback(lambda reason: reason.trap(CallLost)))
@@ -323,7 +323,7 @@ class PeersTests(SynchronousTestCase):
         shop = {"Name": "shop", "Port": 81, "Connect": {"SidecarService": proxy}}
         self.ask("dc2-server1", "PUT", "agent/service/register", shop)
         calling = Calling("shop-sidecar-proxy")
-        call = Call(PATH, "agent", calling.begin)
+        call = SingleCall(PATH, "agent", calling.begin)
         factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
         self.cluster.client.connect(f"tcp:{self.cluster['dc2-server1'].address}:8502", factory)
         self.cluster.advance(5)

@@ -22,7 +22,7 @@ from txconsul.dns.message import SERVFAIL, decode
 from txconsul.door.dispatcher import Door
 from txconsul.door.method_registry import Endpoint
 from txconsul.errors import Cancelled
-from txconsul.grpc.client import Call
+from txconsul.grpc.client import SingleCall
 from txconsul.grpc.server import StatusCode
 from txconsul.net.http.http1 import Response
 from txconsul.testing import MemoryAgent
@@ -118,7 +118,7 @@ class StoppingTests(GRPCTestCase):
             (messages.SIGN, {"csr": messages.signing_request(self.trust_domain, "web")}),
         ):
             self.calls.append(self.open(agent, method, ROOT, **fields))
-        envoy = Call(PATH, "agent", Calling("api-sidecar-proxy").begin)
+        envoy = SingleCall(PATH, "agent", Calling("api-sidecar-proxy").begin)
         envoy.ended.addErrback(lambda _: None)
         self.cluster.client.connect(f"tcp:{agent.address}:{GRPC_PORT}", Factory.forProtocol(lambda: envoy))
 

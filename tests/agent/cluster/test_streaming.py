@@ -8,13 +8,13 @@ from twisted.internet.protocol import Factory
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.envoys import Calling
-from txconsul.grpc.client import Call, CallFailed
+from txconsul.grpc.client import CallFailed, SingleCall
 from txconsul.grpc.server import StatusCode
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.testing import MemoryCluster
 
 
-class OnServerPort(Call):
+class OnServerPort(SingleCall):
     """A call on the port that gRPC shares with other protocols."""
 
     def connectionMade(self) -> None:

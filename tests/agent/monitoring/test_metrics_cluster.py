@@ -10,7 +10,7 @@ from twisted.internet.protocol import Factory
 from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.monitoring.changing import MetricsTestCase, changes
 from txconsul.errors import CallLost
-from txconsul.grpc.client import Call
+from txconsul.grpc.client import SingleCall
 
 TOKEN = "11111111-2222-3333-4444-555555555555"
 
@@ -151,7 +151,7 @@ class EnvoyTests(MetricsTestCase):
         external = {"server_type": "external"}
         self.assertEqual(self.value("xds.server.streams", version="v3"), 0)
         self.assertEqual(self.value("grpc.server.request.count", **external), 0)
-        call = Call(PATH, "agent", Calling("web-sidecar-proxy").begin)
+        call = SingleCall(PATH, "agent", Calling("web-sidecar-proxy").begin)
         factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
         self.cluster.client.connect(f"tcp:{self.cluster['server1'].address}:8502", factory)
         self.cluster.advance(3)

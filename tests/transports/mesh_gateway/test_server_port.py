@@ -10,7 +10,7 @@ from twisted.python.failure import Failure
 from tests.agent.certificates.issued import CA, MESH, shown
 from tests.transports.mesh_gateway.datacenters import FederationTestCase
 from tests.transports.tls.hosts import issue
-from txconsul.grpc.client import Call, CallFailed
+from txconsul.grpc.client import CallFailed, SingleCall
 from txconsul.grpc.server import StatusCode
 from txconsul.net.dialing import factory_for
 from txconsul.net.tls.certificates import Identity
@@ -82,7 +82,7 @@ class ServerPortTests(FederationTestCase):
 
     def test_grpc(self) -> None:
         """Consul's servers send gRPC to other datacenters."""
-        call = Call("/unknown.Service/Method", "server", lambda call: None)
+        call = SingleCall("/unknown.Service/Method", "server", lambda call: None)
         self.connect(b"consul/rpc-grpc", protocol=call)
         self.assertEqual(self.failureResultOf(call.ended, CallFailed).value.status, StatusCode.UNIMPLEMENTED)
 

@@ -17,7 +17,7 @@ from zope.interface import implementer
 
 from txconsul.codec.protobuf import build_message, declare_messages
 from txconsul.errors import CallLost, PeerMisbehaved, TxconsulError
-from txconsul.grpc.client import Call, UnaryConversation
+from txconsul.grpc.client import SingleCall, UnaryConversation
 from txconsul.grpc.framing import CallFailed, status_and_message
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.language.host_port import split_address
@@ -105,7 +105,7 @@ class GRPCCheck:
         question = UnaryConversation(request.SerializeToString())
         authority = (self._tls.name("") if self._tls is not None else "") or self._address
         metadata = [("grpc-timeout", f"{max(int(self._timeout * 1000), 1)}m")]
-        call = Call(PATH, authority, question.begin, metadata, "http" if self._tls is None else "https")
+        call = SingleCall(PATH, authority, question.begin, metadata, "http" if self._tls is None else "https")
         await self._connect(call)
         try:
             await call.ended
@@ -118,7 +118,7 @@ class GRPCCheck:
             return CheckResult(status=CRITICAL, output=f"gRPC {self._target} serving status: {status}")
         return CheckResult(status=PASSING, output=f"gRPC check {self._target}: success")
 
-    async def _connect(self, call: Call) -> None:
+    async def _connect(self, call: SingleCall) -> None:
         try:
             host, port = split_address(self._address)
             target = DialTarget(host or LOOPBACK, port, self._tls)

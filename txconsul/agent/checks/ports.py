@@ -72,9 +72,9 @@ class H2PingCheck(_PortCheck):
     """An HTTP/2 server must respond to a ping."""
 
     async def _run(self) -> CheckResult:
-        from txconsul.grpc.client import Ping  # most agents do not need HTTP/2
+        from txconsul.grpc.client import SinglePing  # most agents do not need HTTP/2
 
-        factory = Factory.forProtocol(Ping)
+        factory = Factory.forProtocol(SinglePing)
         try:
             host, port = split_address(self._address)
             client = await dial(self._network, DialTarget(host or LOOPBACK, port, self._tls), factory, self._timeout)

@@ -26,7 +26,7 @@ from txconsul.codec.peer_stream import decode, encode
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.peering import exchange_secret
 from txconsul.errors import BadRequest, Unavailable
-from txconsul.grpc.client import Call
+from txconsul.grpc.client import SingleCall
 from txconsul.grpc.http2 import ALPN
 from txconsul.grpc.metrics import GRPCClientMetrics, GRPCMetrics
 from txconsul.grpc.server import GRPCServer, Keepalive, ServerCall
@@ -162,7 +162,12 @@ def serve_secret_exchange(door: ICaller, body: bytes, stream: ServerCall) -> Una
 
 
 def call_peer(
-    network: INetwork, now: Callable[[], float], metrics: GRPCClientMetrics, address: str, peering: Peering, call: Call
+    network: INetwork,
+    now: Callable[[], float],
+    metrics: GRPCClientMetrics,
+    address: str,
+    peering: Peering,
+    call: SingleCall,
 ) -> Deferred[None]:
     """
     Open a connection to a server of a peer, whose certificate must match the peering. See

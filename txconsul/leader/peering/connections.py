@@ -20,7 +20,7 @@ from twisted.internet.interfaces import IReactorTime
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import decode, encode
 from txconsul.errors import BadRequest, PermissionDenied, Unavailable
-from txconsul.grpc.client import Call, UnaryConversation
+from txconsul.grpc.client import SingleCall, UnaryConversation
 from txconsul.grpc.server import REQUEST_BYTES_MAX, Aborted, Misplaced, ServerCall
 from txconsul.leader.peering.addresses import DIAL_KEYS, dial_addresses
 from txconsul.leader.peering.dialing import PeerDialer
@@ -61,7 +61,7 @@ STREAM = "/hashicorp.consul.internal.peerstream.PeerStreamService/StreamResource
 _PROBE = "/grpc.health.v1.Health/Check"
 
 #: Opens a connection: C{(address, peering, call) -> Deferred}, which fails with a L{TxconsulError}.
-Dial = Callable[[str, Peering, Call], Deferred[None]]
+Dial = Callable[[str, Peering, SingleCall], Deferred[None]]
 
 
 class Peers(StateWatcher):
@@ -192,12 +192,12 @@ class Peers(StateWatcher):
         secret = self._stream_secrets(id).active_secret_id
         open_message = Open(peer_id=peering.peer_id, stream_secret_id=secret, remote=self._remote)
 
-        def create_exchange(call: Call) -> PeerStream:
+        def create_exchange(call: SingleCall) -> PeerStream:
             exchange = self._exchange(peering, link, call)
             exchange.send_first(encode(ReplicationMessage(open=open_message)))
             return exchange
 
-        call = Call(STREAM, peering.peer_server_name or address, create_exchange)
+        call = SingleCall(STREAM, peering.peer_server_name or address, create_exchange)
         await self.dial(address, peering, call)
         await call.ended
 
@@ -206,7 +206,7 @@ class Peers(StateWatcher):
         peering = self._store.peerings.get(id)
         if peering is None:
             raise Unavailable("the peering was deleted")
-        call = Call(_PROBE, peering.peer_server_name or address, UnaryConversation(b"").begin)
+        call = SingleCall(_PROBE, peering.peer_server_name or address, UnaryConversation(b"").begin)
         call.ended.addErrback(lambda _: None)
         await self.dial(address, peering, call)
         call.ended.cancel()

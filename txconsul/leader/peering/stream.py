@@ -74,7 +74,7 @@ _TERMINATED = encode(ReplicationMessage(terminated=Terminated()))
 
 
 class StreamTransport(Protocol):
-    """The gRPC call; see L{txconsul.grpc.server.ServerCall} and L{txconsul.grpc.client.Call}."""
+    """The gRPC call; see L{txconsul.grpc.server.ServerCall} and L{txconsul.grpc.client.SingleCall}."""
 
     def wake(self) -> None:
         """There are messages to send."""

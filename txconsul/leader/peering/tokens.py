@@ -20,7 +20,7 @@ from txconsul.connect.peering_token import encode_token, read_token, server_name
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.mesh import ca
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
-from txconsul.grpc.client import Call, CallFailed, UnaryConversation
+from txconsul.grpc.client import CallFailed, SingleCall, UnaryConversation
 from txconsul.grpc.server import StatusCode
 from txconsul.language.go.quote import quote
 from txconsul.leader.peering.addresses import advertised_addresses, dial_addresses
@@ -209,7 +209,7 @@ class PeeringTokens:
         question = UnaryConversation(
             encode(ExchangeSecretRequest(peer_id=peering.peer_id, establishment_secret=secret))
         )
-        call = Call(EXCHANGE, peering.peer_server_name or address, question.begin)
+        call = SingleCall(EXCHANGE, peering.peer_server_name or address, question.begin)
         await self._peers.dial(address, peering, call)
         try:
             await call.ended.addTimeout(CALL_SECONDS, self._clock)
