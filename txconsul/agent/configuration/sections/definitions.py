@@ -56,7 +56,8 @@ def _kind(shape: Shape) -> ValueKind:
     item = _kind(shape.of)
     if isinstance(item, BlockKind):
         return BlockList(item) if shape.kind is Kind.LIST else BlockMap(item)
-    return {STRING: STRINGS}[item] if shape.kind is Kind.LIST else Map(item)
+    assert shape.kind is Kind.MAP or item is STRING, "files have no other lists of values"
+    return STRINGS if shape.kind is Kind.LIST else Map(item)
 
 
 LOCALITY = _BLOCKS[services.Locality] = BlockKind(_keys(services.Locality), whole=True)
