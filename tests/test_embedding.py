@@ -241,7 +241,7 @@ class RunningTests(TestCase):
     async def test_freePorts(self) -> None:
         """Agents on one address get free ports, and advertise them."""
         host, _ = own_address()
-        ports = dict.fromkeys(("http", "dns", "server", "serf_lan", "serf_wan", "grpc_tls"), 0)
+        ports = dict.fromkeys(("http", "dns", "server", "serf_lan", "serf_wan", "grpc_tls"), "free")
         keys = {"bind_addr": host, "client_addr": host, "ports": ports}
         server = await self.start({**SERVER, **keys, "addresses": {"grpc": f"tcp:0:interface={host}"}})
         client = await self.start({**keys, "retry_join": server.addresses["serf_lan"]})
@@ -251,6 +251,11 @@ class RunningTests(TestCase):
         await server.reload()
         self.assertEqual(server.addresses, before)
         self.assertEqual(json.loads(await self.ask(client, "GET", "/v1/status/leader")), before["server"][0])
+
+    def test_portZero(self) -> None:
+        """As in files, it turns a listener off."""
+        agent = make_agent({"ports": {"http": 0}}, flags=["-dev"])
+        self.assertEqual(agent.addresses["http"], [])
 
     async def test_ownNetwork(self) -> None:
         """A client agent without servers listens, on the application's network, and is not ready."""

@@ -65,7 +65,7 @@ def make_agent(
     files and the reactor's clock. It never stops the reactor, and does not notify systemd.
 
     @param configuration: keys and values as in a configuration file in JSON. Paths may be C{os.PathLike}. It counts as
-        the last file. Here, unlike in files and flags, the port 0 is a free one; see L{AgentService.addresses}.
+        the last file. Only here, a port may be C{"free"}; see L{AgentService.addresses}.
     @param flags: those of C{txconsul agent}, such as C{["-dev"]} or C{["-config-dir", "/etc/consul.d"]}.
     @param plugins: objects that provide interfaces of plugins. The configuration selects them by their names. They need
         not be installed, and come before installed ones with the same name.
@@ -106,10 +106,10 @@ class _FreePorts:
         return self._reserved.enter_context(closing(PortReservation(""))).number
 
     def fill_in(self, configuration: Mapping[str, object]) -> dict[str, object]:
-        """Return a configuration with a free port for each 0 in C{ports}, and in C{tcp:0} of C{addresses}."""
+        """Return a configuration with a free port for each C{"free"} in C{ports}, and in C{tcp:0} of C{addresses}."""
         filled = dict(configuration)
         if isinstance(ports := filled.get("ports"), Mapping):
-            free = [name for name in _LISTENERS if ports.get(name) == 0 and ports[name] is not False]
+            free = [name for name in _LISTENERS if ports.get(name) == "free"]
             filled["ports"] = {**ports, **{name: self._reserve() for name in free}}
         if isinstance(addresses := filled.get("addresses"), Mapping):
             fill = partial(re.sub, r"(\btcp6?:(?:port=)?)0\b", lambda match: f"{match[1]}{self._reserve()}")
@@ -179,7 +179,7 @@ class AgentService(Service):
         """
         The configured addresses on which the agent listens, such as C{{"http": ["127.0.0.1:8500"], ...}}. The keys are
         those of the block C{ports}: C{http}, C{https}, C{dns}, C{grpc}, C{grpc_tls}, C{server}, C{serf_lan} and
-        C{serf_wan}. A disabled port has an empty list. A Unix socket is given by its path. For the port 0,
+        C{serf_wan}. A disabled port has an empty list. A Unix socket is given by its path. For a free port,
         this has the one that was chosen, also before the start; it stays the same after a reload or a restart.
         """
         configuration = self._configuration

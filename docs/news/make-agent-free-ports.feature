@@ -1,1 +1,1 @@
-In the dict of `make_agent`, the port 0 is a free port, and `addresses` says which one the agent got.
+In the dict of `make_agent`, a port may be `"free"`, and `addresses` says which one the agent got.

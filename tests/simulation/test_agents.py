@@ -62,7 +62,7 @@ class MistakeTests(SynchronousTestCase):
         def sync(store: Any) -> Deferred[int]:
             return succeed(store.last)
 
-        with patch.object(MemoryLogStore, "sync", sync):
+        with patch.object(MemoryLogStore, "sync", sync), patch.object(agents, "EXPIRING_SHARE", 0.0):
             report = self.found(range(40))
         self.assertIn("histories_are_linearizable", report)
         self.assertIn("again:   python -m txconsul.simulation agents --seed", report)
