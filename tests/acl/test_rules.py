@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.acl.strategies import rule_texts, valid_rules
 from txconsul.acl import rule_parser, rules
 from txconsul.acl.policy_merge import merge_policies
-from txconsul.acl.resource_types import Policy, Rule
+from txconsul.acl.resource_types import ACLRule, Policy
 from txconsul.acl.rules import read_rules
 from txconsul.errors import InvalidRequest
 
@@ -29,14 +29,14 @@ class ReadingTests(SynchronousTestCase):
         text = 'operator = "read"\nkey "a" { policy = "write" }\nKEY { "b" { policy = "list" } c { Policy = "deny" } }'
         self.assertEqual(
             read_rules(text),
-            Policy({"operator": "read"}, {"key": (Rule("a", "write"), Rule("b", "list"), Rule("c", "deny"))}),
+            Policy({"operator": "read"}, {"key": (ACLRule("a", "write"), ACLRule("b", "list"), ACLRule("c", "deny"))}),
         )
         text = 'service "web" { policy = "write" intentions = "read" }'
-        self.assertEqual(read_rules(text).rules, {"service": (Rule("web", "write", "read"),)})
+        self.assertEqual(read_rules(text).rules, {"service": (ACLRule("web", "write", "read"),)})
 
     def test_json(self) -> None:
         """The same in JSON, with names in one object or in a list."""
-        one = Rule("web", "read"), Rule("api", "write")
+        one = ACLRule("web", "read"), ACLRule("api", "write")
         for text in (
             '{"service": {"web": {"policy": "read"}, "api": {"policy": "write"}}}',
             '{"service": [{"web": {"policy": "read"}}, {"api": [{"policy": "write"}]}]} and more',
@@ -123,7 +123,7 @@ class MergingTests(SynchronousTestCase):
         before = [read_rules(text) for text in texts]
         expected = Policy(
             {"acl": "write"},
-            {"key": (Rule("k", "list"), Rule("j", "deny")), "service": (Rule("s", "write", "deny"),)},
+            {"key": (ACLRule("k", "list"), ACLRule("j", "deny")), "service": (ACLRule("s", "write", "deny"),)},
         )
         self.assertEqual(merge_policies(policies), expected)
         self.assertEqual(policies, before)

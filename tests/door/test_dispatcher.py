@@ -12,7 +12,7 @@ from tests.door.key_requests import get, put
 from tests.endpoints.serving import SECOND, Served
 from txconsul.codec.gomsgpack import decode
 from txconsul.door.door_context import AgentStatus, NextHop
-from txconsul.door.method_registry import RoutingRule
+from txconsul.door.method_registry import Rule
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.request_routing import place
 from txconsul.errors import (
@@ -40,13 +40,11 @@ class PlaceTests(SynchronousTestCase):
     def test_everyCase(self) -> None:
         """Every combination has a destination, and these rules hold for it."""
         flags = (False, True)
-        for rule, there, stale, server, leads, known, heard in product(
-            RoutingRule, flags, flags, flags, flags, flags, flags
-        ):
+        for rule, there, stale, server, leads, known, heard in product(Rule, flags, flags, flags, flags, flags, flags):
             status = AgentStatus("dc1", server, leads and server, known, heard)
             where = place(rule, "mars" if there else "dc1", stale, status)
             said = (rule, there, stale, status)
-            if rule is RoutingRule.AGENT:
+            if rule is Rule.AGENT:
                 self.assertIs(where, NextHop.HERE, said)
             elif not server:
                 self.assertIs(where, NextHop.SERVER, said)
@@ -54,16 +52,14 @@ class PlaceTests(SynchronousTestCase):
                 self.assertIs(where, NextHop.DATACENTER, said)
             elif status.is_leader:
                 self.assertIs(where, NextHop.HERE, said)
-            elif rule in (RoutingRule.WRITE, RoutingRule.PRIMARY) or (
-                rule is RoutingRule.READ and not (stale and heard)
-            ):
+            elif rule in (Rule.WRITE, Rule.PRIMARY) or (rule is Rule.READ and not (stale and heard)):
                 self.assertIs(where, NextHop.LEADER if known else NextHop.NOWHERE, said)
             else:
                 self.assertIs(where, NextHop.HERE, said)
 
     def test_noDatacenterIsMine(self) -> None:
         """A request that names no datacenter is for this one."""
-        self.assertIs(place(RoutingRule.READ, "", False, AgentStatus("dc1", True, True, True, True)), NextHop.HERE)
+        self.assertIs(place(Rule.READ, "", False, AgentStatus("dc1", True, True, True, True)), NextHop.HERE)
 
 
 class DoorTests(SynchronousTestCase):

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.vectors import data, load
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack, unpack_first
-from txconsul.door.method_registry import RoutingRule
+from txconsul.door.method_registry import Rule
 from txconsul.door.read_responses import ReadResponse, View
 from txconsul.endpoints.methods import METHODS as ENDPOINTS
 from txconsul.records.catalog.nodes import Node
@@ -158,7 +158,7 @@ class TableTests(SynchronousTestCase):
 
     def test_everyMethodCanBeAsked(self) -> None:
         """Every method that can be forwarded is in the table."""
-        distant = {name for name, one in ENDPOINTS.items() if one.rule is not RoutingRule.AGENT}
+        distant = {name for name, one in ENDPOINTS.items() if one.rule is not Rule.AGENT}
         self.assertEqual(distant - set(CALLED) - _OWN, set())
 
     def test_everyRowIsServed(self) -> None:

@@ -30,7 +30,7 @@ from txconsul.serf.query import QueryParameters
 from txconsul.serf.settings import MessageTooLarge
 from txconsul.serf.tags import TagsTooLong
 from txconsul.swim.keyring import Keyring
-from txconsul.swim.outputs import LogMessage
+from txconsul.swim.outputs import LogLine
 
 OLD, NEW = bytes(range(16)), bytes(range(32))
 
@@ -206,7 +206,7 @@ class MemberTests(SerfCase):
         pool.add("stranger", tags={"dc": "dc2"})
         pool.join_all()
         self.assertIs(pool.nodes["n0"].members.get("stranger"), None)
-        problems = [one.text for one in pool.outputs("n0", LogMessage) if isinstance(one, LogMessage)]
+        problems = [one.text for one in pool.outputs("n0", LogLine) if isinstance(one, LogLine)]
         self.assertTrue(any("another datacenter" in one for one in problems))
 
     def test_positions(self) -> None:
@@ -403,7 +403,7 @@ class QueryTests(SerfCase):
             write(LeaveIntent(node="x")) + b"x",
         ):
             node._on_message(raw, 1.0)
-        problems = [one for one in node.take_output() if isinstance(one, LogMessage)]
+        problems = [one for one in node.take_output() if isinstance(one, LogLine)]
         self.assertEqual(len(problems), 4)
 
 

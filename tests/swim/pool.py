@@ -8,7 +8,7 @@ from random import Random
 from typing import Any, Generic, TypeVar
 
 from txconsul.steps import finish
-from txconsul.swim.delegate import SwimCallbacks
+from txconsul.swim.delegate import SwimHooks
 from txconsul.swim.members import Address
 from txconsul.swim.messages import MemberState
 from txconsul.swim.node import SwimNode
@@ -234,9 +234,7 @@ class Pool(Generic[N]):
 class SwimPool(Pool[SwimNode]):
     """A pool of SWIM nodes without another layer."""
 
-    def make(
-        self, name: str, address: Address, *, meta: bytes = b"", delegate: SwimCallbacks | None = None
-    ) -> SwimNode:
+    def make(self, name: str, address: Address, *, meta: bytes = b"", delegate: SwimHooks | None = None) -> SwimNode:
         """Create a node."""
         return SwimNode(
             name,
@@ -245,7 +243,7 @@ class SwimPool(Pool[SwimNode]):
             vsn=VSN,
             timing=self.timing,
             random=Random(self.random.random()),
-            delegate=delegate or SwimCallbacks(),
+            delegate=delegate or SwimHooks(),
             now=self.now,
         )
 

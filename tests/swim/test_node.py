@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.swim.pool import VSN
 from txconsul.steps import Steps
 from txconsul.swim import probing
-from txconsul.swim.delegate import SwimCallbacks
+from txconsul.swim.delegate import SwimHooks
 from txconsul.swim.members import Address, SwimMember
 from txconsul.swim.membership_state import INCARNATION_MAX
 from txconsul.swim.messages import (
@@ -31,7 +31,7 @@ from txconsul.swim.messages import (
 from txconsul.swim.node import MERGES_MAX, SwimNode
 from txconsul.swim.outputs import (
     Exchanged,
-    LogMessage,
+    LogLine,
     MemberChange,
     MemberChanged,
     NameConflict,
@@ -82,7 +82,7 @@ class NodeCase(SynchronousTestCase):
         self.node = self.make()
         self.out()
 
-    def make(self, timing: GossipTiming = LAN, delegate: SwimCallbacks | None = None) -> SwimNode:
+    def make(self, timing: GossipTiming = LAN, delegate: SwimHooks | None = None) -> SwimNode:
         """Create the node."""
         return SwimNode(
             "a",
@@ -91,7 +91,7 @@ class NodeCase(SynchronousTestCase):
             vsn=VSN,
             timing=timing,
             random=Random(5),
-            delegate=delegate or SwimCallbacks(),
+            delegate=delegate or SwimHooks(),
             now=self.now,
         )
 
@@ -213,18 +213,18 @@ class BeliefTests(NodeCase):
     def test_impossibleVersions(self) -> None:
         """A member whose minimum version is above its maximum is refused."""
         outputs = self.hear(alive(vsn=bytes([3, 2, 2, 2, 5, 4])), alive(vsn=bytes(6)))
-        self.assertEqual((len(self.of(outputs, LogMessage)), self.state()), (2, None))
+        self.assertEqual((len(self.of(outputs, LogLine)), self.state()), (2, None))
 
     def test_refused(self) -> None:
         """The layer above can refuse a member."""
 
-        class Picky(SwimCallbacks):
+        class Picky(SwimHooks):
             def refuse_alive(self, member: SwimMember) -> str:
                 return "too fat" if member.meta == b"fat" else ""
 
         self.node = self.make(delegate=Picky())
         self.hear(alive(meta=b"slim"))
-        problems = self.of(self.hear(alive(incarnation=2, meta=b"fat")), LogMessage)
+        problems = self.of(self.hear(alive(incarnation=2, meta=b"fat")), LogLine)
         self.assertIn("too fat", problems[0].text)
         self.assertEqual(self.state(), (MemberState.ALIVE, 1))
 
@@ -264,7 +264,7 @@ class DefenceTests(NodeCase):
     def test_largestIncarnation(self) -> None:
         """A suspicion with the maximum incarnation cannot be refuted. This is reported, without other effects."""
         outputs = self.hear(Suspect(from_="b", incarnation=INCARNATION_MAX, node="a"))
-        self.assertTrue(self.of(outputs, LogMessage)[0].severe)
+        self.assertTrue(self.of(outputs, LogLine)[0].severe)
         self.assertEqual(self.state("a"), (MemberState.ALIVE, INCARNATION_MAX))
 
     def test_leaving(self) -> None:
@@ -345,7 +345,7 @@ class ProbeTests(NodeCase):
         ping, _ = self.pinged()
         request = self.of(self.until(0.5), StreamRequest)[0]
         self.node.answered(request.number, Ack(seq_no=ping.seq_no), self.now)
-        problems = self.of(self.until(0.6), LogMessage)
+        problems = self.of(self.until(0.6), LogLine)
         self.assertEqual([one.severe for one in problems], [True])
         self.assertEqual(self.state(), (MemberState.ALIVE, 1))
 
@@ -365,7 +365,7 @@ class ProbeTests(NodeCase):
     def test_answers(self) -> None:
         """The response to a ping goes to the address in it, or to its sender; a ping for another node is ignored."""
 
-        class Placed(SwimCallbacks):
+        class Placed(SwimHooks):
             def ack_payload(self) -> bytes:
                 return b"here"
 
@@ -491,14 +491,14 @@ class ExchangeTests(NodeCase):
         """Pools with different protocol versions cannot be joined."""
         stranger = state_of(alive("b", vsn=bytes([3, 5, 3, 2, 5, 4])))
         self.node.serve(PushPull(True, [stranger], b""), self.now)
-        [problem] = self.of(self.out(), LogMessage)
+        [problem] = self.of(self.out(), LogLine)
         self.assertIn("protocol version", problem.text)
         self.assertIs(self.state("b"), None)
 
     def test_refused(self) -> None:
         """The layer above can refuse a join, but not an exchange between members."""
 
-        class Picky(SwimCallbacks):
+        class Picky(SwimHooks):
             def refuse_merge(self, nodes: Sequence[NodeState]) -> Steps[str]:
                 yield
                 return "other datacenter"
@@ -543,7 +543,7 @@ class TellingTests(NodeCase):
     def test_layerAbove(self) -> None:
         """The layer above may use the remaining space, in gossip and in responses."""
 
-        class Talking(SwimCallbacks):
+        class Talking(SwimHooks):
             rooms: list[int] = []
 
             def has_broadcasts(self) -> bool:
@@ -568,7 +568,7 @@ class TellingTests(NodeCase):
             vsn=VSN,
             timing=LAN,
             random=Random(1),
-            delegate=SwimCallbacks(),
+            delegate=SwimHooks(),
             now=self.now,
             overhead_bytes=29,
         )

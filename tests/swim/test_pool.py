@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.swim.pool import SwimPool
 from txconsul.swim.messages import MemberState
-from txconsul.swim.outputs import LogMessage, MemberChanged, Sent
+from txconsul.swim.outputs import LogLine, MemberChanged, Sent
 
 
 class PoolTests(SynchronousTestCase):
@@ -72,7 +72,7 @@ class PoolTests(SynchronousTestCase):
         pool.cut_streams |= {("n1", "n2"), ("n2", "n1")}
         pool.run(120.0)
         self.assertTrue(pool.agrees())
-        self.assertEqual([one for name in pool.nodes for one in pool.outputs(name, LogMessage)], [])
+        self.assertEqual([one for name in pool.nodes for one in pool.outputs(name, LogLine)], [])
 
     def test_packetsCut(self) -> None:
         """A member that gets no packets, but streams, is not dead, and a warning is reported."""
@@ -83,8 +83,8 @@ class PoolTests(SynchronousTestCase):
         for name, view in pool.views().items():
             if name != "n2":
                 self.assertIs(view["n2"], MemberState.ALIVE)
-        problems = [one for name in pool.nodes for one in pool.outputs(name, LogMessage)]
-        self.assertTrue(any(isinstance(one, LogMessage) and "TCP" in one.text for one in problems))
+        problems = [one for name in pool.nodes for one in pool.outputs(name, LogLine)]
+        self.assertTrue(any(isinstance(one, LogLine) and "TCP" in one.text for one in problems))
 
     def test_healedPartition(self) -> None:
         """Two halves merge again after a short partition."""

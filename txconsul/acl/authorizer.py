@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 
 from txconsul.acl.policy_merge import merge_policies
-from txconsul.acl.resource_types import CLUSTER_WIDE, DENY, LIST, NAMED, READ, WRITE, Policy, Rule
+from txconsul.acl.resource_types import CLUSTER_WIDE, DENY, LIST, NAMED, READ, WRITE, ACLRule, Policy
 from txconsul.acl.rules import read_stored
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.language.go.quote import quote
@@ -42,7 +42,9 @@ class _Names:
 
     __slots__ = ("_exact", "_lengths", "_prefixes")
 
-    def __init__(self, exact: Iterable[Rule], prefixes: Iterable[Rule], verb_of: Callable[[Rule], str]) -> None:
+    def __init__(
+        self, exact: Iterable[ACLRule], prefixes: Iterable[ACLRule], verb_of: Callable[[ACLRule], str]
+    ) -> None:
         self._exact = {rule.name: _GRANTS[verb_of(rule).lower()] for rule in exact}
         self._prefixes = {rule.name: _GRANTS[verb_of(rule).lower()] for rule in prefixes}
         self._lengths = tuple(sorted({len(name) for name in self._prefixes}, reverse=True))
@@ -83,11 +85,11 @@ class _Names:
         yield from self._prefixes.items()
 
 
-def _access(rule: Rule) -> str:
+def _access(rule: ACLRule) -> str:
     return rule.policy
 
 
-def _names(policy: Policy, resource: str, verb_of: Callable[[Rule], str] = _access) -> _Names:
+def _names(policy: Policy, resource: str, verb_of: Callable[[ACLRule], str] = _access) -> _Names:
     exact, prefixes = policy.rules.get(resource, ()), policy.rules.get(f"{resource}_prefix", ())
     if exact or any(rule.name for rule in prefixes):
         return _Names(exact, prefixes, verb_of)
@@ -97,7 +99,7 @@ def _names(policy: Policy, resource: str, verb_of: Callable[[Rule], str] = _acce
 @cache
 def _same_for_all_names(*verbs: str) -> _Names:
     """No rule, or one for the empty prefix. Authorizers share these, since there may be a token for each service."""
-    return _Names((), [Rule("", verb) for verb in verbs], _access)
+    return _Names((), [ACLRule("", verb) for verb in verbs], _access)
 
 
 class PolicyAuthorizer:
@@ -176,7 +178,7 @@ class PolicyAuthorizer:
         return verb in permission
 
 
-def intention_access(rule: Rule) -> str:
+def intention_access(rule: ACLRule) -> str:
     """
     Return the permission of a service rule for the service's intentions. Without an explicit one, it is at most to read
     them.

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from txconsul.acl.resource_types import DENY, LIST, READ, WRITE, Policy, Rule
+from txconsul.acl.resource_types import DENY, LIST, READ, WRITE, ACLRule, Policy
 
 #: Other spellings apply only if there is no other rule, as in Consul.
 _RANKS = {READ: 1, LIST: 2, WRITE: 3, DENY: 4}
@@ -19,7 +19,7 @@ _RANKS = {READ: 1, LIST: 2, WRITE: 3, DENY: 4}
 def merge_policies(policies: Iterable[Policy]) -> Policy:
     """Return one policy with the rules of all of these."""
     cluster: dict[str, str] = {}
-    rules: dict[str, dict[str, Rule]] = {}
+    rules: dict[str, dict[str, ACLRule]] = {}
     for policy in policies:
         for about, verb in policy.cluster.items():
             stronger = _stronger(cluster.get(about, ""), verb)
@@ -33,8 +33,8 @@ def merge_policies(policies: Iterable[Policy]) -> Policy:
     return Policy(cluster, {kind: tuple(known.values()) for kind, known in rules.items()})
 
 
-def _merge_rules(old: Rule, new: Rule) -> Rule:
-    return Rule(old.name, _stronger(old.policy, new.policy), _stronger(old.intentions, new.intentions))
+def _merge_rules(old: ACLRule, new: ACLRule) -> ACLRule:
+    return ACLRule(old.name, _stronger(old.policy, new.policy), _stronger(old.intentions, new.intentions))
 
 
 def _stronger(old: str, new: str) -> str:

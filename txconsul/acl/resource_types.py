@@ -35,7 +35,7 @@ KINDS = tuple([f"{name}{end}" for name in NAMED for end in ("", "_prefix")])
 CLUSTER_WIDE = ("acl", "keyring", "operator", "mesh", "peering")
 
 
-class Rule(NamedTuple):
+class ACLRule(NamedTuple):
     """
     A rule for a name or a prefix.
 
@@ -58,4 +58,4 @@ class Policy(NamedTuple):
     """
 
     cluster: dict[str, str]
-    rules: dict[str, tuple[Rule, ...]]
+    rules: dict[str, tuple[ACLRule, ...]]

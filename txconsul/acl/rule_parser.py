@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from itertools import starmap
 from json import JSONDecoder
 
-from txconsul.acl.resource_types import CLUSTER_WIDE, DENY, KINDS, LIST, READ, WRITE, Policy, Rule
+from txconsul.acl.resource_types import CLUSTER_WIDE, DENY, KINDS, LIST, READ, WRITE, ACLRule, Policy
 
 #: Space and comments.
 _GAP = r"(?:[ \t\r\n]++|(?:\#|//)[^\n]*+(?:\n|\Z))*+"
@@ -57,7 +57,7 @@ def parse_simple_rules(text: str) -> Policy | None:
                 rules.setdefault(kind, []).append((name, verb, intentions))
     except ValueError:
         return None
-    return Policy(cluster, {kind: tuple(starmap(Rule, some)) for kind, some in rules.items()})
+    return Policy(cluster, {kind: tuple(starmap(ACLRule, some)) for kind, some in rules.items()})
 
 
 #: The groups of L{_ITEM}.

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from txconsul.acl.resource_types import CLUSTER_WIDE, DENY, KINDS, LIST, NAMED, READ, WRITE, Policy, Rule
+from txconsul.acl.resource_types import CLUSTER_WIDE, DENY, KINDS, LIST, NAMED, READ, WRITE, ACLRule, Policy
 from txconsul.acl.rule_parser import parse_simple_rules
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
@@ -102,7 +102,7 @@ def _string_argument(by_key: _ItemsByKey, name: str, where: str) -> str:
     return result
 
 
-def _rules_of_type(by_key: _ItemsByKey, kind: str) -> tuple[Rule, ...]:
+def _rules_of_type(by_key: _ItemsByKey, kind: str) -> tuple[ACLRule, ...]:
     """Return the rules of a type: blocks with a label, or in one block or object."""
     labelled, plain = _items_with_key(by_key, kind)
     where = f"root.{kind}"
@@ -121,7 +121,7 @@ def _rules_of_type(by_key: _ItemsByKey, kind: str) -> tuple[Rule, ...]:
     return tuple(rules)
 
 
-def _labelled_rules(items: Iterable[Item], kind: str, where: str) -> Iterator[Rule]:
+def _labelled_rules(items: Iterable[Item], kind: str, where: str) -> Iterator[ACLRule]:
     for number, item in enumerate(items):
         place = f"{where}[{number}]"
         name, *more = item.keys
@@ -135,7 +135,7 @@ def _labelled_rules(items: Iterable[Item], kind: str, where: str) -> Iterator[Ru
             inside = [item]
         by_key = _group_by_key(inside)
         verb = _string_argument(by_key, "Policy", place)
-        yield Rule(name, verb, _string_argument(by_key, "Intentions", place) if kind in _WITH_INTENTIONS else "")
+        yield ACLRule(name, verb, _string_argument(by_key, "Intentions", place) if kind in _WITH_INTENTIONS else "")
 
 
 def _first_item(body: Body) -> Item:
@@ -164,7 +164,7 @@ def _check_cluster_wide(cluster: dict[str, str], some: Iterable[str]) -> None:
             raise InvalidRequest(f"Invalid {about} policy: {quote(cluster[about])}")
 
 
-def _check_named(kind: str, rules: Iterable[Rule]) -> None:
+def _check_named(kind: str, rules: Iterable[ACLRule]) -> None:
     name = kind.removesuffix("_prefix")
     for rule in rules:
         if not _is_permission(rule.policy, with_list=name == "key"):
@@ -173,7 +173,7 @@ def _check_named(kind: str, rules: Iterable[Rule]) -> None:
             raise InvalidRequest(f"Invalid {kind} intentions policy: {_format_rule(name, rule)}")
 
 
-def _format_rule(name: str, rule: Rule) -> str:
+def _format_rule(name: str, rule: ACLRule) -> str:
     """Format a rule as Consul's errors do."""
     kind = NAMED[name]
     parts = [f"{kind.label}:{quote(rule.name)}", f"Policy:{quote(rule.policy)}"]

@@ -44,7 +44,7 @@ class API:
     do_long: Callable[[Steps[ConfigEntry]], ConfigEntry | Deferred[ConfigEntry]]
     parse_in_thread: Parser
     budget: Budget
-    bodies: SizedCache[int, PreparedCall]
+    bodies: SizedCache[int, RouteCall]
     instances: RenderedInstances
     log: ThrottledLog
     true_response: HTTPResponse
@@ -80,18 +80,18 @@ IGNORED = Tenancy()
 _NO_BODY: tuple[object, bytes] = (object(), b"")
 
 #: Returns the response, or a result for L{Action.render}, or a Deferred of either.
-Serve = Callable[[API, "PreparedCall", Request], object]
+Serve = Callable[[API, "RouteCall", Request], object]
 #: Makes a request record from the target alone.
 Prepare = Callable[[API, RequestTarget, bytes], V]
 #: Copies a request record, with another name from the end of the path.
 Rename = Callable[[V, bytes], V]
 #: Makes a request record from the target and the body.
-Build = Callable[[API, "PreparedCall", Request], V]
+Build = Callable[[API, "RouteCall", Request], V]
 #: Makes the response from the result of a method.
-Render = Callable[[API, "PreparedCall", V], HTTPResponse]
+Render = Callable[[API, "RouteCall", V], HTTPResponse]
 
 
-def _refuse_result(api: API, call: PreparedCall, result: object) -> NoReturn:
+def _refuse_result(api: API, call: RouteCall, result: object) -> NoReturn:
     raise TypeError(f"not a response: {type(result).__name__}")
 
 
@@ -115,7 +115,7 @@ class Action(NamedTuple):
     variants: tuple[tuple[str, Action], ...] = ()
 
 
-class PreparedCall(msgspec.Struct):
+class RouteCall(msgspec.Struct):
     """
     What follows from a request's head: its action, the prepared record, the token, and its metrics. It is cached as
     long as the same requests come.

@@ -11,50 +11,31 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from txconsul.language.duration import SECOND
+from txconsul.records.base import wire_name
 from txconsul.records.field_declarations import fields_of
 from txconsul.records.health import HealthCheckDefinition
 
-_CHECK_SPELLINGS = {
-    "args": "ScriptArgs",
-    "script_args": "ScriptArgs",
-    "deregister_critical_service_after": "DeregisterCriticalServiceAfter",
-    "docker_container_id": "DockerContainerID",
-    "tls_server_name": "TLSServerName",
-    "tls_skip_verify": "TLSSkipVerify",
-    "tcp_use_tls": "TCPUseTLS",
-    "grpc_use_tls": "GRPCUseTLS",
-    "h2ping_use_tls": "H2PingUseTLS",
-    "plugin_options": "PluginOptions",
-}
-_STANDALONE_SPELLINGS = _CHECK_SPELLINGS | {"service_id": "ServiceID", "disable_redirects": "DisableRedirects"}
-_SERVICE_SPELLINGS = {"enable_tag_override": "EnableTagOverride", "tagged_addresses": "TaggedAddresses"}
-_PROXY_SPELLINGS = {
-    "destination_service_name": "DestinationServiceName",
-    "destination_service_id": "DestinationServiceID",
-    "local_service_address": "LocalServiceAddress",
-    "local_service_port": "LocalServicePort",
-    "local_service_socket_path": "LocalServiceSocketPath",
-    "mesh_gateway": "MeshGateway",
-    "transparent_proxy": "TransparentProxy",
-    "access_logs": "AccessLogs",
-}
-_UPSTREAM_SPELLINGS = {
-    "destination_type": "DestinationType",
-    "destination_partition": "DestinationPartition",
-    "destination_namespace": "DestinationNamespace",
-    "destination_peer": "DestinationPeer",
-    "destination_name": "DestinationName",
-    "local_bind_address": "LocalBindAddress",
-    "local_bind_port": "LocalBindPort",
-    "local_bind_socket_path": "LocalBindSocketPath",
-    "local_bind_socket_mode": "LocalBindSocketMode",
-    "mesh_gateway": "MeshGateway",
-}
-_PATH_SPELLINGS = {
-    "listener_port": "ListenerPort",
-    "local_path_port": "LocalPathPort",
-    "parsed_from_check": "ParsedFromCheck",
-}
+
+def _spellings(keys: str) -> dict[str, str]:
+    """Return the API's names by the names in configuration files."""
+    return {key: wire_name(key) for key in keys.split()}
+
+
+_CHECK_SPELLINGS = _spellings(
+    "script_args deregister_critical_service_after docker_container_id tls_server_name tls_skip_verify tcp_use_tls"
+    " grpc_use_tls plugin_options"
+) | {"args": "ScriptArgs", "h2ping_use_tls": "H2PingUseTLS"}
+_STANDALONE_SPELLINGS = _CHECK_SPELLINGS | _spellings("service_id disable_redirects")
+_SERVICE_SPELLINGS = _spellings("enable_tag_override tagged_addresses")
+_PROXY_SPELLINGS = _spellings(
+    "destination_service_name destination_service_id local_service_address local_service_port local_service_socket_path"
+    " mesh_gateway transparent_proxy access_logs"
+)
+_UPSTREAM_SPELLINGS = _spellings(
+    "destination_type destination_partition destination_namespace destination_peer destination_name local_bind_address"
+    " local_bind_port local_bind_socket_path local_bind_socket_mode mesh_gateway"
+)
+_PATH_SPELLINGS = _spellings("listener_port local_path_port parsed_from_check")
 _CONNECT_FIELDS = frozenset({"native", "sidecarservice", "peermeta"})
 _DEFINITION = frozenset(field.wire.lower() for field in fields_of(HealthCheckDefinition))
 _DURATIONS = frozenset({"interval", "timeout", "deregistercriticalserviceafter", "ttl"})

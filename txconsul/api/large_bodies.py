@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from twisted.internet.defer import Deferred
 
-from txconsul.api.actions import API, PreparedCall
+from txconsul.api.actions import API, RouteCall
 from txconsul.codec import json
 from txconsul.endpoints.acl.large_requests import authorize_large
 from txconsul.errors import TooLarge
@@ -67,7 +67,7 @@ _RULES: dict[bytes, _Rule | None] = {
 }
 
 
-def serve_with_limits(api: API, call: PreparedCall, request: Request) -> object:
+def serve_with_limits(api: API, call: RouteCall, request: Request) -> object:
     """
     Serve a request whose body may be large; see L{txconsul.api.actions.Serve}.
 
@@ -88,7 +88,7 @@ def authorize_archive(api: API, token: str) -> object:
     return api.door.call(authorize_large.name, LargeRequest(resources=("acl",)), Context(token=token))
 
 
-def _serve_large(api: API, call: PreparedCall, request: Request, rule: _Rule) -> object:
+def _serve_large(api: API, call: RouteCall, request: Request, rule: _Rule) -> object:
     if len(request.body) <= rule.large_bytes_max and json.fits(request.body, LARGE):
         return call.action.serve(api, call, request)
     if not rule.unlimited:
@@ -96,7 +96,7 @@ def _serve_large(api: API, call: PreparedCall, request: Request, rule: _Rule) ->
     return _if_permitted(api, call, rule.unlimited, partial(call.action.serve, api, call, request))
 
 
-def _if_permitted(api: API, call: PreparedCall, resources: tuple[str, ...], serve: Callable[[], object]) -> object:
+def _if_permitted(api: API, call: RouteCall, resources: tuple[str, ...], serve: Callable[[], object]) -> object:
     permitted = api.door.call(authorize_large.name, LargeRequest(resources=resources), call.context)
     return permitted.addCallback(lambda _: serve()) if isinstance(permitted, Deferred) else serve()
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from txconsul.api.actions import API, PARTITION, PreparedCall
+from txconsul.api.actions import API, PARTITION, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value, meta_head
 from txconsul.api.route_definition import Route, calls, decode_path, options_of, read_body, reads, render_nothing
@@ -37,18 +37,18 @@ _BAD_BODY = "Body decoding failed"
 # ---- tokens ----
 
 
-def _generate_request(api: API, call: PreparedCall, request: Request) -> PeeringGenerateTokenRequest:
+def _generate_request(api: API, call: RouteCall, request: Request) -> PeeringGenerateTokenRequest:
     peering_request = read_body(PeeringGenerateTokenRequest, request.body, _BAD_BODY)
     if not peering_request.peer_name:
         raise BadRequest("PeerName is required in the payload when generating a new peering token.")
     return replace(peering_request, datacenter="", token="")
 
 
-def _render_token(api: API, call: PreparedCall, token: object) -> HTTPResponse:
+def _render_token(api: API, call: RouteCall, token: object) -> HTTPResponse:
     return json_value(api.settings, {"PeeringToken": token}, call.pretty)
 
 
-def _establish_request(api: API, call: PreparedCall, request: Request) -> PeeringEstablishRequest:
+def _establish_request(api: API, call: RouteCall, request: Request) -> PeeringEstablishRequest:
     peering_request = read_body(PeeringEstablishRequest, request.body, _BAD_BODY)
     for name, value in (("PeerName", peering_request.peer_name), ("PeeringToken", peering_request.peering_token)):
         if not value:
@@ -56,7 +56,7 @@ def _establish_request(api: API, call: PreparedCall, request: Request) -> Peerin
     return replace(peering_request, datacenter="", token="")
 
 
-def _render_empty_object(api: API, call: PreparedCall, _: object) -> HTTPResponse:
+def _render_empty_object(api: API, call: RouteCall, _: object) -> HTTPResponse:
     return json_value(api.settings, {}, call.pretty)
 
 
@@ -74,7 +74,7 @@ def _read_request(api: API, target: RequestTarget, rest: bytes) -> PeeringQuery:
     return replace(_list_request(api, target, rest), name=decode_path(rest))
 
 
-def _delete_request(api: API, call: PreparedCall, request: Request) -> PeeringQuery:
+def _delete_request(api: API, call: RouteCall, request: Request) -> PeeringQuery:
     if not call.path_suffix:
         raise BadRequest("Must specify a name to fetch.")
     return PeeringQuery(name=decode_path(call.path_suffix))
@@ -108,13 +108,13 @@ def _peering_json(peering: Peering) -> dict[str, object]:
     }
 
 
-def _render_peerings(api: API, call: PreparedCall, result: ReadResponse[Sequence[Peering]]) -> HTTPResponse:
+def _render_peerings(api: API, call: RouteCall, result: ReadResponse[Sequence[Peering]]) -> HTTPResponse:
     return json_value(
         api.settings, [_peering_json(peering) for peering in result.value], call.pretty, meta_head(result)
     )
 
 
-def _render_peering(api: API, call: PreparedCall, result: ReadResponse[Sequence[Peering]]) -> HTTPResponse:
+def _render_peering(api: API, call: RouteCall, result: ReadResponse[Sequence[Peering]]) -> HTTPResponse:
     if not result.value:
         raise NotFound(f"Peering not found for {quote(call.prepared.name)}")
     (peering,) = result.value

@@ -16,7 +16,7 @@ from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from txconsul.api import responses
-from txconsul.api.actions import API, PreparedCall
+from txconsul.api.actions import API, RouteCall
 from txconsul.api.large_bodies import UNCHECKED_BYTES_MAX, serve_with_limits
 from txconsul.api.request_log import without_tokens
 from txconsul.api.request_resolver import RequestResolver
@@ -43,7 +43,7 @@ _LOGGED_CHARACTERS_MAX = 2000
 
 class _Headers(Struct, frozen=True, gc=False):
     """
-    What the headers of a request mean for every route; see L{PreparedCall}.
+    What the headers of a request mean for every route; see L{RouteCall}.
 
     @ivar context: None if they have no token.
     @ivar has_tenancy: they name a namespace or partition.
@@ -94,7 +94,7 @@ class APIDispatcher(API):
         resolver = RequestResolver(self, routes, metrics or Metrics())
         self._resolve = resolver.resolve
         self.path_of = resolver.path_of
-        #: For requests without a token. A L{PreparedCall} that a head keeps is valid while this is the same object.
+        #: For requests without a token. A L{RouteCall} that a head keeps is valid while this is the same object.
         self._anonymous = Context()
 
     def change_token(self, token: str) -> None:
@@ -109,7 +109,7 @@ class APIDispatcher(API):
         """
         started = self._seconds()
         head = request.head
-        call: PreparedCall | None = head.prepared if head is not None and head.prepared_by is self._anonymous else None
+        call: RouteCall | None = head.prepared if head is not None and head.prepared_by is self._anonymous else None
         try:
             if call is None:
                 headers = _read_headers(request)
@@ -134,7 +134,7 @@ class APIDispatcher(API):
             return result.addBoth(self._finish, call, request, started)
         return self._finish(result, call, request, started)  # type: ignore[return-value]  # nothing was cancelled
 
-    def _finish(self, result: object, call: PreparedCall, request: Request, started: float) -> HTTPResponse | Failure:
+    def _finish(self, result: object, call: RouteCall, request: Request, started: float) -> HTTPResponse | Failure:
         """
         Make the response from an action's result, or the failure of its Deferred, and measure the request.
 
@@ -169,7 +169,7 @@ class APIDispatcher(API):
 
     # ---- errors ----
 
-    def _refuse(self, error: TxconsulError, call: PreparedCall | None, request: Request) -> HTTPResponse:
+    def _refuse(self, error: TxconsulError, call: RouteCall | None, request: Request) -> HTTPResponse:
         text = str(error)[:_LOGGED_CHARACTERS_MAX]
         self.log.logger.debug(
             "Request error: method={method} from={source} error={error}",
@@ -187,9 +187,7 @@ class APIDispatcher(API):
         head = responses.NO_META if has_meta else b""
         return responses.error_response(self.settings, error, head)
 
-    def _on_failure(
-        self, reason: Failure, call: PreparedCall, request: Request, started: float
-    ) -> HTTPResponse | Failure:
+    def _on_failure(self, reason: Failure, call: RouteCall, request: Request, started: float) -> HTTPResponse | Failure:
         call.timer.add((self._seconds() - started) * 1000)
         if isinstance(reason.value, CancelledError):
             return reason  # the client has disconnected, which its connection handles
@@ -198,7 +196,7 @@ class APIDispatcher(API):
             return self._compress(response) if call.accepts_gzip else response
         return self._internal_error(reason, request)
 
-    def _fail(self, error: Exception, call: PreparedCall | None, request: Request, started: float) -> HTTPResponse:
+    def _fail(self, error: Exception, call: RouteCall | None, request: Request, started: float) -> HTTPResponse:
         """The response to the exception that is being handled."""
         if call is not None:
             call.timer.add((self._seconds() - started) * 1000)

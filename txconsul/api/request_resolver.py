@@ -1,7 +1,7 @@
 """
 Finds what a request's method and target ask for: the route, its action, the parsed query and the request record.
 
-Most requests differ only in the name at the end of their path, such as a key or a service. Their L{PreparedCall} is
+Most requests differ only in the name at the end of their path, such as a key or a service. Their L{RouteCall} is
 made from a cached one with the same method, route and query, so that only the name is new work.
 """
 
@@ -14,7 +14,7 @@ from itertools import pairwise
 from urllib.parse import unquote_to_bytes
 
 from txconsul.api import responses
-from txconsul.api.actions import API, PreparedCall
+from txconsul.api.actions import API, RouteCall
 from txconsul.api.blocked_endpoints import is_blocked
 from txconsul.api.catalog_request_metrics import COUNTED, count_requests
 from txconsul.api.request_target import (
@@ -76,11 +76,11 @@ class RequestResolver:
             for path, (method, name) in COUNTED.items()
         }
         self._match_name = _name_matcher([*self._exact, *self._prefixes])
-        self._cache: SizedCache[tuple[bytes, ...], PreparedCall] = SizedCache(
+        self._cache: SizedCache[tuple[bytes, ...], RouteCall] = SizedCache(
             "http_calls", api.budget, share=CACHED_CALLS_SHARE
         )
 
-    def resolve(self, verb: bytes, raw: bytes, context: Context) -> PreparedCall | HTTPResponse:
+    def resolve(self, verb: bytes, raw: bytes, context: Context) -> RouteCall | HTTPResponse:
         """
         Make a new call for a method and a target. For C{OPTIONS}, the result is the response itself.
 
@@ -121,7 +121,7 @@ class RequestResolver:
                 prepared = action.rename(prepared, name)
             elif action.prepare is not None:
                 prepared = action.prepare(self._api, target, name)
-        return PreparedCall(
+        return RouteCall(
             action,
             target,
             name or similar.path_suffix,
@@ -138,7 +138,7 @@ class RequestResolver:
         route, _ = self._route(path, path)
         return "other" if route is None else route.path.decode()
 
-    def _resolve(self, verb: bytes, route: Route, target: RequestTarget, suffix: bytes) -> PreparedCall | HTTPResponse:
+    def _resolve(self, verb: bytes, route: Route, target: RequestTarget, suffix: bytes) -> RouteCall | HTTPResponse:
         """See L{resolve}. @param suffix: the path after the route's own."""
         method = verb.decode("latin-1")
         self._refuse_blocked(verb, target)
@@ -158,7 +158,7 @@ class RequestResolver:
         prepared = None if action.prepare is None else action.prepare(self._api, target, suffix)
         action.tenancy.check_query(target)
         token = target.get("token")
-        return PreparedCall(
+        return RouteCall(
             action,
             target,
             suffix,

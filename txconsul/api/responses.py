@@ -10,7 +10,7 @@ from html import escape
 from itertools import chain
 from typing import Any, TypeVar
 
-from txconsul.api.actions import API, PreparedCall
+from txconsul.api.actions import API, RouteCall
 from txconsul.api.request_target import Misdirected, Redirected
 from txconsul.api.settings import HTTPSettings
 from txconsul.codec import json
@@ -84,7 +84,7 @@ def meta_fields(result: ReadResponse[object], consistency_level: str = "") -> di
     }
 
 
-def gzip_meta_head(call: PreparedCall, result: ReadResponse[object]) -> bytes:
+def gzip_meta_head(call: RouteCall, result: ReadResponse[object]) -> bytes:
     """L{meta_head} for the few responses in which Consul sends it only to clients that accept gzip."""
     return meta_head(result) if call.accepts_gzip else b""
 
@@ -145,7 +145,7 @@ def unchanged(value: V) -> V:
 
 
 def view_response(
-    api: API, call: PreparedCall, result: ReadResponse[V], to_json: Callable[[V], object], head: bytes = b""
+    api: API, call: RouteCall, result: ReadResponse[V], to_json: Callable[[V], object], head: bytes = b""
 ) -> HTTPResponse:
     """
     The value of a read as JSON, which is cached with the value.
@@ -179,7 +179,7 @@ def _compressed_json(data: bytes | Iterable[bytes], value: object) -> bytes | It
 
 
 def cached_json_response(
-    api: API, call: PreparedCall, source: object, make: Callable[[], object], head: bytes
+    api: API, call: RouteCall, source: object, make: Callable[[], object], head: bytes
 ) -> HTTPResponse:
     """
     A value as JSON. Short JSON is reused until the data that it is made from changes.
@@ -200,16 +200,16 @@ def cached_json_response(
     return HTTPResponse(200, api.settings.common_head + head + JSON, data)
 
 
-def body_cache(budget: Budget) -> SizedCache[int, PreparedCall]:
+def body_cache(budget: Budget) -> SizedCache[int, RouteCall]:
     """Make the cache of the calls that have a cached body, by their identities."""
     return SizedCache("http_bodies", budget, share=CACHED_BODIES_SHARE, on_evicted=_drop_body)
 
 
-def _drop_body(call: PreparedCall) -> None:
+def _drop_body(call: RouteCall) -> None:
     call.cached_body = (None, b"")
 
 
-def cache_body(api: API, call: PreparedCall, source: object, data: bytes) -> None:
+def cache_body(api: API, call: RouteCall, source: object, data: bytes) -> None:
     """Keep a short body with a call, from the second request on. Most calls are used only once."""
     if not call.is_repeated:
         call.is_repeated = True

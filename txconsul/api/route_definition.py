@@ -13,18 +13,7 @@ from typing import Any, NamedTuple, TypeVar
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
-from txconsul.api.actions import (
-    API,
-    BOTH,
-    Action,
-    Build,
-    Prepare,
-    PreparedCall,
-    Rename,
-    Render,
-    Tenancy,
-    V,
-)
+from txconsul.api.actions import API, BOTH, Action, Build, Prepare, Rename, Render, RouteCall, Tenancy, V
 from txconsul.api.request_target import RequestTarget, cache_control, read_options, with_cache_control
 from txconsul.api.responses import JSON, bytes_response, filtered_head, json_value, meta_head, unchanged, view_response
 from txconsul.codec import json
@@ -143,7 +132,7 @@ def read_body(
 
 
 def render_result(
-    api: API, outcome: V | Deferred[V], call: PreparedCall, render: Render[V]
+    api: API, outcome: V | Deferred[V], call: RouteCall, render: Render[V]
 ) -> HTTPResponse | Deferred[HTTPResponse]:
     """Render the result of a method, at once or when its Deferred fires."""
     if isinstance(outcome, Deferred):
@@ -152,7 +141,7 @@ def render_result(
 
 
 def respond(
-    api: API, call: PreparedCall, method: Method[R, V], record: R, render: Render[V], door: ICaller | None = None
+    api: API, call: RouteCall, method: Method[R, V], record: R, render: Render[V], door: ICaller | None = None
 ) -> HTTPResponse | Deferred[HTTPResponse]:
     """
     Call a method with the request's token, and render its result.
@@ -171,7 +160,7 @@ def call_door(door: ICaller, method: Method[R, V], record: R, context: Context) 
     return outcome
 
 
-def check_cache_control(call: PreparedCall) -> None:
+def check_cache_control(call: RouteCall) -> None:
     """
     Refuse a malformed Cache-Control header where a valid one has no effect.
 
@@ -181,14 +170,14 @@ def check_cache_control(call: PreparedCall) -> None:
         cache_control(call.control)
 
 
-def prepared_record(api: API, call: PreparedCall, request: Request) -> Any:
+def prepared_record(api: API, call: RouteCall, request: Request) -> Any:
     """Return the request record that L{Action.prepare} made from the target, for routes that ignore the body."""
     if call.control:
         cache_control(call.control)
     return call.prepared
 
 
-def render_value(api: API, call: PreparedCall, result: object) -> HTTPResponse:
+def render_value(api: API, call: RouteCall, result: object) -> HTTPResponse:
     """A value as JSON, with the query metadata as headers if it is from a read."""
     if type(result) is ReadResponse:
         if result.view is not None:
@@ -199,17 +188,17 @@ def render_value(api: API, call: PreparedCall, result: object) -> HTTPResponse:
     return json_value(api.settings, result, call.pretty)
 
 
-def render_nothing(api: API, call: PreparedCall, _: object) -> HTTPResponse:
+def render_nothing(api: API, call: RouteCall, _: object) -> HTTPResponse:
     """A response with an empty body, whatever the method returned."""
     return bytes_response(api.settings, b"", JSON)
 
 
-def render_true(api: API, call: PreparedCall, _: object) -> HTTPResponse:
+def render_true(api: API, call: RouteCall, _: object) -> HTTPResponse:
     """A response with C{true}, whatever the method returned."""
     return json_value(api.settings, True, call.pretty)
 
 
-def render_id(api: API, call: PreparedCall, id: object) -> HTTPResponse:
+def render_id(api: API, call: RouteCall, id: object) -> HTTPResponse:
     """A response with the ID of a new object."""
     return json_value(api.settings, {"ID": id}, call.pretty)
 
@@ -231,7 +220,7 @@ def reads(
     @param cached: whether C{?cached} uses the agent's cache.
     """
 
-    def serve(api: API, call: PreparedCall, request: Request) -> object:
+    def serve(api: API, call: RouteCall, request: Request) -> object:
         record = call.prepared
         if call.control and uses_cache_control:
             record = replace(record, options=with_cache_control(record.options, call.control))
@@ -251,7 +240,7 @@ def calls(
 ) -> Action:
     """The action that calls one method with a record made from the target and the body."""
 
-    def serve(api: API, call: PreparedCall, request: Request) -> object:
+    def serve(api: API, call: RouteCall, request: Request) -> object:
         return api.door.call(method.name, build(api, call, request), call.context)
 
     return Action(serve, prepare, tenancy, meta_on_error, render)

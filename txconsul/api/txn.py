@@ -11,7 +11,7 @@ from collections.abc import Sequence
 import msgspec
 from twisted.internet.defer import Deferred
 
-from txconsul.api.actions import API, IGNORED, Action, PreparedCall
+from txconsul.api.actions import API, IGNORED, Action, RouteCall
 from txconsul.api.responses import json_value, meta_fields
 from txconsul.api.route_definition import Route, check_cache_control, datacenter, options_of, respond
 from txconsul.api.txn_input import OpInput, read_operation
@@ -73,7 +73,7 @@ def _convert_operation(api: API, op: OpInput) -> TxnOp | None:
     return None
 
 
-def _serve_txn(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_txn(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     ops = _read_ops(api, request.body)
     dc = datacenter(api, call.target)
     if any(writes(op) for op in ops):
@@ -89,11 +89,11 @@ def _with_409_on_errors(response: HTTPResponse, errors: Sequence[object] | None)
     return HTTPResponse(409, response.head, response.body) if errors else response
 
 
-def _render_write(api: API, call: PreparedCall, response: TxnResponse) -> HTTPResponse:
+def _render_write(api: API, call: RouteCall, response: TxnResponse) -> HTTPResponse:
     return _with_409_on_errors(json_value(api.settings, response, call.pretty), response.errors)
 
 
-def _render_read(api: API, call: PreparedCall, result: ReadResponse) -> HTTPResponse:
+def _render_read(api: API, call: RouteCall, result: ReadResponse) -> HTTPResponse:
     response, carried_out = result.value
     if not carried_out:
         result = ReadResponse(0, None, known_leader=False, hidden=result.hidden)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from txconsul.api import responses
-from txconsul.api.actions import API, BOTH, IGNORED, PARTITION, Action, Prepare, PreparedCall, Render, V
+from txconsul.api.actions import API, BOTH, IGNORED, PARTITION, Action, Prepare, Render, RouteCall, V
 from txconsul.api.catalog.nodes_and_services import of_gateway
 from txconsul.api.mesh.intentions import render_intentions
 from txconsul.api.request_target import RequestTarget
@@ -63,7 +63,7 @@ def _of_topology(api: API, target: RequestTarget, rest: bytes) -> ServiceSpecifi
 # ---- responses ----
 
 
-def _render_rows(api: API, call: PreparedCall, result: ReadResponse[Sequence[LazyRow]]) -> HTTPResponse:
+def _render_rows(api: API, call: RouteCall, result: ReadResponse[Sequence[LazyRow]]) -> HTTPResponse:
     return responses.view_response(api, call, result, _rows_json, responses.meta_head(result))
 
 
@@ -80,7 +80,7 @@ def _is_not_none(row: object) -> bool:
     return row is not None
 
 
-def _render_nodes(api: API, call: PreparedCall, result: ReadResponse[Sequence[LazyRow]]) -> HTTPResponse:
+def _render_nodes(api: API, call: RouteCall, result: ReadResponse[Sequence[LazyRow]]) -> HTTPResponse:
     versions = _versions(api)
 
     def node_json(row: LazyRow) -> object:
@@ -108,14 +108,14 @@ def _with_version(node: NodeInfo, versions: dict[str, str]) -> NodeInfo:
     return msgspec.structs.replace(node, meta={**(node.meta or {}), _VERSION: version})
 
 
-def _render_node(api: API, call: PreparedCall, result: ReadResponse[NodeInfo | None]) -> HTTPResponse:
+def _render_node(api: API, call: RouteCall, result: ReadResponse[NodeInfo | None]) -> HTTPResponse:
     if result.value is None:
         return responses.empty_response(api.settings, 404, responses.gzip_meta_head(call, result))
     node = _with_version(result.value, _versions(api))
     return responses.cached_json_response(api, call, node, lambda: node, responses.meta_head(result))
 
 
-def _render_topology(api: API, call: PreparedCall, result: ReadResponse[Sequence[ServiceTopology]]) -> HTTPResponse:
+def _render_topology(api: API, call: RouteCall, result: ReadResponse[Sequence[ServiceTopology]]) -> HTTPResponse:
     return responses.view_response(
         api, call, result, _filtered_topology_json if result.hidden else _topology_json, responses.meta_head(result)
     )
@@ -125,21 +125,19 @@ def _topology_json(values: Sequence[ServiceTopology]) -> ServiceTopology:
     return values[0]
 
 
-def _render_gateway_services(api: API, call: PreparedCall, result: ReadResponse[Iterable[ServiceInfo]]) -> HTTPResponse:
+def _render_gateway_services(api: API, call: RouteCall, result: ReadResponse[Iterable[ServiceInfo]]) -> HTTPResponse:
     services = behind_gateway(result.value, datacenter(api, call.target), api.settings.domains)
     return responses.json_value(api.settings, services, call.pretty, responses.meta_head(result))
 
 
-def _render_exported_services(
-    api: API, call: PreparedCall, result: ReadResponse[Iterable[ServiceName]]
-) -> HTTPResponse:
+def _render_exported_services(api: API, call: RouteCall, result: ReadResponse[Iterable[ServiceName]]) -> HTTPResponse:
     """Render the services that are exported to a peer. Only their names are known."""
     dc = datacenter(api, call.target)
     listings = [ServiceListing(name=service.name, datacenter=dc) for service in result.value]
     return responses.json_value(api.settings, listings, call.pretty, responses.meta_head(result))
 
 
-def _refuse_metrics_proxy(api: API, call: PreparedCall, request: Request) -> HTTPResponse:
+def _refuse_metrics_proxy(api: API, call: RouteCall, request: Request) -> HTTPResponse:
     raise NotFound("UI is not enabled")
 
 

@@ -18,7 +18,7 @@ from twisted.logger import Logger
 from txconsul.dns import resource_records as rr
 from txconsul.dns.address_answers import ADDRESS_BYTES, AddressAnswers, Layout
 from txconsul.dns.answer_records import SERVICE_KINDS, AnswerContext, AnswerRecords, Resolve, datacenter_of
-from txconsul.dns.catalog_lookups import CatalogReader, Instances, Lookups
+from txconsul.dns.catalog_lookups import DNSReader, Instances, Lookups
 from txconsul.dns.message import (
     ANY,
     AXFR,
@@ -74,7 +74,7 @@ class DNSReply(msgspec.Struct):
     name_exists: bool = False
 
 
-class QuestionSubject(msgspec.Struct, frozen=True, gc=False):
+class DNSSubject(msgspec.Struct, frozen=True, gc=False):
     """
     What a question is about, whatever its letter case.
 
@@ -128,12 +128,7 @@ class Responder:
     """
 
     def __init__(
-        self,
-        reader: CatalogReader,
-        rng: Random,
-        now_utc: Callable[[], float],
-        resolve: Resolve | None,
-        log: ThrottledLog,
+        self, reader: DNSReader, rng: Random, now_utc: Callable[[], float], resolve: Resolve | None, log: ThrottledLog
     ) -> None:
         self._reader = reader
         self._settings = settings = reader.settings
@@ -144,15 +139,15 @@ class Responder:
         self._random = rng.random
         self._cached_layout = lru_cache(LAYOUTS_MAX)(self._layout)
 
-    def subject(self, question: Question) -> QuestionSubject:
+    def subject(self, question: Question) -> DNSSubject:
         """What a question is about."""
         split = None if is_arpa(question.name) else self._zone.split(question.name)
         if split is None:
-            return QuestionSubject()
+            return DNSSubject()
         lookup = None if question.type in (SOA, NS, AXFR) else parse(split[0], question.type == SRV)
         is_service = lookup is not None and lookup.kind in SERVICE_KINDS and lookup.name
         request = self._reader.instances_request(lookup) if lookup is not None and is_service else None
-        return QuestionSubject(len(split[1]), lookup, request)
+        return DNSSubject(len(split[1]), lookup, request)
 
     def addresses(self, question: Question, lookup: ParsedName, instances: Instances) -> AddressAnswers | None:
         """The answers to a question about a service, if they are addresses of one family; else use L{answer}."""
@@ -186,7 +181,7 @@ class Responder:
             return encode_for_udp(message, compress, form.size, settings.udp_answer_limit, settings.enable_truncate)
         return encode_for_tcp(message, compress, settings.enable_truncate)
 
-    async def answer(self, question: Question, form: Form, subject: QuestionSubject, lookups: Lookups) -> DNSReply:
+    async def answer(self, question: Question, form: Form, subject: DNSSubject, lookups: Lookups) -> DNSReply:
         """Make the response to a query."""
         if is_arpa(question.name):
             return await self._reverse_reply(question, form, lookups)

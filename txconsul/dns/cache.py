@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from weakref import ref
 
 from txconsul.dns.address_answers import AddressAnswers
-from txconsul.dns.authoritative_responses import QuestionSubject
+from txconsul.dns.authoritative_responses import DNSSubject
 from txconsul.dns.catalog_lookups import IDoor, Instances, Read
 from txconsul.dns.message import HEADER_BYTES, QUESTION_POINTER, RECORD_FIELDS, SRV
 from txconsul.dns.queries import DNSQuery, Form, lower_question
@@ -119,11 +119,7 @@ class CachedQuestion:
     )
 
     def __init__(
-        self,
-        question: bytes,
-        subject: QuestionSubject,
-        view: View | None = None,
-        addresses: AddressAnswers | None = None,
+        self, question: bytes, subject: DNSSubject, view: View | None = None, addresses: AddressAnswers | None = None
     ) -> None:
         """@param view: identifies the result."""
         self.key = lower_question(question)

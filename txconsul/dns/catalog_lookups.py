@@ -89,7 +89,7 @@ class MissingMethods:
         return noticed_at is not None and 0 <= self._seconds() - noticed_at < MISSING_METHOD_SECONDS
 
 
-class CatalogReader:
+class DNSReader:
     """
     Reads the catalog as the settings say.
 
@@ -163,7 +163,7 @@ class Lookups:
     """
 
     def __init__(
-        self, reader: CatalogReader, client_address: str, known: tuple[ParsedName, Instances | Failure] | None = None
+        self, reader: DNSReader, client_address: str, known: tuple[ParsedName, Instances | Failure] | None = None
     ) -> None:
         """@param known: a lookup of instances that the caller has made already, and its result."""
         self._reader = reader
@@ -213,7 +213,7 @@ class Lookups:
         raise UnknownMethod(method.name)
 
     async def instances(self, lookup: ParsedName) -> Instances:
-        """The instances of a service; see L{CatalogReader.instances_request}."""
+        """The instances of a service; see L{DNSReader.instances_request}."""
         if self._known is None or lookup != self._known[0]:
             return await self._read(reads.health_service_nodes, self._reader.instances_request(lookup))
         result = self._known[1]

@@ -22,9 +22,9 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.dns.authoritative_responses import QuestionSubject, Responder, refusal
+from txconsul.dns.authoritative_responses import DNSSubject, Responder, refusal
 from txconsul.dns.cache import AnswerCache, CachedQuestion
-from txconsul.dns.catalog_lookups import CatalogReader, IDoor, Instances, Lookups
+from txconsul.dns.catalog_lookups import DNSReader, IDoor, Instances, Lookups
 from txconsul.dns.message import (
     BADVERS,
     FORMERR,
@@ -123,7 +123,7 @@ class DNSServer:
         self._settings = settings
         self._recursor = Recursor(self._network, settings, self._secret_rng) if settings.recursors else None
         resolve = None if self._recursor is None else self._recursor.resolve
-        self._reader = CatalogReader(self._door, settings, self.times.stale, self._now_utc)
+        self._reader = DNSReader(self._door, settings, self.times.stale, self._now_utc)
         self._responder = Responder(self._reader, self._rng, self._now_utc, resolve, self._log)
         self._watches = settings.allow_stale and settings.max_stale >= MAX_STALE_FOR_CACHING_SECONDS
 
@@ -225,8 +225,8 @@ class DNSServer:
         self,
         result: ReadResponse[list[CheckServiceNode]] | Failure,
         query: DNSQuery,
-        subject: QuestionSubject,
-        reader: CatalogReader,
+        subject: DNSSubject,
+        reader: DNSReader,
         may_watch: bool = False,
     ) -> _Response:
         """
@@ -254,11 +254,7 @@ class DNSServer:
         return entry.response(query.question, query.form) or self._make_response(query, subject, result.value, entry)
 
     def _make_response(
-        self,
-        query: DNSQuery,
-        subject: QuestionSubject,
-        instances: Instances | Failure | None,
-        entry: CachedQuestion | None,
+        self, query: DNSQuery, subject: DNSSubject, instances: Instances | Failure | None, entry: CachedQuestion | None
     ) -> _Response:
         """
         Make a response from records, and keep it if that is possible.
@@ -285,7 +281,7 @@ class DNSServer:
             self.cache.add_response(entry, query, response, lookups.is_random)
         return response
 
-    async def _answer(self, query: DNSQuery, subject: QuestionSubject, lookups: Lookups) -> bytes:
+    async def _answer(self, query: DNSQuery, subject: DNSSubject, lookups: Lookups) -> bytes:
         responder, recursor = self._responder, self._recursor
         reply = await responder.answer(query.decoded, query.form, subject, lookups)
         if reply.forward and recursor is not None:

@@ -22,7 +22,7 @@ from txconsul.door.blocking_query import BlockingQuery
 from txconsul.door.cached_reads import Views
 from txconsul.door.door_context import DoorContext, NextHop
 from txconsul.door.forwarding import Forwarding
-from txconsul.door.method_registry import Endpoint, Read, RoutingRule, ServerMethod, Write, as_server
+from txconsul.door.method_registry import Endpoint, Read, Rule, ServerMethod, Write, as_server
 from txconsul.door.read_responses import ReadResponse, ReadResult, T
 from txconsul.door.request_metrics import RequestMetrics, with_timer
 from txconsul.door.request_routing import place
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from txconsul.door.server_context import ReadIndexWaiter
 
 # Enum members that each request needs: looking them up in their class is slow.
-_READ, _PRIMARY, _HERE = RoutingRule.READ, RoutingRule.PRIMARY, NextHop.HERE
+_READ, _PRIMARY, _HERE = Rule.READ, Rule.PRIMARY, NextHop.HERE
 
 #: The state or token that a request needs is not there yet, so it waits. Users do not see these errors.
 _NOT_YET = (NotCaughtUp, NotYetWritten, TokenUnresolved)

@@ -65,7 +65,7 @@ Prepared = TypeVar("Prepared", covariant=True)
 Redirect = Callable[[T, "ServerContext"], T]
 
 
-class RoutingRule(Enum):
+class Rule(Enum):
     """Where a method may run, as it is declared."""
 
     READ = "read"  # on the leader; with allow_stale, on any server that has caught up
@@ -253,7 +253,7 @@ class Read(Declaration[Query]):
     @ivar order_keys: C{request -> keys}: what changes only the order of a cached value. Blocking queries do not wait
         for it.
     @ivar counted_as: C{catalog} or C{health}: requests are also counted by the name of the service.
-    @ivar rule: L{RoutingRule.AGENT} for what only other endpoints of the same server read.
+    @ivar rule: L{Rule.AGENT} for what only other endpoints of the same server read.
     @ivar of_peer: the request's C{peer_name} names the cluster peer whose imported services are read.
     """
 
@@ -268,7 +268,7 @@ class Read(Declaration[Query]):
     view_index: Callable[[Store, Query], int] | None = None
     order_keys: Callable[[Query], Iterable[Key]] | None = None
     counted_as: str = ""
-    rule: RoutingRule = RoutingRule.READ
+    rule: Rule = Rule.READ
     watch_state: Callable[[Store, Query], Iterable[Key]] | None = None
     of_peer: bool = False
 
@@ -304,7 +304,7 @@ class Write(Declaration[Declared], Generic[Declared, Outcome]):
     @ivar after: C{(request, result, leader) -> value}: makes the reply when the request is committed.
     @ivar visible: C{(value, authorizer) -> steps}: these return what of the reply the token may read.
     @ivar refusal: the prefix of the error for a command that the state refused; empty for no prefix.
-    @ivar rule: L{RoutingRule.PRIMARY} for what all datacenters share.
+    @ivar rule: L{Rule.PRIMARY} for what all datacenters share.
     """
 
     writes: ClassVar[bool] = True
@@ -315,7 +315,7 @@ class Write(Declaration[Declared], Generic[Declared, Outcome]):
     before: Callable[[Store, Declared], list[tuple[Command, Record]]] | None = None
     after: Callable[[Any, Any, LeaderContext], Outcome] | None = None
     refusal: str = ""
-    rule: RoutingRule = RoutingRule.WRITE
+    rule: Rule = Rule.WRITE
     visible: Callable[[Outcome, Authorizer], Steps[Outcome]] | None = None
 
     def __call__(
@@ -331,15 +331,15 @@ class ServerMethod(Declaration[Declared]):
     Declares any other method: C{(server, request, authorizer) -> value | Deferred}, or a coroutine function, where
     C{server} is the door's L{ServerContext}.
 
-    @ivar rule: with L{RoutingRule.WRITE}, it runs on the leader; with L{RoutingRule.READ}, it is routed as a read
+    @ivar rule: with L{Rule.WRITE}, it runs on the leader; with L{Rule.READ}, it is routed as a read
         is, and sees as fresh a state, but responds at once.
     @ivar watch: C{(server, request) -> keys}: what changes the response. None, itself or what it returns, where that is
         not known.
     @ivar changes: whether it counts as a write for rate limits; None if that follows from the rule.
-    @ivar reads_state: with L{RoutingRule.READ}: it needs only the replicated state, so that a follower may serve it.
+    @ivar reads_state: with L{Rule.READ}: it needs only the replicated state, so that a follower may serve it.
     """
 
-    rule: RoutingRule = RoutingRule.SERVER
+    rule: Rule = Rule.SERVER
     watch: Callable[[DoorContext, Declared], Iterable[Key] | None] | None = None
     _: KW_ONLY
     changes: bool | None = None
@@ -362,7 +362,7 @@ class ServerMethod(Declaration[Declared]):
     @property
     def writes(self) -> bool:
         """Whether it counts as a write for rate limits."""
-        return self.rule is RoutingRule.WRITE if self.changes is None else self.changes
+        return self.rule is Rule.WRITE if self.changes is None else self.changes
 
 
 Endpoint = Read | Write | ServerMethod

@@ -22,7 +22,7 @@ from zope.interface import implementer
 
 from txconsul.acl.shared_rate import BURST_SECONDS, MAINTENANCE, ORDINARY, RENEWAL, SharedRate, reserve_of
 from txconsul.door.authorizer import TokenUnresolved
-from txconsul.door.method_registry import RoutingRule, as_server
+from txconsul.door.method_registry import Rule, as_server
 from txconsul.errors import RetryElsewhere, RetryLater, TooManyRequests, TxconsulError
 from txconsul.interfaces import ICaller
 from txconsul.net.throttled_log import ThrottledLog
@@ -87,7 +87,7 @@ class ClientRateLimit:
     enforced = True
 
     def __init__(self, methods: Mapping[str, Endpoint], seconds: Callable[[], float], metrics: Metrics) -> None:
-        self._agent_methods = frozenset(name for name, method in methods.items() if method.rule is RoutingRule.AGENT)
+        self._agent_methods = frozenset(name for name, method in methods.items() if method.rule is Rule.AGENT)
         self._seconds = seconds
         self._exceeded = metrics.counter("client.rpc.exceeded")
         self._rate = SharedRate(math.inf, 0.0, 0.0, 0.0)
@@ -181,7 +181,7 @@ _READ, _WRITE = "read", "write"
 
 def _kind_of(method: Endpoint) -> str:
     """Whether a method counts as a read or a write; empty if it is not limited."""
-    if method.rule is RoutingRule.AGENT or not method.group.rate_limited:
+    if method.rule is Rule.AGENT or not method.group.rate_limited:
         return ""
     return _WRITE if method.writes else _READ
 

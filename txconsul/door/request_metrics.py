@@ -12,7 +12,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from txconsul.door.method_registry import RoutingRule
+from txconsul.door.method_registry import Rule
 from txconsul.metrics.instruments import CounterFamily, Sample
 from txconsul.metrics.metrics import Metrics
 
@@ -85,8 +85,8 @@ class RequestMetrics:
         metrics.counter("acl.token.cache_miss")
         self.consistent_reads = metrics.sample("rpc.consistentRead")
         self.queries = {kind: ServiceQueries(metrics, kind) for kind in ("catalog", "health")}
-        reads = [name for name, method in methods.items() if method.rule is RoutingRule.READ]
-        remote = [name for name, method in methods.items() if method.rule is not RoutingRule.AGENT]
+        reads = [name for name, method in methods.items() if method.rule is Rule.READ]
+        remote = [name for name, method in methods.items() if method.rule is not Rule.AGENT]
         metrics.counted("rpc.query", lambda: self._total_calls(reads))
         metrics.counted("client.rpc", lambda: self._total_calls(remote))
 

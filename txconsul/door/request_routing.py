@@ -7,13 +7,13 @@ Source: Consul's consistency modes.
 from __future__ import annotations
 
 from txconsul.door.door_context import AgentStatus, NextHop
-from txconsul.door.method_registry import RoutingRule
+from txconsul.door.method_registry import Rule
 
 # Enum members that each request needs: looking them up in their class is slow.
-_AGENT, _SERVER, _READ, _HERE = RoutingRule.AGENT, RoutingRule.SERVER, RoutingRule.READ, NextHop.HERE
+_AGENT, _SERVER, _READ, _HERE = Rule.AGENT, Rule.SERVER, Rule.READ, NextHop.HERE
 
 
-def place(rule: RoutingRule, datacenter: str, allow_stale: bool, status: AgentStatus) -> NextHop:
+def place(rule: Rule, datacenter: str, allow_stale: bool, status: AgentStatus) -> NextHop:
     """
     Decide whether a request runs here, on the leader, on any server or in another datacenter.
 

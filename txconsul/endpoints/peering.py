@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.connect.peering_token import check_peer_name, read_token
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import NoCommit, RoutingRule, RowReply, Rows, read, server, write
+from txconsul.door.method_registry import NoCommit, RowReply, Rows, Rule, read, server, write
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.errors import InvalidRequest
@@ -62,7 +62,7 @@ def _validate_name_and_meta(name: str, meta: dict[str, str] | None) -> None:
         raise InvalidRequest(f"meta tags failed validation: {error}") from None
 
 
-@server("Peering.GenerateToken", PeeringGenerateTokenRequest, RoutingRule.WRITE, reply=str)
+@server("Peering.GenerateToken", PeeringGenerateTokenRequest, Rule.WRITE, reply=str)
 def generate_token(
     server: ServerContext, request: PeeringGenerateTokenRequest, authorizer: Authorizer
 ) -> Deferred[str]:
@@ -74,7 +74,7 @@ def generate_token(
     return server.peering.generate_token(request)
 
 
-@server("Peering.Establish", PeeringEstablishRequest, RoutingRule.WRITE, reply=NoneType)
+@server("Peering.Establish", PeeringEstablishRequest, Rule.WRITE, reply=NoneType)
 async def establish(server: ServerContext, request: PeeringEstablishRequest, authorizer: Authorizer) -> None:
     """Establish a peering: this cluster dials the one that generated the peering token."""
     check_peer_name(request.peer_name)
@@ -84,7 +84,7 @@ async def establish(server: ServerContext, request: PeeringEstablishRequest, aut
     await server.peering.establish(request)
 
 
-@server("Peering.ExchangeSecret", ExchangeSecretRequest, RoutingRule.WRITE, checks_token=False, reply=str)
+@server("Peering.ExchangeSecret", ExchangeSecretRequest, Rule.WRITE, checks_token=False, reply=str)
 async def exchange_secret(server: ServerContext, request: ExchangeSecretRequest, authorizer: Authorizer) -> str:
     """Exchange the one-time secret of a peering token for the stream's secret. It needs no ACL token."""
     return await server.peering.exchange_secret(request)
@@ -115,7 +115,7 @@ def delete(
     PeeringQuery,
     lambda request: (table("peering"),),
     absent=lambda peerings: not peerings,
-    rule=RoutingRule.AGENT,
+    rule=Rule.AGENT,
 )
 def stored_peerings(store: Store, request: PeeringQuery, authorizer: Authorizer) -> tuple[int, list[Peering]]:
     """One peering or all, from the state and without the status of their streams; L{list_} adds that."""
@@ -221,7 +221,7 @@ def exported_chains(
     return max([store.peerings.index, *indexes]), services
 
 
-@server("Peering.List", PeeringQuery, RoutingRule.WRITE, changes=False, reply=Rows("Peerings", Peering))
+@server("Peering.List", PeeringQuery, Rule.WRITE, changes=False, reply=Rows("Peerings", Peering))
 def list_(server: ServerContext, request: PeeringQuery, authorizer: Authorizer) -> Peerings | Deferred[Peerings]:
     """One peering or all, with the status of their streams. Changes of that status wake no blocking query."""
     authorizer.require("read", "peering")

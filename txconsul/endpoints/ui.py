@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import RoutingRule, Rows, read, server
+from txconsul.door.method_registry import Rows, Rule, read, server
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.mesh.intentions import readable_intentions
 from txconsul.errors import InvalidRequest
@@ -330,14 +330,14 @@ def exported_services(
     )
 
 
-@server("Internal.CatalogOverview", DCSpecificRequest, RoutingRule.READ, reply=CatalogSummary)
+@server("Internal.CatalogOverview", DCSpecificRequest, Rule.READ, reply=CatalogSummary)
 def catalog_overview(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> CatalogSummary:
     """The health of the whole catalog in a few numbers, at most five minutes old."""
     authorizer.require("read", "operator")
     return server.overview.summary(server.store.tables, server.clock.seconds())
 
 
-@server("UI.MayReadMetrics", DCSpecificRequest, RoutingRule.AGENT)
+@server("UI.MayReadMetrics", DCSpecificRequest, Rule.AGENT)
 def may_read_metrics(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> None:
     """Refuse a token that may not read every node and service, because metrics show all of them."""
     for resource in ("node", "service"):
@@ -345,7 +345,7 @@ def may_read_metrics(server: DoorContext, request: DCSpecificRequest, authorizer
             raise authorizer.refusal("read", resource, "")
 
 
-@server("UI.Versions", DCSpecificRequest, RoutingRule.AGENT, checks_token=False)
+@server("UI.Versions", DCSpecificRequest, Rule.AGENT, checks_token=False)
 def versions(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, str]:
     """The version of Consul at each address, from the gossip pool."""
     members = [*(server.introspection.members(True) or ()), *(server.introspection.members() or ())]

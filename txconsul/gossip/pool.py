@@ -197,7 +197,7 @@ class GossipPool(Service):
             swim.SendPacket: self._protocol.send,
             swim.StreamRequest: self._protocol.request,
             swim.Probed: lambda probe: self.on_measured("memberlist.probeNode", probe.seconds * 1000),
-            swim.LogMessage: self._warn,
+            swim.LogLine: self._warn,
             swim.NameConflict: self._warn_conflict,
         }
         self._driver = Driver(node, self.clock, outputs, drained=self._on_drained)
@@ -410,7 +410,7 @@ class GossipPool(Service):
         if broadcast is not None:  # it may have timed out
             broadcast.callback(None)
 
-    def _warn(self, problem: swim.LogMessage) -> None:
+    def _warn(self, problem: swim.LogLine) -> None:
         (self._problems.warn if problem.severe else self._problems.info)(
             None, "gossip: {text}", text=printable(problem.text)
         )

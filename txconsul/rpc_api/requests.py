@@ -12,11 +12,23 @@ from txconsul.records import consul_rpc_bodies as wire
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.usage import OperatorUsageRequest
+from txconsul.records.copying import FieldsOf, copier
 from txconsul.records.mesh.federation import FederationStateOf, FederationStateQuery
 from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest
 from txconsul.records.mesh.intentions import IntentionMatchEntry, IntentionQueryMatch, IntentionQueryRequest
 from txconsul.records.mesh.virtual_ip import AssignServiceManualVIPsRequest
 from txconsul.rpc_api.bodies import RequestForm
+
+_service_body = copier(
+    wire.ServiceSpecificBody,
+    FieldsOf(ServiceSpecificRequest, without="must_be_passing exclude_critical"),
+    given="health_filter_type service_tags tag_filter",
+)
+_service_request = copier(
+    ServiceSpecificRequest,
+    FieldsOf(wire.ServiceSpecificBody, without="health_filter_type sameness_group service_tag tag_filter"),
+    given="must_be_passing exclude_critical service_tags",
+)
 
 
 def _service_to_wire(request: ServiceSpecificRequest) -> wire.ServiceSpecificBody:
@@ -27,44 +39,17 @@ def _service_to_wire(request: ServiceSpecificRequest) -> wire.ServiceSpecificBod
         if request.exclude_critical
         else wire.INCLUDE_ALL
     )
-    return wire.ServiceSpecificBody(
-        connect=request.connect,
-        datacenter=request.datacenter,
-        health_filter_type=health_filter,
-        ingress=request.ingress,
-        merge_central_config=request.merge_central_config,
-        node_meta_filters=request.node_meta_filters,
-        peer_name=request.peer_name,
-        service_address=request.service_address,
-        service_kind=request.service_kind,
-        service_name=request.service_name,
-        service_tags=request.service_tags or None,
-        source=request.source,
-        tag_filter=bool(request.service_tags),
-        options=request.options,
-    )
+    tags = request.service_tags
+    return _service_body(request, health_filter_type=health_filter, service_tags=tags or None, tag_filter=bool(tags))
 
 
 def _service_from_wire(body: wire.ServiceSpecificBody) -> ServiceSpecificRequest:
     tags: tuple[str, ...] = ()
     if body.tag_filter:
         tags = (body.service_tag,) if body.service_tag else body.service_tags or ()
-    return ServiceSpecificRequest(
-        connect=body.connect,
-        datacenter=body.datacenter,
-        exclude_critical=body.health_filter_type == wire.EXCLUDE_CRITICAL,
-        ingress=body.ingress,
-        merge_central_config=body.merge_central_config,
-        must_be_passing=body.health_filter_type == wire.ONLY_PASSING,
-        node_meta_filters=body.node_meta_filters,
-        peer_name=body.peer_name,
-        service_address=body.service_address,
-        service_kind=body.service_kind,
-        service_name=body.service_name,
-        service_tags=tags,
-        source=body.source,
-        options=body.options,
-    )
+    kind = body.health_filter_type
+    passing, not_critical = kind == wire.ONLY_PASSING, kind == wire.EXCLUDE_CRITICAL
+    return _service_request(body, must_be_passing=passing, exclude_critical=not_critical, service_tags=tags)
 
 
 def _destination_to_wire(request: ServiceSpecificRequest) -> IntentionQueryRequest:

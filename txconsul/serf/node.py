@@ -38,7 +38,7 @@ from txconsul.serf.outputs import (
     Left,
     MemberEvent,
 )
-from txconsul.serf.queries import Queries
+from txconsul.serf.queries import SerfQueries
 from txconsul.serf.query import QueryParameters
 from txconsul.serf.settings import Settings
 from txconsul.serf.swim_delegate import USER_BYTE, SwimDelegate
@@ -101,7 +101,7 @@ class SerfNode:
         self.members = MemberStates(name, settings.intent_timeout)
         self.vivaldi = Vivaldi(rng=random) if settings.coordinates else None
         self.positions: dict[str, Position] = {}
-        self._queries = Queries(
+        self._queries = SerfQueries(
             name,
             settings,
             random,
@@ -411,14 +411,14 @@ class SerfNode:
         try:
             tags = read_tags(member.meta)
         except BadSerfMessage as error:
-            self._emit(swim.LogMessage(f"Invalid member tags node={member.name}: {error}", True))
+            self._emit(swim.LogLine(f"Invalid member tags node={member.name}: {error}", True))
             tags = {}
         return Member(member.name, member.addr, member.port, tags, STATUS_OF[member.state], member.vsn)
 
     def _on_exchanged(self, ended: swim.Exchanged, now: float) -> None:
         if self._joining.pop(ended.number, None) is None:
             if ended.problem:
-                self._emit(swim.LogMessage(f"Push/pull failed: {ended.problem}", False))
+                self._emit(swim.LogLine(f"Push/pull failed: {ended.problem}", False))
             return
         if not ended.problem and self._leaving is None:  # a join intent would revoke the leave intent
             self._intents.broadcast_join(now)
@@ -432,7 +432,7 @@ class SerfNode:
             position = read_coordinate(pong.payload)
             self.vivaldi.update(pong.member.name, position, round(pong.rtt * 1e9))
         except (BadMeasurement, BadSerfMessage) as error:
-            self._emit(swim.LogMessage(f"Ignored network coordinate node={pong.member.name}: {error}", False))
+            self._emit(swim.LogLine(f"Ignored network coordinate node={pong.member.name}: {error}", False))
             return
         self.positions[pong.member.name] = position
         self.positions[self.name] = self.vivaldi.position
@@ -446,7 +446,7 @@ class SerfNode:
                 return
             message = read_any(raw)
         except BadSerfMessage as error:
-            self._emit(swim.LogMessage(f"Ignored invalid Serf message: {error}", True))
+            self._emit(swim.LogLine(f"Ignored invalid Serf message: {error}", True))
             return
         match message:
             case LeaveIntent():
@@ -464,7 +464,7 @@ class SerfNode:
             case QueryResponse():
                 self._queries.receive_response(message, now)
             case _:
-                self._emit(swim.LogMessage(f"Ignored unexpected Serf message type={type(message).__name__}", True))
+                self._emit(swim.LogLine(f"Ignored unexpected Serf message type={type(message).__name__}", True))
 
     def _rebroadcast(self, queue: Broadcasts, raw: bytes) -> None:
         """Queue a received message for others, if it fits into a packet."""
@@ -479,7 +479,7 @@ class SerfNode:
         try:
             state = read(PushPullState, remote.state)
         except BadSerfMessage as error:
-            self._emit(swim.LogMessage(f"Ignored invalid Serf state in push/pull: {error}", True))
+            self._emit(swim.LogLine(f"Ignored invalid Serf state in push/pull: {error}", True))
             return
         for clock, time in (
             (self._intents.clock, state.l_time),
@@ -516,7 +516,7 @@ class SerfNode:
         for name, queue in zip(("intent", "query", "event"), self.queues, strict=True):
             if len(queue) > most:
                 self._emit(
-                    swim.LogMessage(
+                    swim.LogLine(
                         f"Broadcast queue is too long, dropping the oldest messages queue={name} length={len(queue)}",
                         True,
                     )

@@ -35,7 +35,7 @@ from txconsul.serf.settings import MessageTooLarge, Settings
 from txconsul.swim.broadcasts import Broadcasts
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.members import Address
-from txconsul.swim.outputs import LogMessage
+from txconsul.swim.outputs import LogLine
 
 _INTERNAL = "_serf_"
 _PING = "_serf_ping"
@@ -48,7 +48,7 @@ PROBLEM_CHARACTERS_MAX = 200
 _NUMBERS = 16
 
 
-class Queries:
+class SerfQueries:
     """
     @ivar queue: queries to send.
     @ivar seen: the queries seen so far.
@@ -65,7 +65,7 @@ class Queries:
         home: Callable[[], Address],
         tags: Callable[[], Mapping[str, str]],
         send: Callable[[Address, bytes, str], None],
-        emit: Callable[[Event | LogMessage], None],
+        emit: Callable[[Event | LogLine], None],
         later: Callable[[float, Callable[[float], object]], None],
     ) -> None:
         """
@@ -207,7 +207,7 @@ class Queries:
                 self.answer(key, response_payload, now)
                 return
             except MessageTooLarge as error:
-                self._emit(LogMessage(f"Cannot respond to internal query name={query.name}: {error}", False))
+                self._emit(LogLine(f"Cannot respond to internal query name={query.name}: {error}", False))
         del self._received[key]
 
     def _respond(self, query: Query, response: QueryResponse, now: float) -> None:
@@ -249,7 +249,7 @@ class Queries:
         if name == LIST:
             return self._encode_truncated(list_keys(self._keyring))
         if name != _PING:
-            self._emit(LogMessage(f"Ignored unknown internal query name={name}", False))
+            self._emit(LogLine(f"Ignored unknown internal query name={name}", False))
         return None
 
     def _encode_truncated(self, response: KeyResponse) -> bytes:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from txconsul.serf.messages import write, write_coordinate
 from txconsul.steps import Steps
-from txconsul.swim.delegate import SwimCallbacks
+from txconsul.swim.delegate import SwimHooks
 from txconsul.swim.members import SwimMember
 from txconsul.swim.messages import MemberState, NodeState, SwimMessageKind
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 USER_BYTE = bytes([SwimMessageKind.USER])
 
 
-class SwimDelegate(SwimCallbacks):
+class SwimDelegate(SwimHooks):
     """Handles the requests of the SWIM node."""
 
     def __init__(self, node: SerfNode) -> None:

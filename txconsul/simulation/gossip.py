@@ -17,11 +17,11 @@ from typing import Any
 from txconsul.serf.node import SerfNode
 from txconsul.serf.outputs import MemberEvent
 from txconsul.serf.settings import Settings
-from txconsul.swim.delegate import SwimCallbacks
+from txconsul.swim.delegate import SwimHooks
 from txconsul.swim.members import Address, Base, SwimMember
 from txconsul.swim.messages import ErrorMessage, MemberState, Message, SwimMessageKind, read_message
 from txconsul.swim.node import SwimNode
-from txconsul.swim.outputs import LogMessage, MemberChanged, SendPacket, StreamRequest
+from txconsul.swim.outputs import LogLine, MemberChanged, SendPacket, StreamRequest
 from txconsul.swim.packet import parts
 from txconsul.swim.stream import StreamMessage
 from txconsul.swim.timing import LAN, GossipTiming
@@ -36,7 +36,7 @@ _Action = Callable[..., object]
 #: When the members of a converged pool joined.
 _LONG_AGO = -1e6
 #: The outputs about members, from nodes of either layer.
-_OBSERVED = (MemberChanged, LogMessage, MemberEvent)
+_OBSERVED = (MemberChanged, LogLine, MemberEvent)
 
 
 class GossipWorld:
@@ -99,15 +99,7 @@ class GossipWorld:
         else:
             timing, now = self._timing, self.now
             node = SwimNode(
-                name,
-                address,
-                meta=b"",
-                vsn=VSN,
-                timing=timing,
-                delegate=SwimCallbacks(),
-                random=random,
-                now=now,
-                base=base,
+                name, address, meta=b"", vsn=VSN, timing=timing, delegate=SwimHooks(), random=random, now=now, base=base
             )
         self.nodes.append(node)
         self._wakes.append(0.0)

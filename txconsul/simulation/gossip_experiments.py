@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from txconsul.simulation.gossip import GossipWorld
 from txconsul.simulation.gossip_churn import measure_pruning, measure_replacement
 from txconsul.swim.messages import MemberState
-from txconsul.swim.outputs import LogMessage, MemberChange, MemberChanged
+from txconsul.swim.outputs import LogLine, MemberChange, MemberChanged
 from txconsul.swim.timing import LAN, GossipTiming, suspicion_minimum
 
 #: SWIM with suspicion, without the two parts of Lifeguard that only change timeouts.
@@ -54,7 +54,7 @@ def _deaths(nodes: int, seed: int, deaths: int) -> list[tuple[float, float]]:
     dead: dict[str, float] = {}
 
     def record(now: float, number: int, output: object) -> None:
-        if isinstance(output, LogMessage):
+        if isinstance(output, LogLine):
             name = output.text.split(" ", 1)[0]
             if name in died:
                 suspected.setdefault(name, now - died[name])

@@ -64,7 +64,7 @@ if TYPE_CHECKING:
     from txconsul.codec.protobuf import Coder
 
 
-class CommandHandler(msgspec.Struct, frozen=True):
+class LogCommand(msgspec.Struct, frozen=True):
     """
     How one type of command is decoded and applied.
 
@@ -215,9 +215,9 @@ def _apply_virtual_ip(store: Store, index: int, request: ServiceVirtualIP) -> ob
     return AssignServiceManualVIPsResponse(found=True, unassigned_from=losers or None)
 
 
-def _peering_command(record: type[R], function: Callable[[Store, int, R], object]) -> CommandHandler:
+def _peering_command(record: type[R], function: Callable[[Store, int, R], object]) -> LogCommand:
     """Commands about peerings are protobuf messages."""
-    return CommandHandler(
+    return LogCommand(
         record, function, lambda body: _coder(record).decode(body), lambda command: _coder(record).encode(command)
     )
 
@@ -241,52 +241,48 @@ def _write_coordinates(batch: CoordinateBatch) -> bytes:
 
 
 #: Every supported command.
-COMMANDS: dict[int, CommandHandler] = {
-    Command.REGISTER: CommandHandler(
-        RegisterRequest, lambda s, i, r: s.of_peer(r.peer_name).registrations.register(i, r)
-    ),
-    Command.DEREGISTER: CommandHandler(DeregisterRequest, _apply_deregister),
-    Command.KVS: CommandHandler(KVSRequest, _apply_kv),
-    Command.SESSION: CommandHandler(SessionRequest, _apply_session),
-    Command.ACL_LEGACY: CommandHandler(LegacyACL, _apply_legacy_acl),
-    Command.TOMBSTONE: CommandHandler(TombstoneRequest, _apply_tombstone),
-    Command.COORDINATE_BATCH_UPDATE: CommandHandler(
+COMMANDS: dict[int, LogCommand] = {
+    Command.REGISTER: LogCommand(RegisterRequest, lambda s, i, r: s.of_peer(r.peer_name).registrations.register(i, r)),
+    Command.DEREGISTER: LogCommand(DeregisterRequest, _apply_deregister),
+    Command.KVS: LogCommand(KVSRequest, _apply_kv),
+    Command.SESSION: LogCommand(SessionRequest, _apply_session),
+    Command.ACL_LEGACY: LogCommand(LegacyACL, _apply_legacy_acl),
+    Command.TOMBSTONE: LogCommand(TombstoneRequest, _apply_tombstone),
+    Command.COORDINATE_BATCH_UPDATE: LogCommand(
         CoordinateBatch, lambda s, i, r: s.coordinates.update(i, r.updates), _read_coordinates, _write_coordinates
     ),
-    Command.PREPARED_QUERY: CommandHandler(PreparedQueryRequest, _apply_prepared_query),
-    Command.TXN: CommandHandler(TxnRequest, lambda s, i, r: transact(s, i, r.ops or ())),
-    Command.AUTOPILOT: CommandHandler(AutopilotSetConfigRequest, _apply_autopilot),
-    Command.SYSTEM_METADATA: CommandHandler(SystemMetadataRequest, _apply_system_metadata),
-    Command.INTENTION: CommandHandler(IntentionRequest, _apply_intention),
-    Command.CONFIG_ENTRY: CommandHandler(
+    Command.PREPARED_QUERY: LogCommand(PreparedQueryRequest, _apply_prepared_query),
+    Command.TXN: LogCommand(TxnRequest, lambda s, i, r: transact(s, i, r.ops or ())),
+    Command.AUTOPILOT: LogCommand(AutopilotSetConfigRequest, _apply_autopilot),
+    Command.SYSTEM_METADATA: LogCommand(SystemMetadataRequest, _apply_system_metadata),
+    Command.INTENTION: LogCommand(IntentionRequest, _apply_intention),
+    Command.CONFIG_ENTRY: LogCommand(
         ConfigEntryRequest,
         lambda s, i, r: s.config_entries.change(i, r),
         lambda body: read_request(unpack(body)),
         lambda request: pack(request_content(request)),
     ),
-    Command.CONNECT_CA: CommandHandler(CARequest, lambda s, i, r: s.connect_ca.change(i, r)),
-    Command.CONNECT_CA_LEAF: CommandHandler(CALeafRequest, lambda s, i, r: s.connect_ca.apply_leaf_request(i, r)),
-    Command.FEDERATION_STATE: CommandHandler(FederationStateRequest, _apply_federation_state),
-    Command.UPDATE_VIRTUAL_IP: CommandHandler(ServiceVirtualIP, _apply_virtual_ip),
-    Command.ACL_BOOTSTRAP: CommandHandler(ACLTokenBootstrapRequest, lambda s, i, r: s.acl_tokens.bootstrap(i, r)),
-    Command.ACL_TOKEN_SET: CommandHandler(ACLTokenBatchSetRequest, lambda s, i, r: s.acl_tokens.set(i, r)),
-    Command.ACL_TOKEN_DELETE: CommandHandler(ACLTokenBatchDeleteRequest, lambda s, i, r: s.acl_tokens.delete(i, r)),
-    Command.ACL_POLICY_SET: CommandHandler(ACLPolicyBatchSetRequest, lambda s, i, r: s.acl_policies.set(i, r)),
-    Command.ACL_POLICY_DELETE: CommandHandler(ACLPolicyBatchDeleteRequest, lambda s, i, r: s.acl_policies.delete(i, r)),
-    Command.ACL_ROLE_SET: CommandHandler(ACLRoleBatchSetRequest, lambda s, i, r: s.acl_policies.set_roles(i, r)),
-    Command.ACL_ROLE_DELETE: CommandHandler(
-        ACLRoleBatchDeleteRequest, lambda s, i, r: s.acl_policies.delete_roles(i, r)
-    ),
-    Command.ACL_BINDING_RULE_SET: CommandHandler(
+    Command.CONNECT_CA: LogCommand(CARequest, lambda s, i, r: s.connect_ca.change(i, r)),
+    Command.CONNECT_CA_LEAF: LogCommand(CALeafRequest, lambda s, i, r: s.connect_ca.apply_leaf_request(i, r)),
+    Command.FEDERATION_STATE: LogCommand(FederationStateRequest, _apply_federation_state),
+    Command.UPDATE_VIRTUAL_IP: LogCommand(ServiceVirtualIP, _apply_virtual_ip),
+    Command.ACL_BOOTSTRAP: LogCommand(ACLTokenBootstrapRequest, lambda s, i, r: s.acl_tokens.bootstrap(i, r)),
+    Command.ACL_TOKEN_SET: LogCommand(ACLTokenBatchSetRequest, lambda s, i, r: s.acl_tokens.set(i, r)),
+    Command.ACL_TOKEN_DELETE: LogCommand(ACLTokenBatchDeleteRequest, lambda s, i, r: s.acl_tokens.delete(i, r)),
+    Command.ACL_POLICY_SET: LogCommand(ACLPolicyBatchSetRequest, lambda s, i, r: s.acl_policies.set(i, r)),
+    Command.ACL_POLICY_DELETE: LogCommand(ACLPolicyBatchDeleteRequest, lambda s, i, r: s.acl_policies.delete(i, r)),
+    Command.ACL_ROLE_SET: LogCommand(ACLRoleBatchSetRequest, lambda s, i, r: s.acl_policies.set_roles(i, r)),
+    Command.ACL_ROLE_DELETE: LogCommand(ACLRoleBatchDeleteRequest, lambda s, i, r: s.acl_policies.delete_roles(i, r)),
+    Command.ACL_BINDING_RULE_SET: LogCommand(
         ACLBindingRuleBatchSetRequest, lambda s, i, r: s.acl_logins.set_rules(i, r)
     ),
-    Command.ACL_BINDING_RULE_DELETE: CommandHandler(
+    Command.ACL_BINDING_RULE_DELETE: LogCommand(
         ACLBindingRuleBatchDeleteRequest, lambda s, i, r: s.acl_logins.delete_rules(i, r)
     ),
-    Command.ACL_AUTH_METHOD_SET: CommandHandler(
+    Command.ACL_AUTH_METHOD_SET: LogCommand(
         ACLAuthMethodBatchSetRequest, lambda s, i, r: s.acl_logins.set_methods(i, r)
     ),
-    Command.ACL_AUTH_METHOD_DELETE: CommandHandler(
+    Command.ACL_AUTH_METHOD_DELETE: LogCommand(
         ACLAuthMethodBatchDeleteRequest, lambda s, i, r: s.acl_logins.delete_methods(i, r)
     ),
     Command.PEERING_WRITE: _peering_command(

@@ -13,7 +13,7 @@ from txconsul.swim.members import SwimMember
 from txconsul.swim.messages import NodeState
 
 
-class SwimCallbacks:
+class SwimHooks:
     """Callbacks that return at once. They must not do I/O or call the node."""
 
     def ack_payload(self) -> bytes | None:

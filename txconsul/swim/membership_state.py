@@ -14,11 +14,11 @@ from collections.abc import Callable, Sequence
 from msgspec.structs import replace
 
 from txconsul.swim.broadcasts import Broadcasts
-from txconsul.swim.delegate import SwimCallbacks
+from txconsul.swim.delegate import SwimHooks
 from txconsul.swim.lifeguard import Awareness, Suspicion
 from txconsul.swim.members import MemberTable, SwimMember
 from txconsul.swim.messages import Alive, Dead, MemberState, NodeState, Suspect, write_message
-from txconsul.swim.outputs import LogMessage, MemberChange, MemberChanged, NameConflict, Output
+from txconsul.swim.outputs import LogLine, MemberChange, MemberChanged, NameConflict, Output
 from txconsul.swim.timing import GossipTiming, suspicion_minimum
 
 #: An incarnation is an unsigned 32-bit number. The last one cannot be refuted.
@@ -46,7 +46,7 @@ class MembershipState:
         name: str,
         timing: GossipTiming,
         members: MemberTable,
-        delegate: SwimCallbacks,
+        delegate: SwimHooks,
         emit: Callable[[Output], None],
         later: Callable[[float, Callable[[float], object]], None],
     ) -> None:
@@ -98,9 +98,7 @@ class MembershipState:
     def _refute(self, me: SwimMember, incarnation: int) -> None:
         """Refute a claim about this node, with a higher incarnation than the claim's."""
         if incarnation >= INCARNATION_MAX:
-            self._emit(
-                LogMessage(f"Cannot refute a claim about this node with the last incarnation={incarnation}", True)
-            )
+            self._emit(LogLine(f"Cannot refute a claim about this node with the last incarnation={incarnation}", True))
         self._incarnation = min(max(self._incarnation, incarnation) + 1, INCARNATION_MAX)
         self.awareness.change(+1)
         me = replace(me, incarnation=self._incarnation)
@@ -119,7 +117,7 @@ class MembershipState:
             return
         if len(message.vsn) >= 3 and (not all(message.vsn[:3]) or message.vsn[0] > message.vsn[1]):
             self._emit(
-                LogMessage(
+                LogLine(
                     f"Ignored alive message with invalid versions node={message.node} vsn={message.vsn[:3].hex()}",
                     False,
                 )
@@ -137,7 +135,7 @@ class MembershipState:
         )
         refusal = self._delegate.refuse_alive(other)
         if refusal:
-            self._emit(LogMessage(f"Refused member node={message.node}: {refusal}", False))
+            self._emit(LogLine(f"Refused member node={message.node}: {refusal}", False))
             return
         if known is not None and moved and not self._may_move(known, now):
             self._emit(NameConflict(known, other))
@@ -150,9 +148,7 @@ class MembershipState:
                 self._refute(known, message.incarnation)
             return
         if known is None and len(self.members) >= MEMBERS_MAX:
-            self._emit(
-                LogMessage(f"Refused member node={message.node}: the pool already has {MEMBERS_MAX} members", True)
-            )
+            self._emit(LogLine(f"Refused member node={message.node}: the pool already has {MEMBERS_MAX} members", True))
             return
         self.counts["msg.alive"] += 1
         self._suspicions.pop(message.node, None)
@@ -223,7 +219,7 @@ class MembershipState:
         if known is not None and known.state is MemberState.SUSPECT:
             self.counts["degraded.timeout"] += running.lacks_confirmations
             self._emit(
-                LogMessage(
+                LogLine(
                     f"Suspicion timed out, marking member as failed node={name} confirmations={running.confirmations}",
                     False,
                 )

@@ -15,7 +15,7 @@ from random import Random
 from msgspec.structs import replace
 
 from txconsul.steps import Steps, finish
-from txconsul.swim.delegate import SwimCallbacks
+from txconsul.swim.delegate import SwimHooks
 from txconsul.swim.members import Address, Base, MemberTable, SwimMember
 from txconsul.swim.membership_state import MembershipState
 from txconsul.swim.messages import (
@@ -34,16 +34,7 @@ from txconsul.swim.messages import (
     User,
     write_message,
 )
-from txconsul.swim.outputs import (
-    Exchanged,
-    LogMessage,
-    Output,
-    SendPacket,
-    Sent,
-    StreamRequest,
-    UserMessage,
-    UserState,
-)
+from txconsul.swim.outputs import Exchanged, LogLine, Output, SendPacket, Sent, StreamRequest, UserMessage, UserState
 from txconsul.swim.packet import COMPOUND_OVERHEAD_BYTES, PARTS_MAX, compound
 from txconsul.swim.probing import Prober, tick_after
 from txconsul.swim.stream import STEP_NODES, PushPull, StreamMessage
@@ -81,7 +72,7 @@ class SwimNode:
         vsn: bytes,
         timing: GossipTiming,
         random: Random,
-        delegate: SwimCallbacks,
+        delegate: SwimHooks,
         now: float,
         overhead_bytes: int = 0,
         base: Base | None = None,
@@ -259,16 +250,16 @@ class SwimNode:
                     self._start_merge(request, None, now)
                 else:
                     response = ErrorMessage(error="too many pending push/pull requests")
-                    self.emit(LogMessage(f"Push/pull failed: {response.error}", True))
+                    self.emit(LogLine(f"Push/pull failed: {response.error}", True))
             case Ping():
                 if request.node in ("", self.name):
                     response = Ack(seq_no=request.seq_no)
                 else:
-                    self.emit(LogMessage(f"Ignored a stream ping for another node={request.node}", False))
+                    self.emit(LogLine(f"Ignored a stream ping for another node={request.node}", False))
             case User():
                 self.emit(UserMessage(request.payload))
             case _:
-                self.emit(LogMessage(f"Ignored an unexpected message over a stream: {request}", True))
+                self.emit(LogLine(f"Ignored an unexpected message over a stream: {request}", True))
         self.schedule_gossip(now)
         return response
 
@@ -354,7 +345,7 @@ class SwimNode:
         if exchange is not None:
             self.emit(exchange._replace(problem=problem))
         elif problem:
-            self.emit(LogMessage(f"Push/pull failed: {problem}", True))
+            self.emit(LogLine(f"Push/pull failed: {problem}", True))
 
     def _states(self) -> list[NodeState]:
         return [member.node_state() for member in self.members]

@@ -131,7 +131,7 @@ class Sent(NamedTuple):
     token: object
 
 
-class LogMessage(NamedTuple):
+class LogLine(NamedTuple):
     """
     A message for the log.
 
@@ -153,5 +153,5 @@ Output = (
     | Probed
     | Exchanged
     | Sent
-    | LogMessage
+    | LogLine
 )

@@ -13,7 +13,7 @@ import msgspec
 
 from txconsul.swim.members import Address, SwimMember
 from txconsul.swim.messages import Ack, IndirectPing, MemberState, Nack, Ping, Suspect, write_message
-from txconsul.swim.outputs import LogMessage, Ponged, Probed, SendPacket
+from txconsul.swim.outputs import LogLine, Ponged, Probed, SendPacket
 from txconsul.swim.packet import compound
 from txconsul.swim.probe_order import ProbeOrder
 from txconsul.swim.stream import StreamMessage
@@ -219,10 +219,10 @@ class Prober:
         if probe.by_stream:
             node.membership.awareness.change(-1)
             how = "answers over TCP but not over UDP" if node.uses_udp else "responds to streams but not to packets"
-            node.emit(LogMessage(f"Member {how}, check the network node={name}", True))
+            node.emit(LogLine(f"Member {how}, check the network node={name}", True))
             return
         node.membership.awareness.change(probe.missing_nacks)
-        node.emit(LogMessage(f"Suspecting member, no ping got a response node={name}", False))
+        node.emit(LogLine(f"Suspecting member, no ping got a response node={name}", False))
         node.membership.suspect(Suspect(from_=node.name, incarnation=probe.member.incarnation, node=name), now)
 
     # ---- being probed ----
@@ -231,7 +231,7 @@ class Prober:
         """Respond to a ping."""
         node = self._node
         if ping.node not in ("", node.name):
-            node.emit(LogMessage(f"Ignored a ping for another node={ping.node}", False))
+            node.emit(LogLine(f"Ignored a ping for another node={ping.node}", False))
             return
         ack = Ack(payload=node.delegate.ack_payload(), seq_no=ping.seq_no)
         node.send(_source(ping, sender), write_message(ack), ping.source_node)

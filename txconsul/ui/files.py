@@ -22,7 +22,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.api.actions import API, IGNORED, Action, PreparedCall
+from txconsul.api.actions import API, IGNORED, Action, RouteCall
 from txconsul.api.request_resolver import NotAPath
 from txconsul.api.request_target import Redirected
 from txconsul.api.responses import UI_DISABLED, json_value
@@ -83,14 +83,14 @@ class _OwnUI:
         self._run_blocking = run_blocking
         self._files: UIFiles | None = None
 
-    def serve(self, api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+    def serve(self, api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         """A file, or the page."""
         path = "start.js" if call.target.has(_START) else decode_path(call.path_suffix)
         if self._files is not None and (path == "start.js" or _VERSIONED.fullmatch(path)):
             return self._respond(self._files, api, path)
         return self._read().addCallback(self._respond, api, path).addErrback(_as_not_found)
 
-    def describe(self, api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+    def describe(self, api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         """
         The version of the files, and the rest of the path as it has arrived. By this the page finds the API, and
         learns that the agent responds, that it was upgraded, or that a proxy changes paths.
@@ -142,7 +142,7 @@ def _directory_action(root: Path, run_blocking: RunBlocking) -> Action:
         charset = "; charset=utf-8" if kind.startswith("text/") else ""
         return HTTPResponse(200, head + f"Content-Type: {kind}{charset}\r\n".encode(), file.read_bytes())
 
-    def serve(api: API, call: PreparedCall, request: Request) -> Deferred[HTTPResponse]:
+    def serve(api: API, call: RouteCall, request: Request) -> Deferred[HTTPResponse]:
         head, path = api.settings.index_head, decode_path(call.path_suffix)
         return run_blocking(lambda: read(head, path)).addErrback(_as_not_found)
 
@@ -158,10 +158,10 @@ def _redirect_routes(content_path: bytes) -> list[Route]:
     def is_browser(request: Request) -> bool:
         return b"text/html" in (request.header(b"accept") or b"")
 
-    def from_root(api: API, call: PreparedCall, request: Request) -> HTTPResponse:
+    def from_root(api: API, call: RouteCall, request: Request) -> HTTPResponse:
         raise _RedirectToUI(content_path[1:] if is_browser(request) else content_path, b"")
 
-    def add_slash(api: API, call: PreparedCall, request: Request) -> HTTPResponse:
+    def add_slash(api: API, call: RouteCall, request: Request) -> HTTPResponse:
         relative = content_path.split(b"/")[-2] + b"/"
         raise Redirected(relative if is_browser(request) else content_path, request.target.partition(b"?")[2])
 
@@ -174,7 +174,7 @@ def _redirect_routes(content_path: bytes) -> list[Route]:
 def disabled_routes(content_path: str) -> list[Route]:
     """The route at the path of a disabled UI, which says how to enable it."""
 
-    def explain(api: API, call: PreparedCall, request: Request) -> HTTPResponse:
+    def explain(api: API, call: RouteCall, request: Request) -> HTTPResponse:
         return HTTPResponse(404, api.settings.index_head + b"Content-Type: text/plain; charset=utf-8\r\n", UI_DISABLED)
 
     return [Route(content_path.encode(), {"*": Action(explain, tenancy=IGNORED)})] if content_path != "/" else []

@@ -14,7 +14,7 @@ from urllib.parse import quote, unquote, urlsplit
 
 from twisted.internet.defer import Deferred
 
-from txconsul.api.actions import API, IGNORED, Action, PreparedCall
+from txconsul.api.actions import API, IGNORED, Action, RouteCall
 from txconsul.api.route_definition import Route, call_door, render_result
 from txconsul.endpoints import ui
 from txconsul.errors import BadRequest, NotFound
@@ -28,7 +28,7 @@ Fetch = Callable[[str], Deferred[tuple[int, str, bytes]]]
 _PATH = b"/v1/internal/ui/metrics-proxy/"
 
 
-def _not_configured(api: API, call: PreparedCall, request: Request) -> HTTPResponse:
+def _not_configured(api: API, call: RouteCall, request: Request) -> HTTPResponse:
     raise NotFound("Metrics proxy is not enabled")
 
 
@@ -45,7 +45,7 @@ def metrics_route(base_url: str, paths: Collection[str], fetch: Fetch) -> Route:
     """
     base = urlsplit(base_url)
 
-    def forward(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+    def forward(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         path = normpath(f"{base.path}/{call.path_suffix.decode('utf-8', 'replace')}").replace("//", "/")
         if paths and path not in paths:
             api.log.error(

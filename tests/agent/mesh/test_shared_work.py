@@ -8,7 +8,7 @@ from weakref import ref
 
 from tests.agent.cluster.memory_mesh import MeshTestCase
 from txconsul.agent.mesh import upstreams
-from txconsul.agent.mesh.queries import ProxyQueries, SharedWatch
+from txconsul.agent.mesh.queries import Queries, SharedWatch
 from txconsul.agent.mesh.xds_stream import XDSStream
 from txconsul.xds.envoy_protobuf import ENDPOINT
 from txconsul.xds.output import Output
@@ -57,7 +57,7 @@ class SharedWorkTests(MeshTestCase):
         resolved: list[str] = []
         resolve = upstreams.resolve_target
 
-        def record(queries: ProxyQueries, target: Any, trust_domain: str) -> Any:
+        def record(queries: Queries, target: Any, trust_domain: str) -> Any:
             resolved.append(target.service)
             return resolve(queries, target, trust_domain)
 
@@ -67,7 +67,7 @@ class SharedWorkTests(MeshTestCase):
 
     def test_noCycles(self) -> None:
         """All of a stream is freed, also if it has lived long enough to be frozen for the garbage collector."""
-        made = [self.record(class_) for class_ in (XDSStream, ProxyQueries, SharedWatch, Output)]
+        made = [self.record(class_) for class_ in (XDSStream, Queries, SharedWatch, Output)]
         self.connect()
         self.add_instance("db")
         gc.freeze()

@@ -16,7 +16,7 @@ from tests import long_search, seeds
 from tests.endpoints.write_model import Caller, Permission, State, changed, violations
 from tests.endpoints.write_samples import FIELDS, KEYS, NODES, PEER, QUERIES, SERVICES, Samples
 from tests.providers.sample_plugins import Believing
-from txconsul.door.method_registry import Read, RoutingRule, Write
+from txconsul.door.method_registry import Read, Rule, Write
 from txconsul.door.pending_writes import PendingWrites
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.endpoints.methods import METHODS
@@ -265,7 +265,7 @@ class RandomWriteTests(SynchronousTestCase):
         methods = {
             name
             for name, method in METHODS.items()
-            if method.writes or (method.rule is RoutingRule.AGENT and not isinstance(method, Read))
+            if method.writes or (method.rule is Rule.AGENT and not isinstance(method, Read))
         }
         excused = {name for names in NOT_SAMPLED.values() for name in names}
         self.assertEqual(methods - FIELDS.keys(), excused)

@@ -10,7 +10,7 @@ from txconsul.agent.definitions.sidecar import as_service, checks_of, checks_or_
 from txconsul.records.catalog.services import CheckType, NodeService, ServiceDefinition
 
 
-class PlannedRegistration(NamedTuple):
+class ServicePlan(NamedTuple):
     """
     A service with its checks and its sidecar.
 
@@ -20,25 +20,23 @@ class PlannedRegistration(NamedTuple):
     definition: ServiceDefinition
     service: NodeService
     checks: tuple[CheckType, ...]
-    sidecar: PlannedRegistration | None = None
+    sidecar: ServicePlan | None = None
 
 
-def plan_registration(definition: ServiceDefinition) -> PlannedRegistration:
+def plan_registration(definition: ServiceDefinition) -> ServicePlan:
     """Return what a definition registers. It may be invalid, since permissions are checked before validation."""
     service, sidecar = as_service(definition), None
     nested = None if definition.connect is None else definition.connect.sidecar_service
     if nested is not None:
-        sidecar = PlannedRegistration(nested, sidecar_of(service, nested), checks_of(nested))
-    return PlannedRegistration(definition, service, checks_of(definition), sidecar)
+        sidecar = ServicePlan(nested, sidecar_of(service, nested), checks_of(nested))
+    return ServicePlan(definition, service, checks_of(definition), sidecar)
 
 
-def complete_sidecar(sidecar: PlannedRegistration, port: int, deregister_after: int = 0) -> PlannedRegistration:
+def complete_sidecar(sidecar: ServicePlan, port: int, deregister_after: int = 0) -> ServicePlan:
     """
     Return a sidecar with its port, and with the default checks if it has no others.
 
     @param deregister_after: nanoseconds after which the default checks remove a critical sidecar; 0 for never.
     """
     service = msgspec.structs.replace(sidecar.service, port=port)
-    return PlannedRegistration(
-        sidecar.definition, service, checks_or_defaults(service, sidecar.checks, deregister_after)
-    )
+    return ServicePlan(sidecar.definition, service, checks_or_defaults(service, sidecar.checks, deregister_after))

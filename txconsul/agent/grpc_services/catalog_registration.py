@@ -10,7 +10,7 @@ from txconsul.agent.grpc_services.leader_contact import LeaderContact
 from txconsul.agent.grpc_services.xds_capacity import XDSCapacity
 from txconsul.agent.mesh.proxy_registration import RegisteredProxy
 from txconsul.agent.mesh.proxy_state import service_name_of
-from txconsul.agent.mesh.queries import ProxyQueries
+from txconsul.agent.mesh.queries import Queries
 from txconsul.errors import TooManyRequests
 from txconsul.language.go.quote import quote
 from txconsul.state.db.watches import Wait, node_services
@@ -65,7 +65,7 @@ class CatalogRegistration:
         self._is_getting = False
         self._registration = self._read_and_watch()
 
-    def get(self, queries: ProxyQueries) -> RegisteredProxy | None:
+    def get(self, queries: Queries) -> RegisteredProxy | None:
         """
         See L{txconsul.agent.mesh.proxy_registration.RegistrationSource}.
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple, TypeVar
 
 from txconsul.agent.definitions.conversion import from_configuration
-from txconsul.agent.definitions.plan import PlannedRegistration, plan_registration
+from txconsul.agent.definitions.plan import ServicePlan, plan_registration
 from txconsul.agent.local.registration_rules import validate_runnable
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.language.go.quote import quote
@@ -24,7 +24,7 @@ class FileDefinitions(NamedTuple):
     @ivar service_ids: the IDs of the services and their sidecars.
     """
 
-    services: list[PlannedRegistration]
+    services: list[ServicePlan]
     checks: list[CheckDefinition]
     service_ids: set[str]
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from txconsul.agent.definitions.plan import PlannedRegistration, complete_sidecar, plan_registration
+from txconsul.agent.definitions.plan import ServicePlan, complete_sidecar, plan_registration
 from txconsul.agent.definitions.sidecar import ids_of, with_sidecars
 from txconsul.agent.local.catalog_diff import SERVERS_SERVICE
 from txconsul.agent.local.maintenance import is_maintenance_id, maintenance_id
@@ -54,9 +54,7 @@ class Permissions:
             token = sidecar.definition.token
             self._require_registration(sidecar, replace_checks, resolve(token) if token else authorizer)
 
-    def _require_registration(
-        self, registration: PlannedRegistration, replace_checks: bool, authorizer: Authorizer
-    ) -> None:
+    def _require_registration(self, registration: ServicePlan, replace_checks: bool, authorizer: Authorizer) -> None:
         service = registration.service
         require_service_write(authorizer, service)
         self._require_services(service.id, authorizer)

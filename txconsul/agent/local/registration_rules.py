@@ -14,7 +14,7 @@ import msgspec
 from txconsul.agent.configuration.addresses import is_wildcard
 from txconsul.agent.configuration.definition_validation import check_problem, metadata_problem, weight_problem
 from txconsul.agent.definitions.conversion import to_configuration
-from txconsul.agent.definitions.plan import PlannedRegistration
+from txconsul.agent.definitions.plan import ServicePlan
 from txconsul.endpoints.mesh.service_validation import check_tagged_addresses, service_problem
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.records.catalog.services import CheckType, NodeService, ServiceAddress
@@ -23,7 +23,7 @@ from txconsul.records.health import CRITICAL, PASSING, WARNING
 STATUSES = (PASSING, WARNING, CRITICAL)
 
 
-def validate_service(registration: PlannedRegistration) -> None:
+def validate_service(registration: ServicePlan) -> None:
     """
     Validate a definition from the HTTP API.
 
@@ -53,7 +53,7 @@ def _refuse(prefix: str, problem: str) -> None:
         raise BadRequest(f"{prefix}: {problem}")
 
 
-def validate_runnable(registration: PlannedRegistration) -> None:
+def validate_runnable(registration: ServicePlan) -> None:
     """
     Validate the properties that are required for every service, whatever its source; first for its sidecar.
 

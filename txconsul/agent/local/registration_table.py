@@ -11,7 +11,7 @@ from twisted.logger import Logger
 
 from txconsul.agent.checks.check_runner import INTERVAL_SECONDS_MIN
 from txconsul.agent.checks.check_types import kind_of
-from txconsul.agent.definitions.plan import PlannedRegistration, complete_sidecar
+from txconsul.agent.definitions.plan import ServicePlan, complete_sidecar
 from txconsul.agent.definitions.sidecar import free_port, ids_of, with_sidecars
 from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.agent.local.exposed_checks import ExposedChecks, destination_of
@@ -101,7 +101,7 @@ class RegistrationTable:
 
     # ---- services ----
 
-    def register(self, registration: PlannedRegistration, token: str, replace_checks: bool, configured: bool) -> None:
+    def register(self, registration: ServicePlan, token: str, replace_checks: bool, configured: bool) -> None:
         """
         Add a planned service, after its sidecar.
 
@@ -125,9 +125,7 @@ class RegistrationTable:
             return before.port
         return free_port(low, high, {service.port for service in self._local.current_services().values()})
 
-    def _add_service(
-        self, registration: PlannedRegistration, token: str, replace_checks: bool, configured: bool
-    ) -> None:
+    def _add_service(self, registration: ServicePlan, token: str, replace_checks: bool, configured: bool) -> None:
         service, checks = registration.service, registration.checks
         addresses = tagged_addresses(service)
         weights = service.weights or Weights(passing=1, warning=1)

@@ -13,7 +13,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from txconsul.agent.mesh.queries import ProxyQueries
+from txconsul.agent.mesh.queries import Queries
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh.envoy_customizations import is_json_setting, of_service
 from txconsul.records.catalog.services import NodeService
@@ -23,7 +23,7 @@ from txconsul.xds.errors import BadSetting
 from txconsul.xds.proxy_config import BOOTSTRAP_JSON
 
 
-def envoy_api_for(queries: ProxyQueries, service: NodeService) -> EnvoyAPI:
+def envoy_api_for(queries: Queries, service: NodeService) -> EnvoyAPI:
     """Return the definitions, as far as a proxy needs them and they are loaded."""
     extensions, settings = of_service(service)
     if any(extension.name == "builtin/property-override" for extension in extensions) or any(

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from txconsul.agent.mesh.queries import ProxyQueries
+from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import mesh_gateways, service_instances
 from txconsul.records.config_entry.locality import ORDER_BY_LOCALITY
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryTarget
 from txconsul.xds.builders.locality import first_locality, locality_of, order_by_region
 
 
-def failover_orders(queries: ProxyQueries, chain: CompiledDiscoveryChain) -> dict[str, tuple[str, ...]]:
+def failover_orders(queries: Queries, chain: CompiledDiscoveryChain) -> dict[str, tuple[str, ...]]:
     """The ids of the failover targets in the order in which they are used, for each target with this policy."""
     orders = {}
     for node in (chain.nodes or {}).values():
@@ -21,7 +21,7 @@ def failover_orders(queries: ProxyQueries, chain: CompiledDiscoveryChain) -> dic
     return orders
 
 
-def _regions(queries: ProxyQueries, target: DiscoveryTarget) -> set[str]:
+def _regions(queries: Queries, target: DiscoveryTarget) -> set[str]:
     """For a peer, that of its servers. Otherwise those of the instances, or else of their datacenter's gateways."""
     if target.peer:
         return {first_locality(target.locality).region}

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from twisted.internet.task import deferLater
 
-from txconsul.agent.mesh.queries import WAIT_SECONDS, ProxyQueries, Request
+from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries, Request
 from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints import peering
@@ -27,26 +27,26 @@ T = TypeVar("T")
 Item = TypeVar("Item")
 
 
-def peers_of_service(queries: ProxyQueries, name: str, kind: str = "") -> Sequence[PeerTrust]:
+def peers_of_service(queries: Queries, name: str, kind: str = "") -> Sequence[PeerTrust]:
     """The peers that can reach a service; all peers for the kind C{mesh-gateway}."""
     request = TrustBundleListByServiceRequest(datacenter=queries.datacenter, service_name=name, kind=kind)
     return _read(queries, f"the peers of {name}", peering.trust_bundles_of_service, request, _trusts)
 
 
-def peer_trust(queries: ProxyQueries, peer: str) -> PeerTrust:
+def peer_trust(queries: Queries, peer: str) -> PeerTrust:
     """The trust domain and the roots of one peer."""
     request = PeeringQuery(datacenter=queries.datacenter, name=peer)
     known = _read(queries, f"the roots of the peer {peer}", peering.trust_bundle, request, lambda one: _trusts([one]))
     return known[0] if known else PeerTrust()
 
 
-def dialed_peers(queries: ProxyQueries) -> Sequence[tuple[str, tuple[str, ...]]]:
+def dialed_peers(queries: Queries) -> Sequence[tuple[str, tuple[str, ...]]]:
     """The server names and addresses of the peers that this cluster calls."""
     request = PeeringQuery(datacenter=queries.datacenter)
     return _read(queries, "the addresses of the peers", peering.list_, request, _addresses)
 
 
-def imported_instances(queries: ProxyQueries, name: str, peer: str) -> Sequence[CheckServiceNode]:
+def imported_instances(queries: Queries, name: str, peer: str) -> Sequence[CheckServiceNode]:
     """The gateways through which a peer's service is reached."""
     request = ServiceSpecificRequest(datacenter=queries.datacenter, service_name=name, peer_name=peer, connect=True)
     return queries.read(f"the instances of {name} of the peer {peer}", reads.health_service_nodes, request) or ()
@@ -67,7 +67,7 @@ def _addresses(peerings: list[Peering]) -> list[tuple[str, tuple[str, ...]]]:
 
 
 def _read(
-    queries: ProxyQueries,
+    queries: Queries,
     name: str,
     method: Method[Request, ReadResponse[T]],
     request: Request,

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 from twisted.internet.task import deferLater
 
-from txconsul.agent.mesh.queries import ProxyQueries
+from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
 from txconsul.connect.sni import internal_server_name
 from txconsul.door.method_registry import call_method
@@ -44,11 +44,11 @@ _WARNING = (HealthCheck(status=WARNING),)
 
 
 def query_upstream(
-    queries: ProxyQueries,
+    queries: Queries,
     upstream: Upstream,
     settings: UpstreamSettings,
     trust_domain: str,
-    resolve_target: Callable[[ProxyQueries, DiscoveryTarget, str], UpstreamTarget],
+    resolve_target: Callable[[Queries, DiscoveryTarget, str], UpstreamTarget],
 ) -> ResolvedUpstream:
     """
     Return the upstream; without instances while the query has no result. Its cluster keeps its name after a failover,
@@ -88,7 +88,7 @@ def _service_name(result: PreparedQueryExecuteResponse) -> str:
     return result.service
 
 
-def _execute(queries: ProxyQueries, name: str, datacenter: str) -> PreparedQueryExecuteResponse | None:
+def _execute(queries: Queries, name: str, datacenter: str) -> PreparedQueryExecuteResponse | None:
     """The latest result, with only what changes the proxy's configuration."""
     call, clock = queries.sources.door.call, queries.sources.clock
     context = Context(token=queries.token, source=PROXY_SOURCE)

@@ -8,7 +8,7 @@ from typing import NamedTuple, Protocol
 from msgspec.structs import replace
 
 from txconsul.agent.mesh.proxy_sources import ProxySources
-from txconsul.agent.mesh.queries import ProxyQueries
+from txconsul.agent.mesh.queries import Queries
 from txconsul.records.catalog.services import ExposePath, Locality, NodeService
 
 
@@ -36,7 +36,7 @@ class RegistrationSource(Protocol):
 
     missing: str
 
-    def get(self, queries: ProxyQueries) -> RegisteredProxy | None:
+    def get(self, queries: Queries) -> RegisteredProxy | None:
         """Return the present registration. This is called at each update; a change of a query's result causes one."""
 
     def stop(self) -> None:
@@ -55,7 +55,7 @@ class LocalRegistration:
         self._id = id
         self._cancellers = [self._local.watch(id, changed), self._checks.watch(id, changed)]
 
-    def get(self, queries: ProxyQueries) -> RegisteredProxy | None:
+    def get(self, queries: Queries) -> RegisteredProxy | None:
         """See L{RegistrationSource}."""
         registered = self._local.services().get(self._id)
         if registered is None:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from txconsul.agent.mesh.envoy_api import envoy_api_for
 from txconsul.agent.mesh.kinds import api_gateway, ingress_gateway, mesh_gateway, sidecar, terminating_gateway
 from txconsul.agent.mesh.proxy_registration import RegisteredProxy
-from txconsul.agent.mesh.queries import ProxyQueries
+from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry
 from txconsul.endpoints.mesh import ca
 from txconsul.endpoints.mesh.central_config import merge_proxy, resolve_service_config, service_config_request
@@ -28,7 +28,7 @@ from txconsul.xds.builders.locality import first_locality
 from txconsul.xds.config_snapshot import ConfigSnapshot, Proxy, make_proxy
 
 #: The function that collects the data of each kind of proxy. It returns None while required data is missing.
-KINDS: dict[str, Callable[[ProxyQueries, Proxy], Steps[ConfigSnapshot | None]]] = {
+KINDS: dict[str, Callable[[Queries, Proxy], Steps[ConfigSnapshot | None]]] = {
     "api-gateway": api_gateway.collect,
     "connect-proxy": sidecar.collect,
     "ingress-gateway": ingress_gateway.collect,
@@ -40,7 +40,7 @@ KINDS: dict[str, Callable[[ProxyQueries, Proxy], Steps[ConfigSnapshot | None]]] 
 class ProxyState:
     """The data of one proxy."""
 
-    def __init__(self, queries: ProxyQueries, envoy_version: str) -> None:
+    def __init__(self, queries: Queries, envoy_version: str) -> None:
         self._queries = queries
         self._envoy_version = envoy_version
         #: The latest result of the query for the central configuration, by the service's name.
@@ -67,7 +67,7 @@ class ProxyState:
         return None if proxy is None else (yield from KINDS[service.kind](queries, proxy))
 
 
-def _central_config(queries: ProxyQueries, service: NodeService) -> ServiceConfigResponse | None:
+def _central_config(queries: Queries, service: NodeService) -> ServiceConfigResponse | None:
     """The agent merges its registrations too, but with their own tokens, which may have been deleted since."""
     request = replace(
         service_config_request(service.service, service.kind, service.proxy), datacenter=queries.datacenter
@@ -76,7 +76,7 @@ def _central_config(queries: ProxyQueries, service: NodeService) -> ServiceConfi
 
 
 def _proxy(
-    queries: ProxyQueries, registration: RegisteredProxy, defaults: ServiceConfigResponse | None, envoy_version: str
+    queries: Queries, registration: RegisteredProxy, defaults: ServiceConfigResponse | None, envoy_version: str
 ) -> Proxy | None:
     roots = queries.read("the CA's roots", ca.roots, DCSpecificRequest(datacenter=queries.datacenter), required=True)
     mesh = config_entry(queries, MeshConfigEntry, "mesh", required=True)

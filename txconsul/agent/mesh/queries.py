@@ -110,7 +110,7 @@ class _Cached(NamedTuple):
     value: Any
 
 
-class ProxyQueries:
+class Queries:
     """
     The queries of one proxy.
 
@@ -166,12 +166,7 @@ class ProxyQueries:
         return partial(self._watches.send, self.token, method, request)
 
     def cached(
-        self,
-        compute: Callable[Concatenate[ProxyQueries, P], T],
-        key: Hashable,
-        /,
-        *arguments: P.args,
-        **keywords: P.kwargs,
+        self, compute: Callable[Concatenate[Queries, P], T], key: Hashable, /, *arguments: P.args, **keywords: P.kwargs
     ) -> T:
         """
         Call a function with this object, unless its arguments and the results of its queries are as in the last update.

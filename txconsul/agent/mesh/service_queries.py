@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from txconsul.agent.mesh.queries import WAIT_SECONDS, ProxyQueries
+from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog import reads
 from txconsul.endpoints.mesh import config_entries, federation, gateways
@@ -31,7 +31,7 @@ Entry = TypeVar("Entry", bound=ConfigEntry)
 
 
 def leaf_certificate(
-    queries: ProxyQueries, name: str, dns_names: tuple[str, ...] = (), *, required: bool = False
+    queries: Queries, name: str, dns_names: tuple[str, ...] = (), *, required: bool = False
 ) -> IssuedCert | None:
     """The certificate of a service."""
     leaves, token = queries.sources.leaves, queries.token
@@ -43,7 +43,7 @@ def leaf_certificate(
     )
 
 
-def intentions_for(queries: ProxyQueries, name: str, *, required: bool = False) -> Sequence[Intention] | None:
+def intentions_for(queries: Queries, name: str, *, required: bool = False) -> Sequence[Intention] | None:
     """The intentions with this destination, by precedence."""
     match = IntentionQueryMatch(entries=(IntentionMatchEntry(name=name),), type="destination")
     request = IntentionQueryRequest(datacenter=queries.datacenter, match=match)
@@ -51,7 +51,7 @@ def intentions_for(queries: ProxyQueries, name: str, *, required: bool = False) 
     return None if matches is None else matches[0]
 
 
-def config_entry(queries: ProxyQueries, type_: type[Entry], name: str, *, required: bool = False) -> Entry | None:
+def config_entry(queries: Queries, type_: type[Entry], name: str, *, required: bool = False) -> Entry | None:
     """A config entry; an empty one if it does not exist."""
     send = queries.blocking(
         config_entries.get, ConfigEntryQuery(datacenter=queries.datacenter, kind=type_.KIND, name=name)
@@ -64,25 +64,25 @@ def config_entry(queries: ProxyQueries, type_: type[Entry], name: str, *, requir
     return queries.result(f"the {type_.KIND} entry {name}", query, required=required)
 
 
-def jwt_providers(queries: ProxyQueries, intentions: Sequence[Intention] | None) -> JWTProviders:
+def jwt_providers(queries: Queries, intentions: Sequence[Intention] | None) -> JWTProviders:
     """The providers that intentions name. An unknown one accepts no token, and holds back nothing else."""
     return {name: config_entry(queries, JWTProviderConfigEntry, name) for name in provider_names(intentions or ())}
 
 
-def mesh_gateways(queries: ProxyQueries) -> dict[str, list[CheckServiceNode]]:
+def mesh_gateways(queries: Queries) -> dict[str, list[CheckServiceNode]]:
     """The mesh gateways of all datacenters, by datacenter."""
     request = DCSpecificRequest(datacenter=queries.datacenter)
     return queries.read("the mesh gateways", federation.mesh_gateways, request) or {}
 
 
-def gateway_services(queries: ProxyQueries, gateway: str) -> Sequence[GatewayService]:
+def gateway_services(queries: Queries, gateway: str) -> Sequence[GatewayService]:
     """The services that the entry of an ingress or terminating gateway matches."""
     request = ServiceSpecificRequest(datacenter=queries.datacenter, service_name=gateway)
     return queries.read(f"the services of {gateway}", gateways.gateway_services, request) or ()
 
 
 def service_instances(
-    queries: ProxyQueries, name: str, subset: ServiceResolverSubset, datacenter: str, *, connect: bool = True
+    queries: Queries, name: str, subset: ServiceResolverSubset, datacenter: str, *, connect: bool = True
 ) -> Instances:
     """
     The instances of a subset of a service.
@@ -93,7 +93,7 @@ def service_instances(
 
 
 def known_instances(
-    queries: ProxyQueries, name: str, subset: ServiceResolverSubset, datacenter: str, *, connect: bool = True
+    queries: Queries, name: str, subset: ServiceResolverSubset, datacenter: str, *, connect: bool = True
 ) -> Instances | None:
     """Like L{service_instances}, but None while they are unknown."""
     options = QueryOptions(filter=subset.filter)
@@ -105,7 +105,7 @@ def known_instances(
 
 
 def service_subsets(
-    queries: ProxyQueries, name: str, resolver: ServiceResolverConfigEntry, *, connect: bool
+    queries: Queries, name: str, resolver: ServiceResolverConfigEntry, *, connect: bool
 ) -> ServiceSubsets:
     """A service of this datacenter with all its subsets. Its name alone stands for the default subset."""
     named = resolver.subsets or {}

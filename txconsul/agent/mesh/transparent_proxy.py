@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from txconsul.agent.mesh.peer_queries import imported_instances
-from txconsul.agent.mesh.queries import ProxyQueries
+from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry, service_instances
 from txconsul.agent.mesh.upstreams import resolve_upstream
 from txconsul.endpoints.mesh import gateways, implicit_upstreams
@@ -27,7 +27,7 @@ from txconsul.xds.kinds.upstream_addresses import ImplicitUpstream
 from txconsul.xds.proxy_config import upstream_settings
 
 
-def collect_outbound(queries: ProxyQueries, proxy: Proxy) -> Steps[Outbound | None]:
+def collect_outbound(queries: Queries, proxy: Proxy) -> Steps[Outbound | None]:
     """Return what the proxy's application may reach; None unless the proxy is transparent."""
     config, datacenter = proxy.service.proxy, queries.datacenter
     if config.mode != TRANSPARENT:
@@ -72,12 +72,7 @@ def _configured_upstreams(upstreams: Sequence[Upstream], datacenter: str) -> dic
 
 
 def _upstream(
-    queries: ProxyQueries,
-    peer: str,
-    name: str,
-    configured: Upstream | None,
-    trust_domain: str,
-    gateway: MeshGatewayConfig,
+    queries: Queries, peer: str, name: str, configured: Upstream | None, trust_domain: str, gateway: MeshGatewayConfig
 ) -> ImplicitUpstream | None:
     upstream = replace(configured or Upstream(), destination_peer=peer, destination_name=name)
     resolved = resolve_upstream(queries, upstream, trust_domain, gateway)
@@ -90,7 +85,7 @@ def _upstream(
     return ImplicitUpstream(resolved=resolved, instances=nodes)
 
 
-def _destination(queries: ProxyQueries, name: str, configured: Upstream | None) -> ExternalDestination | None:
+def _destination(queries: Queries, name: str, configured: Upstream | None) -> ExternalDestination | None:
     defaults = config_entry(queries, ServiceConfigEntry, name)
     linked = ServiceSpecificRequest(
         datacenter=queries.datacenter, service_name=name, service_kind="terminating-gateway"

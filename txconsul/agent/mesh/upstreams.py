@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from txconsul.agent.mesh.failover_order import failover_orders
 from txconsul.agent.mesh.peer_queries import imported_instances, peer_trust
 from txconsul.agent.mesh.prepared_queries import query_upstream
-from txconsul.agent.mesh.queries import ProxyQueries
+from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import known_instances, mesh_gateways, service_instances
 from txconsul.endpoints.mesh import discovery_chain
 from txconsul.records.catalog.services import MeshGatewayConfig, PeeringServiceMeta, Upstream
@@ -30,7 +30,7 @@ from txconsul.xds.proxy_config import UpstreamSettings, upstream_settings
 
 
 def resolve_upstream(
-    queries: ProxyQueries, upstream: Upstream, trust_domain: str, gateway: MeshGatewayConfig | None = None
+    queries: Queries, upstream: Upstream, trust_domain: str, gateway: MeshGatewayConfig | None = None
 ) -> ResolvedUpstream | None:
     """
     Return an upstream; None without its discovery chain. Targets whose instances are unknown have none.
@@ -42,7 +42,7 @@ def resolve_upstream(
 
 
 def _resolve_upstream(
-    queries: ProxyQueries, upstream: Upstream, trust_domain: str, gateway: MeshGatewayConfig | None
+    queries: Queries, upstream: Upstream, trust_domain: str, gateway: MeshGatewayConfig | None
 ) -> ResolvedUpstream | None:
     if gateway is not None and not upstream.mesh_gateway.mode:
         upstream = replace(upstream, mesh_gateway=gateway)
@@ -58,7 +58,7 @@ def _resolve_upstream(
 
 
 def compiled_chain(
-    queries: ProxyQueries, upstream: Upstream, settings: UpstreamSettings | None = None
+    queries: Queries, upstream: Upstream, settings: UpstreamSettings | None = None
 ) -> CompiledDiscoveryChain | None:
     """The discovery chain of a service of this cluster."""
     request = DiscoveryChainRequest(
@@ -73,7 +73,7 @@ def compiled_chain(
     return None if result is None else result[0]
 
 
-def _peer_chain(queries: ProxyQueries, upstream: Upstream, settings: UpstreamSettings) -> CompiledDiscoveryChain | None:
+def _peer_chain(queries: Queries, upstream: Upstream, settings: UpstreamSettings) -> CompiledDiscoveryChain | None:
     """A chain with only the peer's service. Only the peer knows the protocol, so there is none until it exports it."""
     name, peer = upstream.destination_name, upstream.destination_peer
     target = DiscoveryTarget(
@@ -83,7 +83,7 @@ def _peer_chain(queries: ProxyQueries, upstream: Upstream, settings: UpstreamSet
     return None if meta is None else single_target_chain(target, meta.protocol, settings.connect_timeout)
 
 
-def resolve_target(queries: ProxyQueries, target: DiscoveryTarget, trust_domain: str) -> UpstreamTarget:
+def resolve_target(queries: Queries, target: DiscoveryTarget, trust_domain: str) -> UpstreamTarget:
     """A target, with the instances to which a proxy connects: the service's own, or the gateways on the way."""
     here, mode = queries.datacenter, target.mesh_gateway.mode
     if target.peer:
@@ -99,7 +99,7 @@ def resolve_target(queries: ProxyQueries, target: DiscoveryTarget, trust_domain:
     return service_target(trust_domain, target, instances)
 
 
-def _gateways(queries: ProxyQueries, datacenter: str, behind: Instances | None) -> Instances:
+def _gateways(queries: Queries, datacenter: str, behind: Instances | None) -> Instances:
     """The mesh gateways of a datacenter, with the health of what is behind them. If that is unknown, they are tried."""
     return Instances(
         nodes=mesh_gateways(queries).get(datacenter, ()),
@@ -109,7 +109,7 @@ def _gateways(queries: ProxyQueries, datacenter: str, behind: Instances | None) 
 
 
 def _imported_service(
-    queries: ProxyQueries, target: DiscoveryTarget
+    queries: Queries, target: DiscoveryTarget
 ) -> tuple[PeerTrust, PeeringServiceMeta | None, Instances]:
     """The peer of a target, what it says about the service, and its gateways."""
     trust, nodes = peer_trust(queries, target.peer), imported_instances(queries, target.service, target.peer)

@@ -14,7 +14,7 @@ from txconsul.agent.mesh.blocking_watch import RETRY
 from txconsul.agent.mesh.proxy_registration import RegisteredProxy, RegistrationSource
 from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.mesh.proxy_state import ProxyState, service_name_of
-from txconsul.agent.mesh.queries import ProxyQueries, SharedWatches
+from txconsul.agent.mesh.queries import Queries, SharedWatches
 from txconsul.agent.mesh.update_rate import UpdateRate
 from txconsul.agent.timers import cancel
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
@@ -83,7 +83,7 @@ class XDSStream:
         self._configured = configured
         self._refused = refused
         self._has_earlier_listeners = has_earlier_listeners
-        self._queries = ProxyQueries(token, context.watches, self._schedule_update)
+        self._queries = Queries(token, context.watches, self._schedule_update)
         self._state = ProxyState(self._queries, envoy_version(node))
         self._output: Output | None = None
         self._authorizer: Authorizer | None = None

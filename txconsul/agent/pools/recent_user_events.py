@@ -14,6 +14,8 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 from uuid import UUID
 
+from msgspec.structs import asdict
+
 from txconsul.codec import gomsgpack
 from txconsul.errors import PeerMisbehaved
 from txconsul.language.regexp.matching import Allowance, Pattern, TooCostly
@@ -54,16 +56,7 @@ def read_event(payload: bytes, l_time: int) -> UserEvent:
             raise ValueError
     except ValueError:
         raise BadEvent("its ID is no UUID") from None
-    return UserEvent(
-        id=decoded.id,
-        name=decoded.name,
-        payload=decoded.payload,
-        node_filter=decoded.node_filter,
-        service_filter=decoded.service_filter,
-        tag_filter=decoded.tag_filter,
-        version=decoded.version,
-        l_time=l_time,
-    )
+    return UserEvent(**asdict(decoded), l_time=l_time)
 
 
 def matches_filters(event: UserEvent, node: str, services: Mapping[str, NodeService]) -> bool:

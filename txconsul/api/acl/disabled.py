@@ -6,14 +6,14 @@ Source: Consul's documentation of its HTTP API.
 
 from __future__ import annotations
 
-from txconsul.api.actions import API, IGNORED, Action, PreparedCall
+from txconsul.api.actions import API, IGNORED, Action, RouteCall
 from txconsul.api.route_definition import Route
 from txconsul.errors import ACLDisabled
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 
 
-def _acl_disabled(api: API, call: PreparedCall, request: Request) -> HTTPResponse:
+def _acl_disabled(api: API, call: RouteCall, request: Request) -> HTTPResponse:
     raise ACLDisabled()
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from twisted.internet.defer import Deferred
 
 from txconsul.api.acl.tokens import NO_TOKEN, read_acl_body
-from txconsul.api.actions import API, Action, PreparedCall
+from txconsul.api.actions import API, Action, RouteCall
 from txconsul.api.route_definition import Route, call_door, datacenter, render_result, render_value
 from txconsul.endpoints.acl import login
 from txconsul.errors import TxconsulError
@@ -25,13 +25,13 @@ class NoToken(TxconsulError):
     text = "Supplied token does not exist"
 
 
-def _serve_login(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_login(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     auth = read_acl_body(ACLLoginParams, "Failed to decode request body", request.body)
     record = ACLLoginRequest(datacenter=datacenter(api, call.target), auth=auth)
     return render_result(api, call_door(api.door, login.login, record, NO_TOKEN), call, render_value)
 
 
-def _serve_logout(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_logout(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     if not call.context.token:
         raise NoToken()
     record = ACLLogoutRequest(datacenter=datacenter(api, call.target), token=call.context.token)

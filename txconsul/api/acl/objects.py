@@ -12,7 +12,7 @@ from urllib.parse import unquote_plus
 from msgspec.structs import replace
 
 from txconsul.api.acl.tokens import IGNORED_HASH, delete_action, read_acl_body, render_or_404
-from txconsul.api.actions import API, Action, Build, Prepare, PreparedCall
+from txconsul.api.actions import API, Action, Build, Prepare, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import Route, calls, datacenter, decode_path, options_of, reads, required_name
 from txconsul.door.method_registry import METHODS, Method
@@ -47,7 +47,7 @@ def _set_request_builder(kind: ACLObject, request_type: type[Record], creates: b
     attribute = "id" if kind.key.endswith("_id") else "name"
     what = f"{kind.name} {'ID' if attribute == 'id' else 'Name'}"
 
-    def build(api: API, call: PreparedCall, request: Request) -> Record:
+    def build(api: API, call: RouteCall, request: Request) -> Record:
         record: Any = read_acl_body(
             kind.record, f"{kind.name} decoding failed", request.body, IGNORED_HASH if kind.is_global else ()
         )
@@ -98,7 +98,7 @@ def _routes(kind: ACLObject, path: bytes, plural: bytes, write: Method[Any, obje
         selected = {field: target.get(parameter) for field, parameter in filters.items()}
         return list_request(datacenter=datacenter(api, target), options=options_of(api, target), **selected)
 
-    def delete(api: API, call: PreparedCall) -> Record:
+    def delete(api: API, call: RouteCall) -> Record:
         return delete_request(
             datacenter=_write_datacenter(kind, api, call.target), **{kind.key: required_name(call.path_suffix, missing)}
         )

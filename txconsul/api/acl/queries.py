@@ -11,7 +11,7 @@ from functools import partial
 from twisted.internet.defer import Deferred
 
 from txconsul.api.acl.tokens import NO_TOKEN
-from txconsul.api.actions import API, Action, PreparedCall
+from txconsul.api.actions import API, Action, RouteCall
 from txconsul.api.responses import json_value
 from txconsul.api.route_definition import (
     Route,
@@ -50,7 +50,7 @@ AUTHORIZATIONS_MAX = 64
 def _serve_authorize(
     method: Method[RemoteACLAuthorizationRequest, list[ACLAuthorizationResponse]],
     api: API,
-    call: PreparedCall,
+    call: RouteCall,
     request: Request,
 ) -> HTTPResponse | Deferred[HTTPResponse]:
     try:
@@ -69,7 +69,7 @@ def _serve_authorize(
     return respond(api, call, method, record, render_value)
 
 
-def _serve_replication_status(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_replication_status(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     return render_result(
         api, call_door(api.door, queries.replication_status, call.prepared, NO_TOKEN), call, render_value
     )
@@ -87,22 +87,22 @@ def _template_json(name: str, template: Template) -> dict[str, object]:
     }
 
 
-def _render_templates(api: API, call: PreparedCall, templates: dict[str, Template]) -> HTTPResponse:
+def _render_templates(api: API, call: RouteCall, templates: dict[str, Template]) -> HTTPResponse:
     return json_value(
         api.settings, {name: _template_json(name, template) for name, template in templates.items()}, call.pretty
     )
 
 
-def _template_request(api: API, call: PreparedCall, request: Request) -> ACLTemplatedPolicyRequest:
+def _template_request(api: API, call: RouteCall, request: Request) -> ACLTemplatedPolicyRequest:
     return ACLTemplatedPolicyRequest(name=required_name(call.path_suffix, "templated policy Name"))
 
 
-def _render_template(api: API, call: PreparedCall, templates: dict[str, Template]) -> HTTPResponse:
+def _render_template(api: API, call: RouteCall, templates: dict[str, Template]) -> HTTPResponse:
     ((name, template),) = templates.items()
     return json_value(api.settings, _template_json(name, template), call.pretty)
 
 
-def _preview_request(api: API, call: PreparedCall, request: Request) -> ACLTemplatedPolicyRequest:
+def _preview_request(api: API, call: RouteCall, request: Request) -> ACLTemplatedPolicyRequest:
     name = required_name(call.path_suffix, "templated policy Name")
     try:
         variables = json.decode(ACLTemplatedPolicyVariables, request.body)
@@ -111,7 +111,7 @@ def _preview_request(api: API, call: PreparedCall, request: Request) -> ACLTempl
     return ACLTemplatedPolicyRequest(name=name, variables=variables)
 
 
-def _explain_request(api: API, call: PreparedCall, request: Request) -> ExplainRequest:
+def _explain_request(api: API, call: RouteCall, request: Request) -> ExplainRequest:
     body = read_body(ExplainRequest, request.body, "Failed to decode request body")
     options = QueryOptions(allow_stale=options_of(api, call.target).allow_stale)
     return ExplainRequest(datacenter=datacenter(api, call.target), options=options, rules=body.rules, token=body.token)

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.actions import API, Action, PreparedCall, Render
+from txconsul.api.actions import API, Action, Render, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import gzip_meta_head, json_value, meta_head, text_response
 from txconsul.api.route_definition import (
@@ -69,7 +69,7 @@ def read_acl_body(record: type[R], what: str, body: bytes, ignored: tuple[str, .
     return read_body(record, body, what, without_ignored, explains_namespaces=True)
 
 
-def _not_found_response(api: API, call: PreparedCall, result: ReadResponse, description: str) -> HTTPResponse:
+def _not_found_response(api: API, call: RouteCall, result: ReadResponse, description: str) -> HTTPResponse:
     message = f"Requested {description} does not exist: ACL not found"
     return text_response(api.settings, 404, message, gzip_meta_head(call, result))
 
@@ -81,7 +81,7 @@ def render_or_404(description: str) -> Render[ReadResponse[object]]:
     @param description: names the object in that error.
     """
 
-    def render(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
+    def render(api: API, call: RouteCall, result: ReadResponse[object]) -> HTTPResponse:
         if result.value is None:
             return _not_found_response(api, call, result, description)
         return render_value(api, call, result)
@@ -89,7 +89,7 @@ def render_or_404(description: str) -> Render[ReadResponse[object]]:
     return render
 
 
-def delete_action(method: Method[R, object], what: str, build: Callable[[API, PreparedCall], R]) -> Action:
+def delete_action(method: Method[R, object], what: str, build: Callable[[API, RouteCall], R]) -> Action:
     """
     The action that deletes an ACL object, with status 404 if it does not exist.
 
@@ -101,7 +101,7 @@ def delete_action(method: Method[R, object], what: str, build: Callable[[API, Pr
             raise NotFound(f"Cannot find {what} to delete")
         return reason
 
-    def serve(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+    def serve(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         try:
             result = call_door(api.door, method, build(api, call), call.context)
         except TxconsulError:
@@ -116,7 +116,7 @@ def delete_action(method: Method[R, object], what: str, build: Callable[[API, Pr
 # ---- the first token ----
 
 
-def _serve_bootstrap(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_bootstrap(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     secret = ""
     if request.body:
         secret = read_acl_body(_BootstrapBody, "Request decoding failed", request.body).bootstrap_secret
@@ -135,7 +135,7 @@ class _BootstrapBody(Record, frozen=True):
     bootstrap_secret: str = ""
 
 
-def _render_bootstrap(api: API, call: PreparedCall, token: ACLToken) -> HTTPResponse:
+def _render_bootstrap(api: API, call: RouteCall, token: ACLToken) -> HTTPResponse:
     return json_value(api.settings, {"ID": token.secret_id, **json.to_json(ACLToken)(token)}, call.pretty)
 
 
@@ -152,7 +152,7 @@ def _token_request(api: API, target: RequestTarget, rest: bytes) -> acl_requests
     )
 
 
-def _render_token(api: API, call: PreparedCall, result: ReadResponse[acl_requests.ACLTokenResponse]) -> HTTPResponse:
+def _render_token(api: API, call: RouteCall, result: ReadResponse[acl_requests.ACLTokenResponse]) -> HTTPResponse:
     token_response = result.value
     if token_response.token is None:
         return _not_found_response(api, call, result, "token")
@@ -170,7 +170,7 @@ def _render_token(api: API, call: PreparedCall, result: ReadResponse[acl_request
     return json_value(api.settings, body, call.pretty, meta_head(result))
 
 
-def _read_self(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _read_self(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     """Serve C{/v1/acl/token/self}: read the token that the request is sent with."""
     target = call.target
     record = acl_requests.ACLTokenGetRequest(
@@ -203,13 +203,13 @@ def _decode_token(request: Request) -> ACLToken:
     return read_acl_body(ACLToken, "Token decoding failed", request.body, IGNORED_HASH)
 
 
-def _create_token(api: API, call: PreparedCall, request: Request) -> acl_requests.ACLTokenSetRequest:
+def _create_token(api: API, call: RouteCall, request: Request) -> acl_requests.ACLTokenSetRequest:
     return acl_requests.ACLTokenSetRequest(
         datacenter=api.settings.datacenter, acl_token=_decode_token(request), create=True
     )
 
 
-def _set_token(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _set_token(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     accessor, token = decode_path(call.path_suffix), _decode_token(request)
     method: Method[acl_requests.ACLTokenSetRequest, object]
     if accessor.endswith(_CLONE):
@@ -225,7 +225,7 @@ def _set_token(api: API, call: PreparedCall, request: Request) -> HTTPResponse |
     return respond(api, call, method, record, render_value)
 
 
-def _delete_token(api: API, call: PreparedCall) -> acl_requests.ACLTokenDeleteRequest:
+def _delete_token(api: API, call: RouteCall) -> acl_requests.ACLTokenDeleteRequest:
     accessor = required_name(call.path_suffix, "token AccessorID")
     return acl_requests.ACLTokenDeleteRequest(
         datacenter=api.settings.datacenter, token_id=accessor, token=call.context.token

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from twisted.internet.defer import Deferred
 
-from txconsul.api.actions import API, IGNORED, PARTITION, Action, Prepare, PreparedCall, Tenancy
+from txconsul.api.actions import API, IGNORED, PARTITION, Action, Prepare, RouteCall, Tenancy
 from txconsul.api.agent import prometheus
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import JSON, UI_DISABLED
@@ -42,7 +42,7 @@ def _monitor_request(api: API, target: RequestTarget, rest: bytes) -> MonitorReq
     return MonitorRequest(level=target.get("loglevel") or "INFO", json=target.has("logjson"))
 
 
-def _stream_response(api: API, call: PreparedCall, pieces: Iterator[object]) -> HTTPResponse:
+def _stream_response(api: API, call: RouteCall, pieces: Iterator[object]) -> HTTPResponse:
     """A response that ends when the client closes it. Like Consul's, it has no content type."""
     return HTTPResponse(200, api.settings.common_head, pieces)
 
@@ -51,20 +51,20 @@ def _gets(method: Method[R, object], prepare: Prepare[R], tenancy: Tenancy = IGN
     return {"GET": reads(method, prepare, tenancy=tenancy, uses_cache_control=False)}
 
 
-def _serve_metrics(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_metrics(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     if prometheus.is_requested(call.target.get("format"), (request.header(b"accept") or b"").decode("latin-1")):
         return respond(api, call, control.exposed_metrics, DCSpecificRequest(), _render_prometheus)
     return respond(api, call, control.metrics, DCSpecificRequest(), render_value)
 
 
-def _render_prometheus(api: API, call: PreparedCall, exposed: list[Exposed]) -> HTTPResponse:
+def _render_prometheus(api: API, call: RouteCall, exposed: list[Exposed]) -> HTTPResponse:
     if not api.settings.prometheus:  # Consul says so in a header alone
         why = b"X-Consul-Reason: Prometheus is not enabled since its retention time is not positive\r\n"
         return HTTPResponse(200, api.settings.common_head + why + JSON, b"")
     return HTTPResponse(200, api.settings.common_head + prometheus.CONTENT_TYPE, prometheus.render(exposed))
 
 
-def _serve_root(api: API, call: PreparedCall, request: Request) -> HTTPResponse:
+def _serve_root(api: API, call: RouteCall, request: Request) -> HTTPResponse:
     """Serve C{/} while the web UI is disabled."""
     return HTTPResponse(200, api.settings.index_head + b"Content-Type: text/plain; charset=utf-8\r\n", UI_DISABLED)
 
@@ -77,7 +77,7 @@ def _profile_request(api: API, target: RequestTarget, rest: bytes) -> ProfileReq
     return ProfileRequest(name=name, seconds=int(seconds or 0), as_text=target.get("debug") not in ("", "0"))
 
 
-def _render_profile(api: API, call: PreparedCall, profile: bytes) -> HTTPResponse:
+def _render_profile(api: API, call: RouteCall, profile: bytes) -> HTTPResponse:
     profile_request = call.prepared
     is_text = profile_request.as_text or profile_request.name in ("", "cmdline", "symbol")
     kind = b"text/plain; charset=utf-8" if is_text else b"application/octet-stream"

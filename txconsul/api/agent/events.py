@@ -11,7 +11,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
-from txconsul.api.actions import API, IGNORED, PreparedCall
+from txconsul.api.actions import API, IGNORED, RouteCall
 from txconsul.api.request_target import RequestTarget, read_wait
 from txconsul.api.responses import HIDDEN, json_value
 from txconsul.api.route_definition import Route, calls, datacenter, reads, required_name
@@ -24,7 +24,7 @@ from txconsul.records.event import EventListRequest, FireRequest, UserEvent
 from txconsul.records.query import QueryOptions
 
 
-def _fire_request(api: API, call: PreparedCall, request: Request) -> FireRequest:
+def _fire_request(api: API, call: RouteCall, request: Request) -> FireRequest:
     name, target = required_name(call.path_suffix, "name"), call.target
     event = UserEvent(
         name=name,
@@ -39,7 +39,7 @@ def _fire_request(api: API, call: PreparedCall, request: Request) -> FireRequest
 _FIRE = calls(events.fire, _fire_request, tenancy=IGNORED)
 
 
-def _serve_fire(api: API, call: PreparedCall, request: Request) -> Deferred[HTTPResponse]:
+def _serve_fire(api: API, call: RouteCall, request: Request) -> Deferred[HTTPResponse]:
     deferred: Deferred[Any] = maybeDeferred(_FIRE.serve, api, call, request)
     return deferred.addErrback(_translate_unknown_token)
 
@@ -55,7 +55,7 @@ def _list_request(api: API, target: RequestTarget, rest: bytes) -> EventListRequ
     return EventListRequest(name=target.get("name"), options=QueryOptions(min_query_index=index, max_query_time=wait))
 
 
-def _render_list(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
+def _render_list(api: API, call: RouteCall, result: ReadResponse[object]) -> HTTPResponse:
     """Render the agent's recent events. Of the query metadata, they have only the index."""
     head = b"X-Consul-Index: %d\r\n" % result.index
     return json_value(api.settings, result.value, call.pretty, head + HIDDEN if result.hidden else head)

@@ -6,7 +6,7 @@ Source: Consul's documentation of the agent HTTP API.
 
 from __future__ import annotations
 
-from txconsul.api.actions import API, IGNORED, PARTITION, PreparedCall
+from txconsul.api.actions import API, IGNORED, PARTITION, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import Route, calls, datacenter, decode_path, reads, render_nothing
 from txconsul.endpoints.agent import control
@@ -16,11 +16,11 @@ from txconsul.records.catalog.requests import DCSpecificRequest, MembersRequest
 from txconsul.records.member import ForceLeaveRequest, JoinRequest
 
 
-def _join_request(api: API, call: PreparedCall, request: Request) -> JoinRequest:
+def _join_request(api: API, call: RouteCall, request: Request) -> JoinRequest:
     return JoinRequest(address=decode_path(call.path_suffix), wan=call.target.get("wan") != "")
 
 
-def _force_leave_request(api: API, call: PreparedCall, request: Request) -> ForceLeaveRequest:
+def _force_leave_request(api: API, call: RouteCall, request: Request) -> ForceLeaveRequest:
     return ForceLeaveRequest(
         node=decode_path(call.path_suffix), wan=call.target.has("wan"), prune=call.target.has("prune")
     )

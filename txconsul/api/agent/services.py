@@ -11,7 +11,7 @@ from collections.abc import Callable
 import msgspec
 from twisted.internet.defer import Deferred
 
-from txconsul.api.actions import API, IGNORED, Action, Build, Prepare, PreparedCall, Render, V
+from txconsul.api.actions import API, IGNORED, Action, Build, Prepare, Render, RouteCall, V
 from txconsul.api.field_aliases import service_definition, standalone_check
 from txconsul.api.request_target import RequestTarget, read_wait
 from txconsul.api.responses import filtered_head, json_value
@@ -42,7 +42,7 @@ from txconsul.records.query import QueryOptions
 # ---- registrations ----
 
 
-def _register_service(api: API, call: PreparedCall, request: Request) -> records.RegisterServiceRequest:
+def _register_service(api: API, call: RouteCall, request: Request) -> records.RegisterServiceRequest:
     definition = read_body(ServiceDefinition, request.body, change=service_definition)
     replace = call.target.query.get("replace-existing-checks", ["false"])
     token = call.context.token
@@ -51,7 +51,7 @@ def _register_service(api: API, call: PreparedCall, request: Request) -> records
     )
 
 
-def _register_check(api: API, call: PreparedCall, request: Request) -> records.RegisterCheckRequest:
+def _register_check(api: API, call: RouteCall, request: Request) -> records.RegisterCheckRequest:
     definition = read_body(records.CheckDefinition, request.body, change=standalone_check)
     return records.RegisterCheckRequest(definition=definition, token=call.context.token)
 
@@ -70,12 +70,12 @@ def _service_request(api: API, target: RequestTarget, rest: bytes) -> records.Lo
     )
 
 
-def _request_by_id(api: API, call: PreparedCall, request: Request) -> records.LocalRequest:
+def _request_by_id(api: API, call: RouteCall, request: Request) -> records.LocalRequest:
     return records.LocalRequest(id=decode_path(call.path_suffix))
 
 
-def _status_request_builder(status: str) -> Callable[[API, PreparedCall, Request], records.UpdateCheckRequest]:
-    def build(api: API, call: PreparedCall, request: Request) -> records.UpdateCheckRequest:
+def _status_request_builder(status: str) -> Callable[[API, RouteCall, Request], records.UpdateCheckRequest]:
+    def build(api: API, call: RouteCall, request: Request) -> records.UpdateCheckRequest:
         output = call.target.get("note") or _output_from_body(request.body)
         return records.UpdateCheckRequest(check_id=decode_path(call.path_suffix), status=status, output=output)
 
@@ -104,7 +104,7 @@ def _only_output(body: object) -> object:
     return {name: value for name, value in body.items() if name.lower() == "output"}
 
 
-def _update_request(api: API, call: PreparedCall, request: Request) -> records.UpdateCheckRequest:
+def _update_request(api: API, call: RouteCall, request: Request) -> records.UpdateCheckRequest:
     body = read_body(records.CheckUpdate, request.body)
     if body.status not in (PASSING, WARNING, CRITICAL):
         raise BadRequest(f"Invalid check status: '{body.status}'")
@@ -121,12 +121,12 @@ def _parse_enable(target: RequestTarget) -> bool:
         raise BadRequest(f'Invalid value for enable: "{parameter}"') from None
 
 
-def _service_maintenance_request(api: API, call: PreparedCall, request: Request) -> records.MaintenanceRequest:
+def _service_maintenance_request(api: API, call: RouteCall, request: Request) -> records.MaintenanceRequest:
     required_name(call.path_suffix, "service ID")
     return _maintenance_request(api, call, request)
 
 
-def _maintenance_request(api: API, call: PreparedCall, request: Request) -> records.MaintenanceRequest:
+def _maintenance_request(api: API, call: RouteCall, request: Request) -> records.MaintenanceRequest:
     return records.MaintenanceRequest(
         service_id=decode_path(call.path_suffix),
         enable=_parse_enable(call.target),
@@ -138,7 +138,7 @@ def _maintenance_request(api: API, call: PreparedCall, request: Request) -> reco
 # ---- responses ----
 
 
-def _render_checks(api: API, call: PreparedCall, result: AgentResponse) -> HTTPResponse:
+def _render_checks(api: API, call: RouteCall, result: AgentResponse) -> HTTPResponse:
     """Render the agent's checks, with an empty list instead of null for C{ServiceTags}."""
     body = {
         id: msgspec.structs.replace(check, service_tags=()) if check.service_tags is None else check
@@ -147,7 +147,7 @@ def _render_checks(api: API, call: PreparedCall, result: AgentResponse) -> HTTPR
     return json_value(api.settings, body, call.pretty, filtered_head(result))
 
 
-def _render_service(api: API, call: PreparedCall, service: records.AgentServiceResponse) -> HTTPResponse:
+def _render_service(api: API, call: RouteCall, service: records.AgentServiceResponse) -> HTTPResponse:
     head = f"X-Consul-Contenthash: {service.content_hash}\r\n".encode()
     return json_value(api.settings, service, call.pretty, head)
 
@@ -201,13 +201,13 @@ def _health_action(
 ) -> dict[str, Action]:
     """The GET of a local service's health. It is in the HTTP status, and in the body as JSON or as one word."""
 
-    def serve(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+    def serve(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         if not call.path_suffix:
             raise InvalidRequest(missing)
         record = records.LocalRequest(id=decode_path(call.path_suffix))
         as_text = call.target.get("format") == "text" or (request.header(b"accept") or b"").startswith(b"text/plain")
 
-        def render(api: API, call: PreparedCall, verdict: LocalServiceHealth) -> HTTPResponse:
+        def render(api: API, call: RouteCall, verdict: LocalServiceHealth) -> HTTPResponse:
             status = _STATUSES.get(verdict.status, _UNHEALTHY) if verdict.found else _NO_SERVICE
             reason = verdict.status.encode("utf-8", "replace").translate(None, b"\r\n")
             head = b"X-Consul-Reason: %b\r\n" % reason
@@ -246,7 +246,7 @@ def _gets(method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> dict[
     return {"GET": calls(method, lambda api, call, request: call.prepared, render, prepare)}
 
 
-def _token_request(api: API, call: PreparedCall, request: Request) -> records.TokenRequest:
+def _token_request(api: API, call: RouteCall, request: Request) -> records.TokenRequest:
     """The request to set an agent token. Unlike in Consul, the body is decoded before permissions are checked."""
     return records.TokenRequest(
         name=decode_path(call.path_suffix), token=read_body(records.TokenRequest, request.body).token

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from txconsul.api.actions import API, BOTH, IGNORED, PARTITION, Prepare, PreparedCall
+from txconsul.api.actions import API, BOTH, IGNORED, PARTITION, Prepare, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import empty_response, gzip_meta_head, json_value, meta_head
 from txconsul.api.route_definition import (
@@ -59,7 +59,7 @@ def _of_node(api: API, target: RequestTarget, rest: bytes) -> NodeSpecificReques
     )
 
 
-def _update_request(api: API, call: PreparedCall, request: Request) -> CoordinateUpdateRequest:
+def _update_request(api: API, call: RouteCall, request: Request) -> CoordinateUpdateRequest:
     record = read_body(CoordinateUpdateRequest, request.body)
     target = call.target
     dc = target.get("datacenter") or target.get("dc") or record.datacenter or api.settings.datacenter
@@ -74,11 +74,11 @@ def _of_segment(target: RequestTarget, coordinates: Iterable[Coordinate]) -> lis
     return [entry for entry in coordinates if entry.segment == segment]
 
 
-def _render_all(api: API, call: PreparedCall, result: ReadResponse[Iterable[Coordinate]]) -> HTTPResponse:
+def _render_all(api: API, call: RouteCall, result: ReadResponse[Iterable[Coordinate]]) -> HTTPResponse:
     return json_value(api.settings, _of_segment(call.target, result.value), call.pretty, meta_head(result))
 
 
-def _render_node(api: API, call: PreparedCall, result: ReadResponse[Iterable[Coordinate]]) -> HTTPResponse:
+def _render_node(api: API, call: RouteCall, result: ReadResponse[Iterable[Coordinate]]) -> HTTPResponse:
     """The coordinates of a node; status 404 if it has none, as in Consul."""
     coordinates = _of_segment(call.target, result.value)
     if not coordinates:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.actions import API, Action, PreparedCall
+from txconsul.api.actions import API, Action, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import Route, call_door, datacenter, options_of, prepared_record, render_value
 from txconsul.endpoints.catalog.failing import failing
@@ -27,7 +27,7 @@ def _prepare(api: API, target: RequestTarget, rest: bytes) -> FailingRequest:
     )
 
 
-def _serve(api: API, call: PreparedCall, request: Request) -> object:
+def _serve(api: API, call: RouteCall, request: Request) -> object:
     result = call_door(api.door, failing, prepared_record(api, call, request), call.context)
     return result.addErrback(_explain_missing_method) if isinstance(result, Deferred) else result
 

@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from txconsul.api import responses
-from txconsul.api.actions import API, BOTH, PARTITION, Action, Prepare, PreparedCall, Rename, Render, Tenancy, V
+from txconsul.api.actions import API, BOTH, PARTITION, Action, Prepare, Rename, Render, RouteCall, Tenancy, V
 from txconsul.api.field_aliases import deregistration, registration
 from txconsul.api.request_target import RequestTarget, read_options
 from txconsul.api.route_definition import (
@@ -71,16 +71,16 @@ _FEW_INSTANCES = 10
 _BLOCKING, _STREAMING = b"Query-Backend: blocking-query", b"Query-Backend: streaming"
 
 
-def _consistency_head(call: PreparedCall, result: ReadResponse[object]) -> bytes:
+def _consistency_head(call: RouteCall, result: ReadResponse[object]) -> bytes:
     """The headers with the query metadata and the consistency mode of the read."""
     return responses.meta_head(result) + responses.consistency_head(call.prepared.options, result)
 
 
-def _render(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
+def _render(api: API, call: RouteCall, result: ReadResponse[object]) -> HTTPResponse:
     return responses.view_response(api, call, result, responses.unchanged, _consistency_head(call, result))
 
 
-def _render_services(api: API, call: PreparedCall, result: ReadResponse[dict[str, list[str]]]) -> HTTPResponse:
+def _render_services(api: API, call: RouteCall, result: ReadResponse[dict[str, list[str]]]) -> HTTPResponse:
     return responses.view_response(api, call, result, _services_json, _consistency_head(call, result))
 
 
@@ -90,25 +90,25 @@ def _services_json(services: dict[str, list[str]]) -> PlainMap:
     return PlainMap(zip(names, map(services.__getitem__, names), strict=True))
 
 
-def _render_nodes(api: API, call: PreparedCall, result: ReadResponse[Iterable[Node]]) -> HTTPResponse:
+def _render_nodes(api: API, call: RouteCall, result: ReadResponse[Iterable[Node]]) -> HTTPResponse:
     return _rows_response(api, call, result, responses.unchanged)
 
 
 def _rows_response(
-    api: API, call: PreparedCall, result: ReadResponse[Iterable[V]], to_json: Callable[[Iterable[V]], object]
+    api: API, call: RouteCall, result: ReadResponse[Iterable[V]], to_json: Callable[[Iterable[V]], object]
 ) -> HTTPResponse:
     to_json = translating_converter(api.settings, call.prepared.datacenter, to_json)
     return responses.view_response(api, call, result, to_json, _consistency_head(call, result))
 
 
-def _render_datacenters(api: API, call: PreparedCall, result: object) -> HTTPResponse:
+def _render_datacenters(api: API, call: RouteCall, result: object) -> HTTPResponse:
     """Render the names of the datacenters. This response has no index."""
     if type(result) is ReadResponse and result.cached is not None:
         return responses.json_value(api.settings, result.value, call.pretty, responses.cache_head(result.cached))
     return responses.json_value(api.settings, result, call.pretty)
 
 
-def _render_checks(api: API, call: PreparedCall, result: ReadResponse[Iterable[HealthCheck]]) -> HTTPResponse:
+def _render_checks(api: API, call: RouteCall, result: ReadResponse[Iterable[HealthCheck]]) -> HTTPResponse:
     return responses.view_response(api, call, result, _checks_json, _consistency_head(call, result))
 
 
@@ -121,7 +121,7 @@ def _check_json(check: HealthCheck) -> HealthCheck:
     return msgspec.structs.replace(check, service_tags=()) if check.service_tags is None else check
 
 
-def _render_instances(api: API, call: PreparedCall, result: ReadResponse[Iterable[ServiceNode]]) -> HTTPResponse:
+def _render_instances(api: API, call: RouteCall, result: ReadResponse[Iterable[ServiceNode]]) -> HTTPResponse:
     return _rows_response(api, call, result, _catalog_instances_json)
 
 
@@ -130,7 +130,7 @@ def _catalog_instances_json(instances: Iterable[ServiceNode]) -> Iterable[Servic
     return map_rows(lambda instance: _fill_empty(instance, service_tags=(), service_meta={}), instances)
 
 
-def _render_health(api: API, call: PreparedCall, result: ReadResponse) -> HTTPResponse:
+def _render_health(api: API, call: RouteCall, result: ReadResponse) -> HTTPResponse:
     head = _consistency_head(call, result)
     to_json = _HealthJSON(api.instances, _instance_json)
     if call.prepared.options is not DEFAULT and _uses_streaming(api, call):
@@ -147,7 +147,7 @@ def _render_health(api: API, call: PreparedCall, result: ReadResponse) -> HTTPRe
     return responses.view_response(api, call, result, to_json, head)
 
 
-def _uses_streaming(api: API, call: PreparedCall) -> bool:
+def _uses_streaming(api: API, call: RouteCall) -> bool:
     """Whether Consul would respond from a view that servers keep current by streaming."""
     request = call.prepared
     return (
@@ -223,7 +223,7 @@ def _fill_empty(record: Part, **empties: object) -> Part:
 
 
 def _render_node(
-    api: API, call: PreparedCall, result: ReadResponse[tuple[Node, Mapping[str, NodeService]] | None]
+    api: API, call: RouteCall, result: ReadResponse[tuple[Node, Mapping[str, NodeService]] | None]
 ) -> HTTPResponse:
     """A node with its services by ID; null if there is none."""
 
@@ -241,7 +241,7 @@ def _render_node(
 
 
 def _render_node_list(
-    api: API, call: PreparedCall, result: ReadResponse[tuple[Node, Mapping[str, NodeService]] | None]
+    api: API, call: RouteCall, result: ReadResponse[tuple[Node, Mapping[str, NodeService]] | None]
 ) -> HTTPResponse:
     """A node with a list of its services."""
     node, services = result.value or (None, {})
@@ -253,7 +253,7 @@ def _render_node_list(
     return responses.json_value(api.settings, body, call.pretty, _consistency_head(call, result))
 
 
-def _service_json(api: API, call: PreparedCall, service: NodeService) -> NodeService:
+def _service_json(api: API, call: RouteCall, service: NodeService) -> NodeService:
     """Prepare a service for JSON, with an empty list instead of null for its tags, and a WAN address if needed."""
     complete = _fill_empty(service, tags=())
     return with_wan_address(complete) if uses_wan_addresses(api.settings, call.prepared.datacenter) else complete
@@ -378,7 +378,7 @@ class NoStreamingServer(Unavailable):
 def _reads_health(prepare: Prepare[ServiceSpecificRequest]) -> dict[str, Action]:
     action = reads(catalog.health_service_nodes, prepare, _render_health, cached=True, rename=rename_service)
 
-    def serve_cached(api: API, call: PreparedCall, request: Request) -> object:
+    def serve_cached(api: API, call: RouteCall, request: Request) -> object:
         if not (call.prepared.options.use_cache and _uses_streaming(api, call)):
             return action.serve(api, call, request)
         deferred: Deferred[Any] = maybeDeferred(action.serve, api, call, request)
@@ -397,11 +397,11 @@ def _translate_stream_error(failure: Failure) -> Failure:
     return failure
 
 
-def _register_request(api: API, call: PreparedCall, request: Request) -> RegisterRequest:
+def _register_request(api: API, call: RouteCall, request: Request) -> RegisterRequest:
     return _read_write_request(api, RegisterRequest, request.body, registration)
 
 
-def _deregister_request(api: API, call: PreparedCall, request: Request) -> DeregisterRequest:
+def _deregister_request(api: API, call: RouteCall, request: Request) -> DeregisterRequest:
     return _read_write_request(api, DeregisterRequest, request.body, deregistration)
 
 
@@ -413,7 +413,7 @@ def _read_write_request(
     return request if request.datacenter else msgspec.structs.replace(request, datacenter=api.settings.datacenter)
 
 
-def _assign_vips(api: API, call: PreparedCall, request: Request) -> AssignServiceManualVIPsRequest:
+def _assign_vips(api: API, call: RouteCall, request: Request) -> AssignServiceManualVIPsRequest:
     return _read_write_request(api, AssignServiceManualVIPsRequest, request.body)
 
 

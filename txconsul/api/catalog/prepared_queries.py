@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.actions import API, IGNORED, Action, PreparedCall
+from txconsul.api.actions import API, IGNORED, Action, RouteCall
 from txconsul.api.request_target import RequestTarget, with_cache_control
 from txconsul.api.responses import JSON, consistency_head, consistency_mode, format_json, json_value, meta_head
 from txconsul.api.route_definition import (
@@ -59,12 +59,12 @@ _EXECUTE, _EXPLAIN = b"/execute", b"/explain"
 # ---- all queries ----
 
 
-def _render_queries(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
+def _render_queries(api: API, call: RouteCall, result: ReadResponse[object]) -> HTTPResponse:
     head = meta_head(result) + consistency_head(call.prepared.options, result)
     return json_value(api.settings, result.value, call.pretty, head)
 
 
-def _create_request(api: API, call: PreparedCall, request: Request) -> PreparedQueryRequest:
+def _create_request(api: API, call: RouteCall, request: Request) -> PreparedQueryRequest:
     query = read_body(PreparedQuery, request.body)
     return PreparedQueryRequest(datacenter=datacenter(api, call.target), op="create", query=query)
 
@@ -121,7 +121,7 @@ def _execute_request(api: API, target: RequestTarget, name: bytes) -> PreparedQu
         raise InvalidRequest(f"Error parsing 'connect' value: {error}") from None
 
 
-def _serve_operation(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_operation(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     method, record = call.prepared
     if call.control:
         record = replace(record, options=with_cache_control(record.options, call.control))
@@ -156,12 +156,12 @@ def _client_address(request: Request) -> str:
     return request.client.rpartition(":")[0].strip("[]")
 
 
-def _render_query(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
+def _render_query(api: API, call: RouteCall, result: ReadResponse[object]) -> HTTPResponse:
     head = meta_head(result) + consistency_head(call.prepared.record.options, result)
     return json_value(api.settings, result.value, call.pretty, head)
 
 
-def _with_query_meta(call: PreparedCall, result: ReadResponse[R], **changes: object) -> tuple[bytes, R]:
+def _with_query_meta(call: RouteCall, result: ReadResponse[R], **changes: object) -> tuple[bytes, R]:
     """Return the headers and the value of a result, both with its query metadata."""
     options = call.prepared.record.options
     value = replace(
@@ -176,9 +176,7 @@ def _with_query_meta(call: PreparedCall, result: ReadResponse[R], **changes: obj
     return meta_head(replace(result, index=result.index or 1)) + consistency_head(options, result), value
 
 
-def _render_explanation(
-    api: API, call: PreparedCall, result: ReadResponse[PreparedQueryExplainResponse]
-) -> HTTPResponse:
+def _render_explanation(api: API, call: RouteCall, result: ReadResponse[PreparedQueryExplainResponse]) -> HTTPResponse:
     head, value = _with_query_meta(call, result)
     return json_value(api.settings, value, call.pretty, head)
 
@@ -192,7 +190,7 @@ def _instance_json(instance: CheckServiceNode) -> dict[str, object]:
     return {"Node": instance.node, "Service": instance.service, "Checks": instance.checks or None}
 
 
-def _render_execution(api: API, call: PreparedCall, result: ReadResponse) -> HTTPResponse:
+def _render_execution(api: API, call: RouteCall, result: ReadResponse) -> HTTPResponse:
     """Render an executed query. The order differs each time, so only the JSON of single instances is cached."""
     head, execution = _with_query_meta(call, result, nodes=None)
     instances = result.value.nodes or ()
@@ -208,18 +206,16 @@ def _render_execution(api: API, call: PreparedCall, result: ReadResponse) -> HTT
     return HTTPResponse(200, api.settings.common_head + head + JSON, format_json(api.settings, data, call.pretty))
 
 
-def _update_request(api: API, call: PreparedCall, request: Request) -> PreparedQueryRequest:
+def _update_request(api: API, call: RouteCall, request: Request) -> PreparedQueryRequest:
     query = read_body(PreparedQuery, request.body) if request.body else PreparedQuery()
     return _write_request(api, call, request, "update", query)
 
 
-def _delete_request(api: API, call: PreparedCall, request: Request) -> PreparedQueryRequest:
+def _delete_request(api: API, call: RouteCall, request: Request) -> PreparedQueryRequest:
     return _write_request(api, call, request, "delete", PreparedQuery())
 
 
-def _write_request(
-    api: API, call: PreparedCall, request: Request, op: str, query: PreparedQuery
-) -> PreparedQueryRequest:
+def _write_request(api: API, call: RouteCall, request: Request, op: str, query: PreparedQuery) -> PreparedQueryRequest:
     """The request to update or delete a prepared query. The ID in the path replaces one in the body."""
     if call.target.path.endswith((_EXECUTE, _EXPLAIN)):
         raise MethodNotAllowed(request.method.decode("latin-1"), ("GET",))
@@ -227,7 +223,7 @@ def _write_request(
     return PreparedQueryRequest(datacenter=datacenter(api, call.target), op=op, query=query)
 
 
-def _serve_other_methods(api: API, call: PreparedCall, request: Request) -> HTTPResponse:
+def _serve_other_methods(api: API, call: RouteCall, request: Request) -> HTTPResponse:
     """Respond to C{OPTIONS}, with an empty object as in Consul, and refuse methods that are not allowed."""
     is_read_only = call.target.path.endswith((_EXECUTE, _EXPLAIN))
     allowed = ("GET",) if is_read_only else ("GET", "PUT", "DELETE")

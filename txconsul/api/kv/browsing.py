@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.internet.defer import Deferred
 
-from txconsul.api.actions import API, Action, Prepare, PreparedCall, Render, V
+from txconsul.api.actions import API, Action, Prepare, Render, RouteCall, V
 from txconsul.api.kv.events import parse_index
 from txconsul.api.kv.extensions import WRITE, call_extension, page_limit
 from txconsul.api.request_target import RequestTarget
@@ -55,20 +55,20 @@ def _of_history(api: API, target: RequestTarget, rest: bytes) -> KeyHistoryReque
     )
 
 
-def _render_listing(api: API, call: PreparedCall, result: ReadResponse[KeyListing]) -> HTTPResponse:
+def _render_listing(api: API, call: RouteCall, result: ReadResponse[KeyListing]) -> HTTPResponse:
     listing = result.value
     body = {"After": listing.after.decode("utf-8", "replace"), "Keys": listing.keys or (), "Limit": listing.limit}
     return json_value(api.settings, body, call.pretty, meta_head(result))
 
 
-def _render_history(api: API, call: PreparedCall, part: KeyHistory) -> HTTPResponse:
+def _render_history(api: API, call: RouteCall, part: KeyHistory) -> HTTPResponse:
     return json_value(api.settings, part, call.pretty)
 
 
 def _route(name: str, method: Method[R, V], prepare: Prepare[R], render: Render[V]) -> Route:
     """A route that has status 404 where the servers do not have its method, as at an agent without the route."""
 
-    def serve(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+    def serve(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
         check_cache_control(call)
         call.prepared.validate()  # a server's refusal would have status 500
         unsupported = f"The servers run Consul or an earlier txconsul, which has no /v1/txconsul/kv/{name}"

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.actions import API, Action, PreparedCall
+from txconsul.api.actions import API, Action, RouteCall
 from txconsul.api.kv.extensions import WRITE, call_extension
 from txconsul.api.request_target import RequestTarget, read_wait
 from txconsul.api.route_definition import Route, call_door, datacenter, render_result
@@ -56,7 +56,7 @@ def _events_request(api: API, target: RequestTarget, rest: bytes) -> KeyRequest:
     return KeyRequest(datacenter=datacenter(api, target), key=prefix, options=options)
 
 
-def _serve_events(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_events(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     if b"text/event-stream" not in (request.header(b"accept") or b""):
         return render_result(api, _read_events(api, call.prepared, call.context), call, _render_lines)
     key_request: KeyRequest = call.prepared
@@ -70,7 +70,7 @@ def _serve_events(api: API, call: PreparedCall, request: Request) -> HTTPRespons
     # The first response comes at once, so that the client learns now whether there will be a stream.
     first = replace(key_request, options=replace(key_request.options, max_query_time=1))
 
-    def start_stream(api: API, call: PreparedCall, batch: KVEvents) -> HTTPResponse:
+    def start_stream(api: API, call: RouteCall, batch: KVEvents) -> HTTPResponse:
         return HTTPResponse(200, api.settings.common_head + _STREAM, _Stream(api, call.context, key_request, batch))
 
     try:
@@ -109,7 +109,7 @@ def _with_index(key_request: KeyRequest, index: int) -> KeyRequest:
     return replace(key_request, options=replace(key_request.options, min_query_index=index))
 
 
-def _render_lines(api: API, call: PreparedCall, batch: KVEvents) -> HTTPResponse:
+def _render_lines(api: API, call: RouteCall, batch: KVEvents) -> HTTPResponse:
     return HTTPResponse(200, api.settings.common_head + _LINES, batch.lines)
 
 

@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.actions import API, Action, PreparedCall, V
+from txconsul.api.actions import API, Action, RouteCall, V
 from txconsul.api.kv.keys import KeyWrite, prepare_put, render_write_result
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value, meta_head
@@ -62,7 +62,7 @@ def _prepare_expiring_put(api: API, target: RequestTarget, rest: bytes) -> tuple
     return write, ttl
 
 
-def _serve_expiring_put(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_expiring_put(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     check_cache_control(call)
     write, ttl = call.prepared
     record = ExpiringWriteRequest(datacenter=write.datacenter, ttl=ttl, write=write.with_value(request.body))
@@ -82,7 +82,7 @@ def _prepare_put_keeping_expiry(api: API, target: RequestTarget, rest: bytes) ->
     return write, target.get("ttl_of").encode("utf-8", "surrogateescape")
 
 
-def _serve_put_keeping_expiry(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_put_keeping_expiry(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     check_cache_control(call)
     write, source = call.prepared
     record = KeepExpiryRequest(datacenter=write.datacenter, source=source, write=write.with_value(request.body))
@@ -134,14 +134,14 @@ def _prepare_page(api: API, target: RequestTarget, rest: bytes) -> KeyPageReques
     )
 
 
-def _serve_page(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_page(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     check_cache_control(call)
     unsupported = "The servers run Consul, which has no pages of keys"
     result = call_extension(api, pages.page, call.prepared, call.context, unsupported)
     return render_result(api, result, call, _render_page)
 
 
-def _render_page(api: API, call: PreparedCall, result: ReadResponse[KeyPage]) -> HTTPResponse:
+def _render_page(api: API, call: RouteCall, result: ReadResponse[KeyPage]) -> HTTPResponse:
     page = result.value
     page_request: KeyPageRequest = call.prepared
     head, last = meta_head(result), page.entries[-1].key if page.entries and page.more else b""
@@ -171,7 +171,7 @@ def _key_fields(entry: DirEntry) -> dict[str, Any]:
     return {name: getattr(entry, name) for name in ShownKey.__struct_fields__}
 
 
-def _serve_replication_status(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_replication_status(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     check_cache_control(call)
     unsupported = "The servers run Consul, which does not replicate keys"
     result = call_extension(api, replication_status.replications, call.prepared, call.context, unsupported)

@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from txconsul.api import responses
-from txconsul.api.actions import API, BOTH, Action, PreparedCall
+from txconsul.api.actions import API, BOTH, Action, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import Route, calls, check_cache_control, datacenter, options_of, prepared_record
 from txconsul.codec import json
@@ -59,13 +59,13 @@ def _of_key_list(api: API, target: RequestTarget, prefix: bytes) -> KeyListReque
     )
 
 
-def _serve_get(api: API, call: PreparedCall, request: Request) -> object:
+def _serve_get(api: API, call: RouteCall, request: Request) -> object:
     if call.control:
         check_cache_control(call)
     return api.door.call(kv.get.name, call.prepared, call.context)
 
 
-def _render_entry(api: API, call: PreparedCall, result: ReadResponse[DirEntry | None]) -> HTTPResponse:
+def _render_entry(api: API, call: RouteCall, result: ReadResponse[DirEntry | None]) -> HTTPResponse:
     entry = result.value
     settings = api.settings
     head = responses.meta_head(result)
@@ -82,21 +82,21 @@ def _render_entry(api: API, call: PreparedCall, result: ReadResponse[DirEntry | 
     return HTTPResponse(200, settings.common_head + head + responses.JSON, data)
 
 
-def _render_raw(api: API, call: PreparedCall, result: ReadResponse[DirEntry | None]) -> HTTPResponse:
+def _render_raw(api: API, call: RouteCall, result: ReadResponse[DirEntry | None]) -> HTTPResponse:
     head = responses.meta_head(result)
     if result.value is None:
         return responses.empty_response(api.settings, 404, head)
     return responses.bytes_response(api.settings, result.value.value or b"", head + _RAW)
 
 
-def _render_entries(api: API, call: PreparedCall, result: ReadResponse[Iterable[DirEntry]]) -> HTTPResponse:
+def _render_entries(api: API, call: RouteCall, result: ReadResponse[Iterable[DirEntry]]) -> HTTPResponse:
     rows = result.value
     if not rows:
         return responses.empty_response(api.settings, 404, responses.meta_head(result))
     return responses.view_response(api, call, result, responses.unchanged, responses.meta_head(result))
 
 
-def _render_keys(api: API, call: PreparedCall, result: ReadResponse[Iterable[bytes]]) -> HTTPResponse:
+def _render_keys(api: API, call: RouteCall, result: ReadResponse[Iterable[bytes]]) -> HTTPResponse:
     keys = result.value
     if not keys and call.prepared.prefix:
         return responses.empty_response(api.settings, 404, responses.meta_head(result))
@@ -158,14 +158,14 @@ def prepare_put(api: API, target: RequestTarget, key: bytes) -> KeyWrite:
     return KeyWrite(datacenter(api, target), key, op, flags, session, index)
 
 
-def _serve_put(api: API, call: PreparedCall, request: Request) -> object:
+def _serve_put(api: API, call: RouteCall, request: Request) -> object:
     if call.control:
         check_cache_control(call)
     write: KeyWrite = call.prepared
     return api.door.call(kv.apply.name, write.with_value(request.body), call.context)
 
 
-def render_write_result(api: API, call: PreparedCall, applied: object) -> HTTPResponse:
+def render_write_result(api: API, call: RouteCall, applied: object) -> HTTPResponse:
     """Render whether a write or deletion of keys was applied, as C{true} or C{false}."""
     if applied is False or call.pretty:  # None, of changes without a condition, is true as well
         return responses.json_value(api.settings, applied is not False, call.pretty)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import msgspec
 
-from txconsul.api.actions import API, PreparedCall
+from txconsul.api.actions import API, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value
 from txconsul.api.route_definition import (
@@ -39,7 +39,7 @@ LOCK_DELAY_DEFAULT = 15 * SECOND
 LOCK_DELAY_SECONDS_BELOW = 1000
 
 
-def _create_request(api: API, call: PreparedCall, request: Request) -> SessionRequest:
+def _create_request(api: API, call: RouteCall, request: Request) -> SessionRequest:
     session = Session(
         node=api.settings.node_name,
         node_checks=(SERF_HEALTH,),
@@ -125,7 +125,7 @@ def _merge_node_checks(session: Session) -> Session:
     return session
 
 
-def _destroy_request(api: API, call: PreparedCall, request: Request) -> SessionRequest:
+def _destroy_request(api: API, call: RouteCall, request: Request) -> SessionRequest:
     return SessionRequest(
         datacenter=datacenter(api, call.target),
         op="destroy",
@@ -143,7 +143,7 @@ def _list_request(api: API, target: RequestTarget, rest: bytes) -> SessionSpecif
     return SessionSpecificRequest(options=options_of(api, target), datacenter=datacenter(api, target))
 
 
-def _render_renewal(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
+def _render_renewal(api: API, call: RouteCall, result: ReadResponse[object]) -> HTTPResponse:
     if not result.value:
         raise NotFound(f"Session id '{decode_path(call.path_suffix)}' not found")
     return json_value(api.settings, result.value, call.pretty)

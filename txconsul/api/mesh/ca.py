@@ -12,7 +12,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.actions import API, BOTH, IGNORED, Action, PreparedCall
+from txconsul.api.actions import API, BOTH, IGNORED, Action, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import bytes_response, cache_head, gzip_meta_head, json_value
 from txconsul.api.route_definition import (
@@ -60,7 +60,7 @@ def _wants_pem(target: RequestTarget) -> bool:
         raise BadRequest("The 'pem' query parameter must be a boolean value") from None
 
 
-def _render_roots(api: API, call: PreparedCall, result: ReadResponse[IndexedCARoots]) -> HTTPResponse:
+def _render_roots(api: API, call: RouteCall, result: ReadResponse[IndexedCARoots]) -> HTTPResponse:
     if not _wants_pem(call.target):
         return render_value(api, call, result)
     roots = result.value
@@ -79,13 +79,13 @@ def _leaf_request(api: API, target: RequestTarget, rest: bytes) -> LeafRequest:
     return LeafRequest(service=decode_path(rest), options=options_of(api, target))
 
 
-def _with_token(api: API, call: PreparedCall, request: Request) -> LeafRequest:
+def _with_token(api: API, call: RouteCall, request: Request) -> LeafRequest:
     leaf_request: LeafRequest = call.prepared
     token = call.context.token
     return msgspec.structs.replace(leaf_request, token=token) if token else leaf_request
 
 
-def _render_leaf(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
+def _render_leaf(api: API, call: RouteCall, result: ReadResponse[object]) -> HTTPResponse:
     assert result.cached is not None
     head = b"X-Consul-Index: %d\r\n" % result.index
     return json_value(api.settings, result.value, call.pretty, head + cache_head(result.cached))
@@ -107,7 +107,7 @@ class _ConfigurationBody(Record, frozen=True):
     modify_index: int = 0
 
 
-def _set_configuration(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _set_configuration(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     body = read_body(_ConfigurationBody, request.body)
     config = CAConfiguration(
         provider=body.provider,

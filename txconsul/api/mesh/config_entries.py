@@ -11,7 +11,7 @@ from typing import Any
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
-from txconsul.api.actions import API, PARTITION, Action, PreparedCall
+from txconsul.api.actions import API, PARTITION, Action, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value, meta_head, text_response
 from txconsul.api.route_definition import (
@@ -62,7 +62,7 @@ def _with_cas_index(entry: ConfigEntry, target: RequestTarget) -> tuple[ConfigEn
 # ---- writing ----
 
 
-def _serve_put(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_put(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     entry = api.do_long(decode_entry(request.body))
     if isinstance(entry, Deferred):
         return entry.addCallback(lambda read: _write_entry(api, call, read))
@@ -79,7 +79,7 @@ def decode_entry(body: bytes) -> Steps[ConfigEntry]:
         raise BadRequest(f"Request decoding failed: {error}") from None
 
 
-def _write_entry(api: API, call: PreparedCall, entry: ConfigEntry) -> HTTPResponse | Deferred[HTTPResponse]:
+def _write_entry(api: API, call: RouteCall, entry: ConfigEntry) -> HTTPResponse | Deferred[HTTPResponse]:
     entry, suffix = _with_cas_index(entry, call.target)
     change = ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"upsert{suffix}", entry=entry)
     return respond(api, call, config_entries.apply, change, render_value)
@@ -102,7 +102,7 @@ def _all_as_floats(parsed: object) -> Steps[object]:
     return whole[0]
 
 
-def _delete_request(api: API, call: PreparedCall, request: Request) -> ConfigEntryRequest:
+def _delete_request(api: API, call: RouteCall, request: Request) -> ConfigEntryRequest:
     kind, slash, name = decode_path(call.path_suffix).partition("/")
     if not slash:
         raise NotFound("Must provide both a kind and name to delete")
@@ -115,7 +115,7 @@ def _delete_request(api: API, call: PreparedCall, request: Request) -> ConfigEnt
     return ConfigEntryRequest(datacenter=datacenter(api, call.target), op=f"delete{suffix}", entry=entry)
 
 
-def _render_deletion(api: API, call: PreparedCall, result: ConfigEntryDeleteResponse) -> HTTPResponse:
+def _render_deletion(api: API, call: RouteCall, result: ConfigEntryDeleteResponse) -> HTTPResponse:
     """Only with C{?cas} does the response say whether it was deleted."""
     return json_value(api.settings, result.deleted if call.target.get("cas") else {}, call.pretty)
 
@@ -128,7 +128,7 @@ def _query_request(api: API, target: RequestTarget, rest: bytes) -> ConfigEntryQ
     return ConfigEntryQuery(options=options_of(api, target), datacenter=datacenter(api, target), kind=kind, name=name)
 
 
-def _serve_get(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_get(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     query: ConfigEntryQuery = call.prepared
     if not call.path_suffix and not query.options.filter:
         # Between servers, only this method can return entries of several kinds.
@@ -139,7 +139,7 @@ def _serve_get(api: API, call: PreparedCall, request: Request) -> HTTPResponse |
     return respond(api, call, config_entries.get, call.prepared, _render_entry)
 
 
-def _render_entry(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
+def _render_entry(api: API, call: RouteCall, result: ReadResponse[object]) -> HTTPResponse:
     if result.value is not None:
         return render_value(api, call, result)
     query: ConfigEntryQuery = call.prepared

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.internet.defer import Deferred
 
-from txconsul.api.actions import API, Action, PreparedCall
+from txconsul.api.actions import API, Action, RouteCall
 from txconsul.api.mesh.config_entries import decode_entry
 from txconsul.api.responses import json_value
 from txconsul.api.route_definition import Route, datacenter
@@ -48,7 +48,7 @@ async def _decode(api: API, body: bytes) -> ConfigEntry:
     raise BadRequest(lines + message)
 
 
-async def _validate(api: API, call: PreparedCall, body: bytes) -> HTTPResponse:
+async def _validate(api: API, call: RouteCall, body: bytes) -> HTTPResponse:
     entry = await _decode(api, body)
     op = "delete" if call.target.has("delete") else "upsert"
     change = ConfigEntryRequest(datacenter=datacenter(api, call.target), op=op, entry=entry)
@@ -62,7 +62,7 @@ async def _validate(api: API, call: PreparedCall, body: bytes) -> HTTPResponse:
     return json_value(api.settings, result, call.pretty)
 
 
-def _serve_validation(api: API, call: PreparedCall, request: Request) -> Deferred[HTTPResponse]:
+def _serve_validation(api: API, call: RouteCall, request: Request) -> Deferred[HTTPResponse]:
     return Deferred.fromCoroutine(_validate(api, call, request.body))
 
 

@@ -11,7 +11,7 @@ from typing import Annotated
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
-from txconsul.api.actions import API, Action, PreparedCall
+from txconsul.api.actions import API, Action, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import consistency_head, error_response, meta_head, view_response
 from txconsul.api.route_definition import Route, datacenter, options_of, reads, required_name, respond
@@ -47,7 +47,7 @@ def _chain_request(api: API, target: RequestTarget, rest: bytes) -> DiscoveryCha
     )
 
 
-def _serve_with_overrides(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_with_overrides(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     try:
         chain_request = _with_overrides(call.prepared, request.body)
     except BadRequest as error:
@@ -67,7 +67,7 @@ def _with_overrides(request: DiscoveryChainRequest, body: bytes) -> DiscoveryCha
     return replace(request, **{name: getattr(overrides, name) for name in overrides.__struct_fields__})
 
 
-def _render_chain(api: API, call: PreparedCall, result: ReadResponse[list[CompiledDiscoveryChain]]) -> HTTPResponse:
+def _render_chain(api: API, call: RouteCall, result: ReadResponse[list[CompiledDiscoveryChain]]) -> HTTPResponse:
     head = meta_head(result) + consistency_head(call.prepared.options, result)
     return view_response(api, call, result, _chain_json, head)
 

@@ -6,7 +6,7 @@ Source: Consul's own agents and gateways, which use it; it has no page in the do
 
 from __future__ import annotations
 
-from txconsul.api.actions import API, IGNORED, PreparedCall
+from txconsul.api.actions import API, IGNORED, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import empty_response, gzip_meta_head, json_value, meta_fields, meta_head
 from txconsul.api.route_definition import Route, datacenter, of_datacenter, options_of, reads, required_name
@@ -22,7 +22,7 @@ def _state_request(api: API, target: RequestTarget, rest: bytes) -> FederationSt
     return FederationStateOf(options=options_of(api, target), datacenter=datacenter(api, target), name=name)
 
 
-def _render_state(api: API, call: PreparedCall, result: ReadResponse[FederationState | None]) -> HTTPResponse:
+def _render_state(api: API, call: RouteCall, result: ReadResponse[FederationState | None]) -> HTTPResponse:
     """Render a federation state, with the query metadata in the body as well as in the headers."""
     if result.value is None:
         return empty_response(api.settings, 404, gzip_meta_head(call, result))

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.api.actions import API, BOTH, IGNORED, Action, PreparedCall
+from txconsul.api.actions import API, BOTH, IGNORED, Action, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import cache_head, consistency_head, json_value, meta_head
 from txconsul.api.route_definition import (
@@ -151,17 +151,17 @@ def _for_json(intention: records.Intention) -> records.Intention:
     return replace(intention, **times) if times else intention
 
 
-def render_intentions(api: API, call: PreparedCall, result: ReadResponse[Iterable[records.Intention]]) -> HTTPResponse:
+def render_intentions(api: API, call: RouteCall, result: ReadResponse[Iterable[records.Intention]]) -> HTTPResponse:
     """Render a list of intentions, with the query metadata as headers."""
     return json_value(api.settings, map_rows(_for_json, result.value), call.pretty, meta_head(result))
 
 
-def _render_intention(api: API, call: PreparedCall, result: ReadResponse[Sequence[records.Intention]]) -> HTTPResponse:
+def _render_intention(api: API, call: RouteCall, result: ReadResponse[Sequence[records.Intention]]) -> HTTPResponse:
     return json_value(api.settings, _for_json(result.value[0]), call.pretty)
 
 
 def _render_matches(
-    api: API, call: PreparedCall, result: ReadResponse[Iterable[Iterable[records.Intention]]]
+    api: API, call: RouteCall, result: ReadResponse[Iterable[Iterable[records.Intention]]]
 ) -> HTTPResponse:
     names = call.target.query["name"]
     matches = {
@@ -172,7 +172,7 @@ def _render_matches(
     return json_value(api.settings, matches, call.pretty, head)
 
 
-def _get_with_id(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _get_with_id(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     deferred = call_method(api.door.call, intentions.get, call.prepared, call.context)
     return deferred.addCallbacks(lambda result: _render_intention(api, call, result), _translate_invalid_id)
 
@@ -198,7 +198,7 @@ def _refuse_tenancy(intention: records.Intention) -> records.Intention:
     return intention
 
 
-def _create_request(api: API, call: PreparedCall, request: Request) -> records.IntentionRequest:
+def _create_request(api: API, call: RouteCall, request: Request) -> records.IntentionRequest:
     try:
         intention = read_body(records.Intention, request.body, "Failed to decode request body")
     except BadRequest as error:
@@ -207,17 +207,17 @@ def _create_request(api: API, call: PreparedCall, request: Request) -> records.I
     return records.IntentionRequest(datacenter=datacenter(api, call.target), op="create", intention=intention)
 
 
-def _update_request(api: API, call: PreparedCall, request: Request) -> records.IntentionRequest:
+def _update_request(api: API, call: RouteCall, request: Request) -> records.IntentionRequest:
     intention = replace(_refuse_tenancy(read_body(records.Intention, request.body)), id=decode_path(call.path_suffix))
     return records.IntentionRequest(datacenter=datacenter(api, call.target), op="update", intention=intention)
 
 
-def _delete_request(api: API, call: PreparedCall, request: Request) -> records.IntentionRequest:
+def _delete_request(api: API, call: RouteCall, request: Request) -> records.IntentionRequest:
     intention = records.Intention(id=decode_path(call.path_suffix))
     return records.IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=intention)
 
 
-def _put_exact_request(api: API, call: PreparedCall, request: Request) -> records.IntentionRequest:
+def _put_exact_request(api: API, call: RouteCall, request: Request) -> records.IntentionRequest:
     source, destination = _source_and_destination(call.target)
     intention = replace(
         read_body(records.Intention, request.body), id="", source_name=source, destination_name=destination
@@ -225,7 +225,7 @@ def _put_exact_request(api: API, call: PreparedCall, request: Request) -> record
     return records.IntentionRequest(datacenter=datacenter(api, call.target), op="upsert", intention=intention)
 
 
-def _delete_exact_request(api: API, call: PreparedCall, request: Request) -> records.IntentionRequest:
+def _delete_exact_request(api: API, call: RouteCall, request: Request) -> records.IntentionRequest:
     source, destination = _source_and_destination(call.target)
     intention = records.Intention(source_name=source, destination_name=destination)
     return records.IntentionRequest(datacenter=datacenter(api, call.target), op="delete", intention=intention)
@@ -242,12 +242,12 @@ def _source_and_destination(target: RequestTarget) -> tuple[str, str]:
 # ---- connections ----
 
 
-def _authorize(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _authorize(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     authorize_request = replace(read_body(records.ConnectAuthorizeRequest, request.body), token=call.context.token)
     return respond(api, call, intentions.authorize, authorize_request, _render_authorization)
 
 
-def _render_authorization(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
+def _render_authorization(api: API, call: RouteCall, result: ReadResponse[object]) -> HTTPResponse:
     head = b"" if result.cached is None else cache_head(result.cached)
     return json_value(api.settings, result.value, call.pretty, head)
 

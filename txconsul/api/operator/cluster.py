@@ -9,7 +9,7 @@ from __future__ import annotations
 import msgspec
 from twisted.internet.defer import Deferred
 
-from txconsul.api.actions import API, IGNORED, PARTITION, Action, PreparedCall
+from txconsul.api.actions import API, IGNORED, PARTITION, Action, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import consistency_head, consistency_mode, json_value, meta_fields, meta_head, text_response
 from txconsul.api.route_definition import (
@@ -38,12 +38,12 @@ from txconsul.records.operator import raft
 from txconsul.records.operator.autopilot import AutopilotConfig, AutopilotConfiguration, AutopilotSetConfigRequest
 
 
-def _render_autopilot(api: API, call: PreparedCall, config: AutopilotConfig) -> HTTPResponse:
+def _render_autopilot(api: API, call: RouteCall, config: AutopilotConfig) -> HTTPResponse:
     body = AutopilotConfiguration(**{name: getattr(config, name) for name in AutopilotConfiguration.__struct_fields__})
     return json_value(api.settings, body, call.pretty)
 
 
-def _set_autopilot_request(api: API, call: PreparedCall, request: Request) -> AutopilotSetConfigRequest:
+def _set_autopilot_request(api: API, call: RouteCall, request: Request) -> AutopilotSetConfigRequest:
     body = read_body(AutopilotConfiguration, request.body, "Error parsing autopilot config")
     config = AutopilotConfig(**{name: getattr(body, name) for name in _SETTINGS})
     cas = call.target.has("cas")
@@ -59,7 +59,7 @@ def _set_autopilot_request(api: API, call: PreparedCall, request: Request) -> Au
 _SETTINGS = tuple([name for name in AutopilotConfiguration.__struct_fields__ if not name.endswith("_index")])
 
 
-def _remove_peer(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _remove_peer(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     """Remove a Raft peer by C{?address} or by C{?id}; each has its own RPC method."""
     target = call.target
     by_id = target.has("id")
@@ -76,11 +76,11 @@ def _remove_peer(api: API, call: PreparedCall, request: Request) -> HTTPResponse
     return respond(api, call, method, record, render_nothing)
 
 
-def _transfer_request(api: API, call: PreparedCall, request: Request) -> raft.TransferLeaderRequest:
+def _transfer_request(api: API, call: RouteCall, request: Request) -> raft.TransferLeaderRequest:
     return raft.TransferLeaderRequest(id=call.target.get("id"))
 
 
-def _render_health(api: API, call: PreparedCall, reply: raft.AutopilotHealthReply) -> HTTPResponse:
+def _render_health(api: API, call: RouteCall, reply: raft.AutopilotHealthReply) -> HTTPResponse:
     """
     Render autopilot's health. If a server is not healthy, the status is 429 and the type is plain text, as in Consul.
     """
@@ -114,13 +114,13 @@ def _prepare_usage(api: API, target: RequestTarget, rest: bytes) -> OperatorUsag
     return OperatorUsageRequest(options=options_of(api, target), global_=target.has("global"))
 
 
-def _usage_request(api: API, call: PreparedCall, request: Request) -> OperatorUsageRequest:
+def _usage_request(api: API, call: RouteCall, request: Request) -> OperatorUsageRequest:
     check_cache_control(call)
     prepared: OperatorUsageRequest = call.prepared
     return msgspec.structs.replace(prepared, token=call.context.token)
 
 
-def _render_usage(api: API, call: PreparedCall, result: ReadResponse[object]) -> HTTPResponse:
+def _render_usage(api: API, call: RouteCall, result: ReadResponse[object]) -> HTTPResponse:
     options = call.prepared.options
     body = {"Usage": result.value, **meta_fields(result, consistency_mode(options, result))}
     return json_value(api.settings, body, call.pretty, meta_head(result) + consistency_head(options, result))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from txconsul.api.actions import API, IGNORED, PreparedCall
+from txconsul.api.actions import API, IGNORED, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import Route, calls, datacenter, reads
 from txconsul.endpoints.operator import cluster
@@ -11,7 +11,7 @@ from txconsul.http.request import Request
 from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX, DiagnosisRequest, RequestCountsRequest
 
 
-def _diagnosis_request(api: API, call: PreparedCall, request: Request) -> DiagnosisRequest:
+def _diagnosis_request(api: API, call: RouteCall, request: Request) -> DiagnosisRequest:
     return DiagnosisRequest(datacenter=datacenter(api, call.target), token=call.context.token)
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from txconsul.api.actions import API, IGNORED, Action, PreparedCall
+from txconsul.api.actions import API, IGNORED, Action, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value
 from txconsul.api.route_definition import Route, calls, read_body, render_nothing
@@ -27,7 +27,7 @@ RELAY_FACTOR_MAX = 5
 def _keyring_action(operation: str) -> Action:
     """The action for a keyring operation: C{list}, C{install}, C{use} or C{remove}."""
 
-    def build(api: API, call: PreparedCall, request: Request) -> KeyringRequest:
+    def build(api: API, call: RouteCall, request: Request) -> KeyringRequest:
         body = KeyBody() if operation == "list" else read_body(KeyBody, request.body)
         if not 0 <= body.relay_factor < 1 << 8:
             raise BadRequest(
@@ -89,13 +89,13 @@ def _raise_pool_errors(responses: Sequence[KeyringResponse]) -> None:
         raise InvalidRequest(several(problems))
 
 
-def _render_keys(api: API, call: PreparedCall, result: ReadResponse[KeyringResponses]) -> HTTPResponse:
+def _render_keys(api: API, call: RouteCall, result: ReadResponse[KeyringResponses]) -> HTTPResponse:
     responses = result.value.responses or ()
     _raise_pool_errors(responses)
     return json_value(api.settings, responses, call.pretty)
 
 
-def _render_change(api: API, call: PreparedCall, result: ReadResponse[KeyringResponses]) -> HTTPResponse:
+def _render_change(api: API, call: RouteCall, result: ReadResponse[KeyringResponses]) -> HTTPResponse:
     _raise_pool_errors(result.value.responses or ())
     return render_nothing(api, call, result)
 

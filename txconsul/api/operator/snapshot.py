@@ -11,7 +11,7 @@ from typing import IO, TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 
-from txconsul.api.actions import API, IGNORED, Action, PreparedCall, V
+from txconsul.api.actions import API, IGNORED, Action, RouteCall, V
 from txconsul.api.responses import meta_head
 from txconsul.api.route_definition import Route, call_door, datacenter, render_result, respond
 from txconsul.door.read_responses import ReadResponse
@@ -24,12 +24,12 @@ if TYPE_CHECKING:
     from txconsul.door.server_context import SnapshotDownload
 
 
-def _serve_save(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_save(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     snapshot_request = SnapshotRequest(datacenter=datacenter(api, call.target), allow_stale=call.target.has("stale"))
     return respond(api, call, snapshot.save, snapshot_request, _render_archive)
 
 
-def _render_archive(api: API, call: PreparedCall, saved: SnapshotDownload) -> HTTPResponse:
+def _render_archive(api: API, call: RouteCall, saved: SnapshotDownload) -> HTTPResponse:
     head = (
         meta_head(ReadResponse(saved.index, None, saved.last_contact, saved.known_leader))
         + b"Content-Type: application/x-gzip\r\n"
@@ -37,7 +37,7 @@ def _render_archive(api: API, call: PreparedCall, saved: SnapshotDownload) -> HT
     return HTTPResponse(200, api.settings.common_head + head, saved.pieces)
 
 
-def _serve_restore(api: API, call: PreparedCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+def _serve_restore(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     archive = request.sink.file() if request.sink is not None else BytesIO(request.body)
     target = call.target
     snapshot_request = SnapshotRequest(
@@ -58,7 +58,7 @@ def _close_archive(result: V, archive: IO[bytes]) -> V:
     return result
 
 
-def _render_restore(api: API, call: PreparedCall, _: object) -> HTTPResponse:
+def _render_restore(api: API, call: RouteCall, _: object) -> HTTPResponse:
     return HTTPResponse(200, api.settings.common_head + b"Content-Type: application/octet-stream\r\n", b"")
 
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from txconsul.acl.rule_explanation import RuleSource, explain, sources_of
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import RoutingRule, call_method, server
+from txconsul.door.method_registry import Rule, call_method, server
 from txconsul.endpoints.acl.objects import read_policies, read_roles
 from txconsul.endpoints.acl.redirects import require_acls
 from txconsul.endpoints.acl.validation import merge_service_identities
@@ -23,7 +23,7 @@ CHARACTERS_MAX = 1024 * 1024
 LINKS_MAX = 1000
 
 
-@server("ACL.Explain", ExplainRequest, RoutingRule.AGENT, redirect=require_acls)
+@server("ACL.Explain", ExplainRequest, Rule.AGENT, redirect=require_acls)
 async def explain_permissions(server: DoorContext, request: ExplainRequest, authorizer: Authorizer) -> Explanation:
     """The merged rules of a text and of all that a token links to."""
     authorizer.require("read", "acl")

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from txconsul.acl.name_validation import is_auth_method
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import RoutingRule, server
+from txconsul.door.method_registry import Rule, server
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.binding_rule_evaluation import apply_binding_rules, validate_binding_rule
 from txconsul.endpoints.acl.redirects import require_tokens
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 @server(
     "ACL.BindingRuleSet",
     ACLBindingRuleSetRequest,
-    RoutingRule.WRITE,
+    Rule.WRITE,
     redirect=require_tokens,
     timer="acl.bindingrule.upsert",
     reply=ACLBindingRule,
@@ -87,7 +87,7 @@ async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, aut
 @server(
     "ACL.AuthMethodSet",
     ACLAuthMethodSetRequest,
-    RoutingRule.WRITE,
+    Rule.WRITE,
     redirect=require_tokens,
     timer="acl.authmethod.upsert",
     reply=ACLAuthMethod,
@@ -132,7 +132,7 @@ async def set_method(server: ServerContext, request: ACLAuthMethodSetRequest, au
 @server(
     "ACL.Login",
     ACLLoginRequest,
-    RoutingRule.WRITE,
+    Rule.WRITE,
     redirect=require_tokens,
     checks_token=False,
     timer="acl.login",
@@ -175,7 +175,7 @@ async def login(server: ServerContext, request: ACLLoginRequest, authorizer: Aut
     return written[0]
 
 
-@server("ACL.Logout", ACLLogoutRequest, RoutingRule.WRITE, redirect=require_tokens, timer="acl.logout", reply=bool)
+@server("ACL.Logout", ACLLogoutRequest, Rule.WRITE, redirect=require_tokens, timer="acl.logout", reply=bool)
 async def logout(server: ServerContext, request: ACLLogoutRequest, authorizer: Authorizer) -> bool:
     """Delete a token that was created by a login. The token itself is enough for that."""
     if not request.token:

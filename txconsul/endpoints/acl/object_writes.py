@@ -16,7 +16,7 @@ from txconsul.acl.name_validation import check_policy_name, is_role
 from txconsul.acl.resource_types import Policy
 from txconsul.acl.rules import read_rules
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import RoutingRule, write
+from txconsul.door.method_registry import Rule, write
 from txconsul.endpoints.acl.redirects import require_acls
 from txconsul.endpoints.acl.validation import Find, failure_prefix, first_of, is_uuid, normalize_role, resolve_links
 from txconsul.errors import InvalidRequest
@@ -63,7 +63,7 @@ def _refuse_ignored_restrictions(rules: str, parsed: Policy, default: bool) -> N
     Command.ACL_POLICY_SET,
     after=first_of(ACLPolicy),
     refusal=failure_prefix("policy upsert"),
-    rule=RoutingRule.PRIMARY,
+    rule=Rule.PRIMARY,
     redirect=require_acls,
     timer="acl.policy.upsert",
     reply=ACLPolicy,
@@ -100,7 +100,7 @@ def set_policy(
     Command.ACL_ROLE_SET,
     after=first_of(ACLRole),
     refusal=failure_prefix("role upsert"),
-    rule=RoutingRule.PRIMARY,
+    rule=Rule.PRIMARY,
     redirect=require_acls,
     timer="acl.role.upsert",
     reply=ACLRole,

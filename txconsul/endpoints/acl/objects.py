@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import Method, Redirect, RoutingRule, RowReply, Rows, read, write
+from txconsul.door.method_registry import Method, Redirect, RowReply, Rows, Rule, read, write
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.redirects import require_acls, require_tokens
@@ -200,7 +200,7 @@ def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]
         kind.command[0],
         after=lambda request, result, leader: "" if kind.is_global else True,
         refusal=failure_prefix(f"{kind.words} delete"),
-        rule=RoutingRule.PRIMARY if kind.is_global else RoutingRule.WRITE,
+        rule=Rule.PRIMARY if kind.is_global else Rule.WRITE,
         redirect=kind.redirect,
         timer=f"acl.{kind.name.lower()}.delete",
         reply=str if kind.is_global else bool,

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from txconsul.acl.token_policies import policies_of, synthetic_policy
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import RoutingRule, Rows, server
+from txconsul.door.method_registry import Rows, Rule, server
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.redirects import redirect_to_tokens, require_acls
@@ -53,7 +53,7 @@ def _request_token(store: Store, secret: str) -> ACLToken:
 @server(
     "ACL.PolicyResolve",
     ACLPolicyBatchGetRequest,
-    RoutingRule.READ,
+    Rule.READ,
     redirect=redirect_to_tokens,
     reply=Rows("Policies", ACLPolicy, True),
     reads_state=True,
@@ -78,7 +78,7 @@ def resolve_policies(
 @server(
     "ACL.RoleResolve",
     ACLRoleBatchGetRequest,
-    RoutingRule.READ,
+    Rule.READ,
     redirect=redirect_to_tokens,
     reply=Rows("Roles", ACLRole, True),
     reads_state=True,
@@ -99,7 +99,7 @@ def _select_by_id(by_id: dict[str, R | None], ids: tuple[str, ...] | None) -> li
     return [policy for policy in [by_id[id] for id in ids or ()] if policy is not None]
 
 
-@server("ACL.Authorize", RemoteACLAuthorizationRequest, RoutingRule.READ, redirect=require_acls, reads_state=True)
+@server("ACL.Authorize", RemoteACLAuthorizationRequest, Rule.READ, redirect=require_acls, reads_state=True)
 def authorize(
     server: ServerContext, request: RemoteACLAuthorizationRequest, authorizer: Authorizer
 ) -> list[ACLAuthorizationResponse]:
@@ -107,7 +107,7 @@ def authorize(
     return _decisions(request, authorizer.may)
 
 
-@server("ACL.AuthorizeAny", RemoteACLAuthorizationRequest, RoutingRule.READ, redirect=require_acls, reads_state=True)
+@server("ACL.AuthorizeAny", RemoteACLAuthorizationRequest, Rule.READ, redirect=require_acls, reads_state=True)
 def authorize_any(
     server: ServerContext, request: RemoteACLAuthorizationRequest, authorizer: Authorizer
 ) -> list[ACLAuthorizationResponse]:
@@ -132,7 +132,7 @@ def _decisions(
 @server(
     "ACL.ReplicationStatus",
     DCSpecificRequest,
-    RoutingRule.WRITE,
+    Rule.WRITE,
     checks_token=False,
     changes=False,
     reply=ACLReplicationStatus,
@@ -147,7 +147,7 @@ def replication_status(
 # ---- templates ----
 
 
-@server("ACL.TemplatedPolicies", ACLTemplatedPolicyRequest, RoutingRule.AGENT, redirect=require_acls)
+@server("ACL.TemplatedPolicies", ACLTemplatedPolicyRequest, Rule.AGENT, redirect=require_acls)
 def templates(server: DoorContext, request: ACLTemplatedPolicyRequest, authorizer: Authorizer) -> dict[str, Template]:
     """All templated policies, or the one with a name."""
     authorizer.require("read", "acl")
@@ -158,7 +158,7 @@ def templates(server: DoorContext, request: ACLTemplatedPolicyRequest, authorize
     return {request.name: TEMPLATES[request.name]}
 
 
-@server("ACL.TemplatedPolicyPreview", ACLTemplatedPolicyRequest, RoutingRule.AGENT, redirect=require_acls)
+@server("ACL.TemplatedPolicyPreview", ACLTemplatedPolicyRequest, Rule.AGENT, redirect=require_acls)
 def preview(server: DoorContext, request: ACLTemplatedPolicyRequest, authorizer: Authorizer) -> ACLPolicy:
     """Render a templated policy with its variables as an ordinary policy."""
     authorizer.require("read", "acl")

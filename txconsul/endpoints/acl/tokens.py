@@ -16,7 +16,7 @@ from twisted.internet.defer import Deferred
 from txconsul.acl.token_policies import synthetic_policy, templated_policies
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import Method, Result, RoutingRule, Rows, call_method, read, server, write
+from txconsul.door.method_registry import Method, Result, Rows, Rule, call_method, read, server, write
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound, require_initial_objects
 from txconsul.endpoints.acl.objects import stub_of
@@ -88,7 +88,7 @@ async def propose(server: ServerContext, command: Command, request: Record, acti
 @server(
     "ACL.BootstrapTokens",
     ACLInitialTokenBootstrapRequest,
-    RoutingRule.WRITE,
+    Rule.WRITE,
     redirect=require_acls,
     checks_token=False,
     timer="acl.token.bootstrap",
@@ -143,7 +143,7 @@ def _redact_secret(token: ACLToken, authorizer: Authorizer) -> ACLToken:
 @server(
     "ACL.TokenRead",
     ACLTokenGetRequest,
-    RoutingRule.READ,
+    Rule.READ,
     redirect=redirect_to_tokens,
     reply=ACLTokenResponse,
     reads_state=True,
@@ -270,7 +270,7 @@ def set_token(
 @server(
     "ACL.TokenClone",
     ACLTokenSetRequest,
-    RoutingRule.WRITE,
+    Rule.WRITE,
     redirect=redirect_to_tokens,
     timer="acl.token.clone",
     reply=ACLToken,
@@ -303,7 +303,7 @@ def call_in_primary(server: ServerContext, method: Method[W, Result], request: W
 @server(
     "ACL.TokenDelete",
     ACLTokenDeleteRequest,
-    RoutingRule.WRITE,
+    Rule.WRITE,
     redirect=redirect_to_tokens,
     timer="acl.token.delete",
     reply=str,

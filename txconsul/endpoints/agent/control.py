@@ -17,7 +17,7 @@ from txconsul.door import long_reads
 from txconsul.door.agent_context import MemberPools, require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import AgentResponse, RoutingRule, server
+from txconsul.door.method_registry import AgentResponse, Rule, server
 from txconsul.errors import ACLDisabled, InvalidRequest
 from txconsul.metrics.metrics import Exposed
 from txconsul.records.agent import TokenRequest
@@ -28,41 +28,41 @@ from txconsul.steps import Steps
 Members = AgentResponse[list[dict[str, Any]] | None]
 
 
-@server("Agent.Self", DCSpecificRequest, RoutingRule.AGENT)
+@server("Agent.Self", DCSpecificRequest, Rule.AGENT)
 def self_(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, object]:
     """The agent's configuration and state."""
     authorizer.require("read", "agent", server.own_name)
     return {**server.introspection.document(), "Coord": server.position}
 
 
-@server("Agent.Version", DCSpecificRequest, RoutingRule.AGENT, checks_token=False)
+@server("Agent.Version", DCSpecificRequest, Rule.AGENT, checks_token=False)
 def version(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> dict[str, str]:
     """The version of the program. It needs no permission."""
     return server.introspection.version()
 
 
-@server("Agent.Host", DCSpecificRequest, RoutingRule.AGENT)
+@server("Agent.Host", DCSpecificRequest, Rule.AGENT)
 async def host(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Mapping[str, object]:
     """The memory, processors and disk of the agent's machine."""
     authorizer.require("read", "operator")
     return await server.introspection.host()
 
 
-@server("Agent.Metrics", DCSpecificRequest, RoutingRule.AGENT)
+@server("Agent.Metrics", DCSpecificRequest, Rule.AGENT)
 def metrics(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Mapping[str, object]:
     """All metrics of the agent."""
     authorizer.require("read", "agent", server.own_name)
     return server.introspection.metrics()
 
 
-@server("Agent.ExposedMetrics", DCSpecificRequest, RoutingRule.AGENT)
+@server("Agent.ExposedMetrics", DCSpecificRequest, Rule.AGENT)
 def exposed_metrics(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> list[Exposed]:
     """All metrics, for Prometheus."""
     authorizer.require("read", "agent", server.own_name)
     return server.introspection.exposed_metrics()
 
 
-@server("Agent.MetricsStream", DCSpecificRequest, RoutingRule.AGENT)
+@server("Agent.MetricsStream", DCSpecificRequest, Rule.AGENT)
 def metrics_stream(
     server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer
 ) -> Iterator[bytes | Deferred[bytes]]:
@@ -71,21 +71,21 @@ def metrics_stream(
     return server.introspection.follow_metrics()
 
 
-@server("Agent.Monitor", MonitorRequest, RoutingRule.AGENT)
+@server("Agent.Monitor", MonitorRequest, Rule.AGENT)
 def monitor(server: DoorContext, request: MonitorRequest, authorizer: Authorizer) -> Iterator[bytes | Deferred[bytes]]:
     """The log as it is written: a response body that ends when the agent stops."""
     authorizer.require("read", "agent", server.own_name)
     return server.introspection.follow_log(request.level, request.json)
 
 
-@server("Agent.Profile", ProfileRequest, RoutingRule.AGENT)
+@server("Agent.Profile", ProfileRequest, Rule.AGENT)
 def profile(server: DoorContext, request: ProfileRequest, authorizer: Authorizer) -> bytes | Deferred[bytes]:
     """A profile of the agent's process."""
     authorizer.require("read", "operator")
     return server.introspection.profile(request.name, request.seconds, request.as_text)
 
 
-@server("Agent.Members", MembersRequest, RoutingRule.AGENT)
+@server("Agent.Members", MembersRequest, Rule.AGENT)
 def members(server: DoorContext, request: MembersRequest, authorizer: Authorizer) -> Members | Deferred[Members]:
     """The members of a gossip pool, as this agent knows them."""
     pool_members = server.introspection.members(request.wan)
@@ -124,14 +124,14 @@ def _pools(server: DoorContext) -> MemberPools:
     return server.agent.pools
 
 
-@server("Agent.Join", JoinRequest, RoutingRule.AGENT)
+@server("Agent.Join", JoinRequest, Rule.AGENT)
 def join(server: DoorContext, request: JoinRequest, authorizer: Authorizer) -> Deferred[int]:
     """Join a pool by an address; returns the number of members that responded."""
     authorizer.require("write", "agent", server.own_name)
     return _pools(server).join([request.address], wan=request.wan)
 
 
-@server("Agent.ForceLeave", ForceLeaveRequest, RoutingRule.AGENT)
+@server("Agent.ForceLeave", ForceLeaveRequest, Rule.AGENT)
 async def force_leave(server: DoorContext, request: ForceLeaveRequest, authorizer: Authorizer) -> None:
     """Remove a failed member; returns when the other members know it. The doctor then no longer misses a server."""
     authorizer.require("write", "operator")
@@ -144,7 +144,7 @@ async def force_leave(server: DoorContext, request: ForceLeaveRequest, authorize
             raise
 
 
-@server("Agent.Leave", DCSpecificRequest, RoutingRule.AGENT)
+@server("Agent.Leave", DCSpecificRequest, Rule.AGENT)
 def leave(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Deferred[None]:
     """Leave all pools, then stop the agent; returns when it has left."""
     authorizer.require("write", "agent", server.own_name)
@@ -154,7 +154,7 @@ def leave(server: DoorContext, request: DCSpecificRequest, authorizer: Authorize
 # ---- tokens ----
 
 
-@server("Agent.Token", TokenRequest, RoutingRule.AGENT)
+@server("Agent.Token", TokenRequest, Rule.AGENT)
 def token(server: DoorContext, request: TokenRequest, authorizer: Authorizer) -> Deferred[None] | None:
     """Replace one of the agent's own tokens, such as C{default} or C{agent}."""
     if server.token_resolver is None:

@@ -21,7 +21,7 @@ from txconsul.door.agent_context import EventBuffer, require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.blocking_query import AgentQuery, bounded_seconds
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import RoutingRule, server
+from txconsul.door.method_registry import Rule, server
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import (
     InvalidRequest,
@@ -73,7 +73,7 @@ def _validate_event(event: UserEvent) -> None:
             raise InvalidRequest(f"Invalid {kind} filter: {error}") from None
 
 
-@server("Event.Fire", FireRequest, RoutingRule.AGENT)
+@server("Event.Fire", FireRequest, Rule.AGENT)
 def fire(server: DoorContext, request: FireRequest, authorizer: Authorizer) -> UserEvent | Deferred[UserEvent]:
     """Create a user event, have a server broadcast it, and return it."""
     _validate_event(request.event)
@@ -116,7 +116,7 @@ def _without_details(error: PermissionDenied) -> PermissionDenied:
     return PermissionDenied() if PermissionDenied.text in str(error) else error
 
 
-@server("Internal.EventFire", EventFireRequest, RoutingRule.READ, changes=True, reply=EventFireResponse)
+@server("Internal.EventFire", EventFireRequest, Rule.READ, changes=True, reply=EventFireResponse)
 def event_fire(
     server: DoorContext, request: EventFireRequest, authorizer: Authorizer
 ) -> ReadResponse[EventFireResponse]:
@@ -161,7 +161,7 @@ def _readable_events(
     return ReadResponse(event_index(events[-1].id) if events else 1, events, hidden=authorizer.hidden)
 
 
-@server("Event.List", EventListRequest, RoutingRule.AGENT)
+@server("Event.List", EventListRequest, Rule.AGENT)
 def list_(
     server: DoorContext, request: EventListRequest, authorizer: Authorizer
 ) -> ReadResponse[list[UserEvent]] | Deferred[ReadResponse[list[UserEvent]]]:

@@ -16,7 +16,7 @@ from txconsul.door.agent_context import LocalServices, Stored, require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.blocking_query import AgentQuery, bounded_seconds
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import AgentResponse, RoutingRule, server
+from txconsul.door.method_registry import AgentResponse, Rule, server
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.agent.service_content_hash import content_hash
 from txconsul.errors import NotFound
@@ -90,7 +90,7 @@ def _to_agent_proxy(proxy: ConnectProxyConfig) -> AgentProxy:
     return _agent_proxy(proxy, expose=expose, upstreams=upstreams and tuple(map(_agent_upstream, upstreams)))
 
 
-@server("Agent.Services", LocalRequest, RoutingRule.AGENT)
+@server("Agent.Services", LocalRequest, Rule.AGENT)
 def services(
     server: DoorContext, request: LocalRequest, authorizer: Authorizer
 ) -> AgentResponse[dict[str, AgentServiceResponse]]:
@@ -106,7 +106,7 @@ def services(
     return AgentResponse(by_id, authorizer.hidden)
 
 
-@server("Agent.Checks", LocalRequest, RoutingRule.AGENT)
+@server("Agent.Checks", LocalRequest, Rule.AGENT)
 def checks(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> AgentResponse[dict[str, HealthCheck]]:
     """All checks of the agent, by ID."""
     authorizer = authorizer.for_response()
@@ -134,7 +134,7 @@ def _service_with_hash(server: DoorContext, id: str, authorizer: Authorizer) -> 
     return msgspec.structs.replace(agent_service, content_hash=content_hash(agent_service))
 
 
-@server("Agent.Service", LocalRequest, RoutingRule.AGENT)
+@server("Agent.Service", LocalRequest, Rule.AGENT)
 def service(
     server: DoorContext, request: LocalRequest, authorizer: Authorizer
 ) -> AgentServiceResponse | Deferred[AgentServiceResponse]:
@@ -200,7 +200,7 @@ def _health_of_instances(local: LocalServices, datacenter: str, instances: list[
     return results
 
 
-@server("Agent.ServiceHealth", LocalRequest, RoutingRule.AGENT)
+@server("Agent.ServiceHealth", LocalRequest, Rule.AGENT)
 def service_health(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> LocalServiceHealth:
     """The health of one service, by its ID."""
     local = _local_services(server)
@@ -216,7 +216,7 @@ def service_health(server: DoorContext, request: LocalRequest, authorizer: Autho
 _SEVERITY = {PASSING: 0, WARNING: 1}
 
 
-@server("Agent.ServicesHealth", LocalRequest, RoutingRule.AGENT)
+@server("Agent.ServicesHealth", LocalRequest, Rule.AGENT)
 def services_health(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> LocalServiceHealth:
     """The health of all services with a name; the worst one counts."""
     authorizer.require("read", "service", request.id)
@@ -239,7 +239,7 @@ def _wait_for_sync(server: DoorContext, stored: Stored) -> Stored:
     return stored.addCallback(lambda _: server.agent.synced())
 
 
-@server("Agent.RegisterService", RegisterServiceRequest, RoutingRule.AGENT)
+@server("Agent.RegisterService", RegisterServiceRequest, Rule.AGENT)
 def register_service(server: DoorContext, request: RegisterServiceRequest, authorizer: Authorizer) -> Stored:
     """Register a service."""
     local, definition, replace_checks = _local_services(server), request.definition, request.replace_existing_checks
@@ -247,7 +247,7 @@ def register_service(server: DoorContext, request: RegisterServiceRequest, autho
     return _wait_for_sync(server, local.register_service(definition, request.token, replace_checks))
 
 
-@server("Agent.DeregisterService", LocalRequest, RoutingRule.AGENT)
+@server("Agent.DeregisterService", LocalRequest, Rule.AGENT)
 def deregister_service(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Stored:
     """Deregister a service."""
     local = _local_services(server)
@@ -255,7 +255,7 @@ def deregister_service(server: DoorContext, request: LocalRequest, authorizer: A
     return _wait_for_sync(server, local.deregister_service(request.id))
 
 
-@server("Agent.RegisterCheck", RegisterCheckRequest, RoutingRule.AGENT)
+@server("Agent.RegisterCheck", RegisterCheckRequest, Rule.AGENT)
 def register_check(server: DoorContext, request: RegisterCheckRequest, authorizer: Authorizer) -> Stored:
     """Register a check."""
     local = _local_services(server)
@@ -263,7 +263,7 @@ def register_check(server: DoorContext, request: RegisterCheckRequest, authorize
     return _wait_for_sync(server, local.register_check(request.definition, request.token))
 
 
-@server("Agent.DeregisterCheck", LocalRequest, RoutingRule.AGENT)
+@server("Agent.DeregisterCheck", LocalRequest, Rule.AGENT)
 def deregister_check(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Stored:
     """Deregister a check."""
     local = _local_services(server)
@@ -271,7 +271,7 @@ def deregister_check(server: DoorContext, request: LocalRequest, authorizer: Aut
     return _wait_for_sync(server, local.deregister_check(request.id))
 
 
-@server("Agent.UpdateCheck", UpdateCheckRequest, RoutingRule.AGENT)
+@server("Agent.UpdateCheck", UpdateCheckRequest, Rule.AGENT)
 def update_check(server: DoorContext, request: UpdateCheckRequest, authorizer: Authorizer) -> Stored:
     """Set the status of a TTL check."""
     local = _local_services(server)
@@ -279,7 +279,7 @@ def update_check(server: DoorContext, request: UpdateCheckRequest, authorizer: A
     return _wait_for_sync(server, local.update_check(request.check_id, request.status, request.output))
 
 
-@server("Agent.Maintenance", MaintenanceRequest, RoutingRule.AGENT)
+@server("Agent.Maintenance", MaintenanceRequest, Rule.AGENT)
 def maintenance(server: DoorContext, request: MaintenanceRequest, authorizer: Authorizer) -> Stored:
     """Enable or disable maintenance mode of a service or of the node."""
     local = _local_services(server)
@@ -291,7 +291,7 @@ def maintenance(server: DoorContext, request: MaintenanceRequest, authorizer: Au
     return _wait_for_sync(server, stored)
 
 
-@server("Agent.Reload", LocalRequest, RoutingRule.AGENT)
+@server("Agent.Reload", LocalRequest, Rule.AGENT)
 def reload(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Deferred[None] | None:
     """Reload the configuration."""
     authorizer.require("write", "agent", server.own_name)

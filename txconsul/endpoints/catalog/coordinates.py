@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import RoutingRule, Rows, read, server
+from txconsul.door.method_registry import Rows, Rule, read, server
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.errors import TxconsulError
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from txconsul.state.store import Store
 
 
-@server("Coordinate.Update", CoordinateUpdateRequest, RoutingRule.WRITE, reply=NoneType)
+@server("Coordinate.Update", CoordinateUpdateRequest, Rule.WRITE, reply=NoneType)
 def update(server: ServerContext, request: CoordinateUpdateRequest, authorizer: Authorizer) -> None:
     """
     Update the coordinate of a node.

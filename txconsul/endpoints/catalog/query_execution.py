@@ -20,7 +20,7 @@ from txconsul.door import long_reads
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.instance_selection import Instances
-from txconsul.door.method_registry import METHODS, Read, RoutingRule, as_server, call_method, server
+from txconsul.door.method_registry import METHODS, Read, Rule, as_server, call_method, server
 from txconsul.door.read_responses import ReadResponse, ReadResult
 from txconsul.door.rtt_sort import distance_of, instance_node
 from txconsul.endpoints.acl import filters as acl_filters
@@ -60,7 +60,7 @@ _EMPTY_RESULT = ReadResponse(0, PreparedQueryExecuteResponse(), 0.0, False)
 @server(
     "PreparedQuery.Explain",
     PreparedQueryExecuteRequest,
-    RoutingRule.READ,
+    Rule.READ,
     timer="prepared-query.explain",
     reads_state=True,
     reply=PreparedQueryExplainResponse,
@@ -77,7 +77,7 @@ def explain(
 @server(
     "PreparedQuery.Execute",
     PreparedQueryExecuteRequest,
-    RoutingRule.READ,
+    Rule.READ,
     lambda server, request: _watch_keys(server, request),
     timer="prepared-query.execute",
     reads_state=True,
@@ -116,7 +116,7 @@ def _fail_over(
 @server(
     "PreparedQuery.ExecuteRemote",
     PreparedQueryExecuteRemoteRequest,
-    RoutingRule.READ,
+    Rule.READ,
     timer="prepared-query.execute_remote",
     reads_state=True,
     reply=PreparedQueryExecuteResponse,

@@ -13,7 +13,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.blocking_query import bounded_seconds
-from txconsul.door.method_registry import RoutingRule, server
+from txconsul.door.method_registry import Rule, server
 from txconsul.errors import IndexNotReached, InvalidRequest, NoLeader, NotCaughtUp, TxconsulError
 from txconsul.records.kv.events import KVEvents
 from txconsul.records.kv.keys import KeyRequest
@@ -33,7 +33,7 @@ class EventsDisabled(InvalidRequest):
     text = "This server keeps no events of keys. Set kv_events { enabled = true } in the configuration of all servers"
 
 
-@server("KVS.Events", KeyRequest, RoutingRule.READ, reply=KVEvents)
+@server("KVS.Events", KeyRequest, Rule.READ, reply=KVEvents)
 def events(server: ServerContext, request: KeyRequest, authorizer: Authorizer) -> KVEvents | Deferred[KVEvents]:
     """
     The events of keys with a prefix, after the index in the request's options. Without an index, the response is the

@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred
 from txconsul.codec import json
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import RoutingRule, server
+from txconsul.door.method_registry import Rule, server
 from txconsul.records.kv.browsing import KeyChange, KeyHistory, KeyHistoryRequest
 from txconsul.records.kv.events import KVEvent
 from txconsul.records.raft.log import Entry
@@ -36,7 +36,7 @@ SEARCHED_ENTRIES_MAX = 100_000
 SEARCHED_BYTES_MAX = 32 << 20
 
 
-@server("KVS.History", KeyHistoryRequest, RoutingRule.READ, reply=KeyHistory)
+@server("KVS.History", KeyHistoryRequest, Rule.READ, reply=KeyHistory)
 def history(
     server: ServerContext, request: KeyHistoryRequest, authorizer: Authorizer
 ) -> KeyHistory | Deferred[KeyHistory]:

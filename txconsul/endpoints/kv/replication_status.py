@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import RoutingRule, server
+from txconsul.door.method_registry import Rule, server
 from txconsul.endpoints.kv.pages import readable_ranges
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.kv.replication import KeyReplications
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
 
 
-@server("KVS.Replications", DCSpecificRequest, RoutingRule.READ, reply=KeyReplications)
+@server("KVS.Replications", DCSpecificRequest, Rule.READ, reply=KeyReplications)
 def replications(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> KeyReplications:
     """The status of the leader's KV replications whose destination keys the token may read."""
     return KeyReplications(

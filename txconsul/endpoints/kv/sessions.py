@@ -12,7 +12,7 @@ import msgspec
 
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import NoCommit, RoutingRule, Rows, read, server, write
+from txconsul.door.method_registry import NoCommit, Rows, Rule, read, server, write
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.acl.write_permissions import WritePermissions
@@ -121,9 +121,7 @@ def _validate_ttl(duration: str, shortest: int) -> None:
         )
 
 
-@server(
-    "Session.Renew", SessionSpecificRequest, RoutingRule.WRITE, timer="session.renew", reply=Rows("Sessions", Session)
-)
+@server("Session.Renew", SessionSpecificRequest, Rule.WRITE, timer="session.renew", reply=Rows("Sessions", Session))
 def renew(
     server: ServerContext, request: SessionSpecificRequest, authorizer: Authorizer
 ) -> ReadResponse[list[Session]]:

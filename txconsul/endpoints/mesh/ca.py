@@ -17,7 +17,7 @@ from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, trust_domain
 from txconsul.door.agent_context import require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import RoutingRule, call_method, read, server
+from txconsul.door.method_registry import Rule, call_method, read, server
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import BadRequest, InvalidRequest, NotYetWritten, Unavailable
 from txconsul.language.duration import SECOND
@@ -93,7 +93,7 @@ def roots(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> t
     )
 
 
-@server("ConnectCA.ConfigurationGet", DCSpecificRequest, RoutingRule.READ, reply=CAConfiguration)
+@server("ConnectCA.ConfigurationGet", DCSpecificRequest, Rule.READ, reply=CAConfiguration)
 def configuration(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> CAConfiguration:
     """
     The configuration of the certificate authority. It may contain a private key, so reading it needs the permission to
@@ -106,14 +106,14 @@ def configuration(server: ServerContext, request: DCSpecificRequest, authorizer:
     return tables.ca_config.rows[""]
 
 
-@server("ConnectCA.ConfigurationSet", CARequest, RoutingRule.WRITE)
+@server("ConnectCA.ConfigurationSet", CARequest, Rule.WRITE)
 def set_configuration(server: ServerContext, request: CARequest, authorizer: Authorizer) -> Deferred[None]:
     """Change the configuration of the authority; see L{MeshAuthority.configure}."""
     authorizer.require("write", "operator")
     return server.authority.configure(request.config or CAConfiguration())
 
 
-@server("ConnectCA.Sign", CASignRequest, RoutingRule.WRITE, reply=IssuedCert)
+@server("ConnectCA.Sign", CASignRequest, Rule.WRITE, reply=IssuedCert)
 async def sign(server: ServerContext, request: CASignRequest, authorizer: Authorizer) -> IssuedCert:
     """Sign a leaf certificate for a service, an agent or a gateway."""
     subject = await server.authority.parse_request(request.csr)
@@ -129,7 +129,7 @@ async def sign(server: ServerContext, request: CASignRequest, authorizer: Author
     return await server.authority.sign(subject)
 
 
-@server("ConnectCA.SignIntermediate", CASignRequest, RoutingRule.WRITE, reply=str)
+@server("ConnectCA.SignIntermediate", CASignRequest, Rule.WRITE, reply=str)
 def sign_intermediate(server: ServerContext, request: CASignRequest, authorizer: Authorizer) -> Deferred[str]:
     """Sign the intermediate certificate of a secondary datacenter, whose leader requests it."""
     if server.primary:
@@ -138,7 +138,7 @@ def sign_intermediate(server: ServerContext, request: CASignRequest, authorizer:
     return Deferred.fromCoroutine(server.authority.sign_intermediate(request.csr))
 
 
-@server("ConnectCA.Leaf", LeafRequest, RoutingRule.AGENT)
+@server("ConnectCA.Leaf", LeafRequest, Rule.AGENT)
 def leaf(
     server: DoorContext, request: LeafRequest, authorizer: Authorizer
 ) -> ReadResponse[IssuedCert] | Deferred[ReadResponse[IssuedCert]]:
@@ -160,7 +160,7 @@ def leaf(
 # ---- the first certificate of an agent ----
 
 
-@server("AutoEncrypt.Sign", CASignRequest, RoutingRule.AGENT)
+@server("AutoEncrypt.Sign", CASignRequest, Rule.AGENT)
 async def sign_agent_certificate(server: DoorContext, request: CASignRequest, authorizer: Authorizer) -> SignedResponse:
     """Sign a client agent's first certificate for C{auto_encrypt}, and return it with the roots to trust."""
     if server.agent.introduction is None:

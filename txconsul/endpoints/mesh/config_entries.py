@@ -17,7 +17,7 @@ from txconsul.codec.gohash import hash_in_steps
 from txconsul.connect.certificate_parsing import BadCertificate
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import NoCommit, RoutingRule, read, server, write
+from txconsul.door.method_registry import NoCommit, Rule, read, server, write
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.endpoints.mesh.envoy_customizations import of_entry, require_for_changes
 from txconsul.endpoints.mesh.required_release import require_upgraded_servers
@@ -82,7 +82,7 @@ def _refuse_exports_of_secondary(request: ConfigEntryRequest, server: ServerCont
     ConfigEntryRequest,
     Command.CONFIG_ENTRY,
     after=lambda request, result, leader: result is not False,
-    rule=RoutingRule.PRIMARY,
+    rule=Rule.PRIMARY,
     redirect=_refuse_exports_of_secondary,
     timer="config_entry.apply",
 )
@@ -142,7 +142,7 @@ def _delete_response(request: ConfigEntryRequest, result: object, leader: Leader
     ConfigEntryRequest,
     Command.CONFIG_ENTRY,
     after=_delete_response,
-    rule=RoutingRule.PRIMARY,
+    rule=Rule.PRIMARY,
     redirect=_refuse_exports_of_secondary,
 )
 def delete(
@@ -158,7 +158,7 @@ def delete(
     return ConfigEntryRequest(datacenter=request.datacenter, op=op, entry=entry)
 
 
-@server("ConfigEntry.Validate", ConfigEntryRequest, RoutingRule.PRIMARY, redirect=_refuse_exports_of_secondary)
+@server("ConfigEntry.Validate", ConfigEntryRequest, Rule.PRIMARY, redirect=_refuse_exports_of_secondary)
 def validate(server: ServerContext, request: ConfigEntryRequest, authorizer: Authorizer) -> str | Deferred[str]:
     """
     Refuse what L{apply} or L{delete} would refuse now, without changing anything. Consul has no such method.

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import RoutingRule, read, write
+from txconsul.door.method_registry import Rule, read, write
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.time import pack_time
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 _STATES = table("federation-states")
 
 
-@write("FederationState.Apply", FederationStateRequest, Command.FEDERATION_STATE, rule=RoutingRule.PRIMARY, reply=bool)
+@write("FederationState.Apply", FederationStateRequest, Command.FEDERATION_STATE, rule=Rule.PRIMARY, reply=bool)
 def apply(
     store: Store, request: FederationStateRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> FederationStateRequest:

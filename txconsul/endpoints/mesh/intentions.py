@@ -19,7 +19,7 @@ from txconsul.connect.spiffe import DEFAULT, BadSpiffeID, ServiceID, parse_spiff
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import NoCommit, RoutingRule, call_method, read, server, write
+from txconsul.door.method_registry import NoCommit, Rule, call_method, read, server, write
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.errors import BadRequest, InvalidRequest, NotFound, PermissionDenied, several
@@ -79,7 +79,7 @@ def _intention_id(request: IntentionRequest, result: object, leader: LeaderConte
     IntentionRequest,
     Command.INTENTION,
     after=_intention_id,
-    rule=RoutingRule.PRIMARY,
+    rule=Rule.PRIMARY,
     timer="intention.apply",
     reply=str,
 )
@@ -317,7 +317,7 @@ def match(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) 
     return store.config_entries.index, [about(entry.name) for entry in entries]
 
 
-@server("Intention.Check", IntentionQueryRequest, RoutingRule.READ, reply=IntentionQueryCheckResponse, reads_state=True)
+@server("Intention.Check", IntentionQueryRequest, Rule.READ, reply=IntentionQueryCheckResponse, reads_state=True)
 def check(server: ServerContext, request: IntentionQueryRequest, authorizer: Authorizer) -> IntentionQueryCheckResponse:
     """
     Whether one service may connect to another. An intention with L7 permissions counts as a denial, since there is no
@@ -336,7 +336,7 @@ def check(server: ServerContext, request: IntentionQueryRequest, authorizer: Aut
     return IntentionQueryCheckResponse(allowed=decision.allowed)
 
 
-@server("Agent.ConnectAuthorize", ConnectAuthorizeRequest, RoutingRule.AGENT)
+@server("Agent.ConnectAuthorize", ConnectAuthorizeRequest, Rule.AGENT)
 def authorize(
     server: DoorContext, request: ConnectAuthorizeRequest, authorizer: Authorizer
 ) -> Deferred[ReadResponse[ConnectAuthorization]]:

@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 from txconsul.door.agent_context import require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import RoutingRule, call_method, read, server, write
+from txconsul.door.method_registry import Rule, call_method, read, server, write
 from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import InvalidRequest, NotYetWritten, RequestRefused
 from txconsul.language.go.quote import quote
@@ -57,7 +57,7 @@ _STARTING = "The agent is still starting"
 UNKNOWN_NODE = "(unknown)"
 
 
-@server("Operator.RaftGetConfiguration", DCSpecificRequest, RoutingRule.READ, reply=RaftConfigurationResponse)
+@server("Operator.RaftGetConfiguration", DCSpecificRequest, Rule.READ, reply=RaftConfigurationResponse)
 def raft_configuration(
     server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer
 ) -> RaftConfigurationResponse:
@@ -90,7 +90,7 @@ def _remove_first_match(server: ServerContext, matches: Iterable[Server], missin
     raise InvalidRequest(f"{missing} was not found in the Raft configuration")
 
 
-@server("Operator.RaftRemovePeerByAddress", RaftRemovePeerRequest, RoutingRule.WRITE)
+@server("Operator.RaftRemovePeerByAddress", RaftRemovePeerRequest, Rule.WRITE)
 def remove_by_address(
     server: ServerContext, request: RaftRemovePeerRequest, authorizer: Authorizer
 ) -> Deferred[dict[str, object]]:
@@ -104,7 +104,7 @@ def remove_by_address(
     return _remove_first_match(server, matches, f"address {quote(request.address)}")
 
 
-@server("Operator.RaftRemovePeerByID", RaftRemovePeerRequest, RoutingRule.WRITE)
+@server("Operator.RaftRemovePeerByID", RaftRemovePeerRequest, Rule.WRITE)
 def remove_by_id(
     server: ServerContext, request: RaftRemovePeerRequest, authorizer: Authorizer
 ) -> Deferred[dict[str, object]]:
@@ -114,7 +114,7 @@ def remove_by_id(
     return _remove_first_match(server, matches, f"id {quote(request.id)}")
 
 
-@server("Operator.TransferLeader", TransferLeaderRequest, RoutingRule.WRITE, reply=TransferLeaderResponse)
+@server("Operator.TransferLeader", TransferLeaderRequest, Rule.WRITE, reply=TransferLeaderResponse)
 def transfer_leader(
     server: ServerContext, request: TransferLeaderRequest, authorizer: Authorizer
 ) -> Deferred[TransferLeaderResponse]:
@@ -142,7 +142,7 @@ def _current_autopilot_state(server: ServerContext) -> AutopilotState:
     return state
 
 
-@server("Operator.ServerHealth", DCSpecificRequest, RoutingRule.READ, reply=AutopilotHealthReply)
+@server("Operator.ServerHealth", DCSpecificRequest, Rule.READ, reply=AutopilotHealthReply)
 def server_health(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> AutopilotHealthReply:
     """The health of all servers."""
     authorizer.require("read", "operator")
@@ -150,7 +150,7 @@ def server_health(server: ServerContext, request: DCSpecificRequest, authorizer:
     return server.autopilot.reply()
 
 
-@server("Operator.AutopilotState", DCSpecificRequest, RoutingRule.READ)
+@server("Operator.AutopilotState", DCSpecificRequest, Rule.READ)
 def autopilot_state(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> AutopilotState:
     """Autopilot's state of each server."""
     authorizer.require("read", "operator")
@@ -161,7 +161,7 @@ def _usage_watch_keys(request: OperatorUsageRequest) -> list[Key]:
     return [table("nodes"), table("services")]
 
 
-@read("Operator.UsageHere", OperatorUsageRequest, watch=_usage_watch_keys, rule=RoutingRule.AGENT)
+@read("Operator.UsageHere", OperatorUsageRequest, watch=_usage_watch_keys, rule=Rule.AGENT)
 def usage_here(store: Store, request: OperatorUsageRequest, authorizer: Authorizer) -> tuple[int, ServiceUsage]:
     """The numbers of nodes, services and instances in this server's state."""
     authorizer.require("read", "operator")
@@ -184,7 +184,7 @@ def _stale_unless_consistent(request: OperatorUsageRequest, server: ServerContex
     return replace(request, options=replace(options, allow_stale=True))
 
 
-@server("Operator.Usage", OperatorUsageRequest, RoutingRule.READ, redirect=_stale_unless_consistent)
+@server("Operator.Usage", OperatorUsageRequest, Rule.READ, redirect=_stale_unless_consistent)
 async def usage(
     server: ServerContext, request: OperatorUsageRequest, authorizer: Authorizer
 ) -> ReadResponse[dict[str, ServiceUsage]]:
@@ -208,7 +208,7 @@ async def usage(
 # ---- settings of autopilot ----
 
 
-@server("Operator.AutopilotGetConfiguration", DCSpecificRequest, RoutingRule.READ, reply=AutopilotConfig)
+@server("Operator.AutopilotGetConfiguration", DCSpecificRequest, Rule.READ, reply=AutopilotConfig)
 def autopilot_settings(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> AutopilotConfig:
     """The configuration of autopilot."""
     authorizer.require("read", "operator")
@@ -241,7 +241,7 @@ def agent_report(server: ServerContext, request: DCSpecificRequest, authorizer: 
     return require_part(server.agent.examiner, _STARTING).report(authorizer)
 
 
-@server("Operator.Diagnose", DiagnosisRequest, RoutingRule.AGENT, checks_token=False, reply=Diagnosis)
+@server("Operator.Diagnose", DiagnosisRequest, Rule.AGENT, checks_token=False, reply=Diagnosis)
 async def diagnose_datacenter(server: DoorContext, request: DiagnosisRequest, authorizer: Authorizer) -> Diagnosis:
     """What is wrong in a datacenter. The examiner checks the token, since the door would wait for a failed server."""
     return await require_part(server.agent.examiner, _STARTING).diagnose(request.datacenter, request.token)
@@ -254,7 +254,7 @@ def dismiss_server(server: ServerContext, request: DismissServerRequest, authori
     return require_part(server.agent.examiner, _STARTING).dismiss(request.node)
 
 
-@server("Operator.RequestCounts", RequestCountsRequest, RoutingRule.AGENT)
+@server("Operator.RequestCounts", RequestCountsRequest, Rule.AGENT)
 def request_counts(
     server: DoorContext, request: RequestCountsRequest, authorizer: Authorizer
 ) -> Deferred[RequestCounts]:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import RoutingRule, server
+from txconsul.door.method_registry import Rule, server
 from txconsul.errors import InvalidRequest
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext, SnapshotDownload
 
 
-@server("Snapshot.Save", SnapshotRequest, RoutingRule.READ)
+@server("Snapshot.Save", SnapshotRequest, Rule.READ)
 def save(server: ServerContext, request: SnapshotRequest, authorizer: Authorizer) -> Deferred[SnapshotDownload]:
     """Take a snapshot of the leader's state; with C{?stale}, of this server's state, even without a leader."""
     authorizer.require("write", "acl")
@@ -32,7 +32,7 @@ def save(server: ServerContext, request: SnapshotRequest, authorizer: Authorizer
     return server.snapshots.save().addCallback(with_freshness)
 
 
-@server("Snapshot.Restore", SnapshotRequest, RoutingRule.WRITE)
+@server("Snapshot.Restore", SnapshotRequest, Rule.WRITE)
 def restore(server: ServerContext, request: SnapshotRequest, authorizer: Authorizer) -> Deferred[None]:
     """Replace the whole state by that of an archive."""
     authorizer.require("write", "acl")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from txconsul.agent.mesh.queries import ProxyQueries
+from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry, leaf_certificate
 from txconsul.agent.mesh.upstreams import resolve_upstream
 from txconsul.connect.api_gateways import Route, listeners_by_port, route_services
@@ -33,7 +33,7 @@ _CERTIFICATES: dict[str, type[Certificate]] = {
 }
 
 
-def collect(queries: ProxyQueries, proxy: Proxy) -> Steps[APIGateway | None]:
+def collect(queries: Queries, proxy: Proxy) -> Steps[APIGateway | None]:
     """Return the snapshot; None without the gateway's certificate of the mesh."""
     name = proxy.service.service
     leaf = leaf_certificate(queries, name, required=True)
@@ -65,7 +65,7 @@ def collect(queries: ProxyQueries, proxy: Proxy) -> Steps[APIGateway | None]:
 
 
 def _certificates(
-    queries: ProxyQueries, listeners: Iterable[APIGatewayListener]
+    queries: Queries, listeners: Iterable[APIGatewayListener]
 ) -> Steps[dict[ResourceReference, Certificate]]:
     certificates = {}
     for listener in listeners:

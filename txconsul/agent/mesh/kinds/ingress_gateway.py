@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import asdict, replace
 
-from txconsul.agent.mesh.queries import ProxyQueries
+from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry, gateway_services, leaf_certificate
 from txconsul.agent.mesh.upstreams import resolve_upstream
 from txconsul.records.catalog.services import Upstream
@@ -21,7 +21,7 @@ from txconsul.xds.kinds.ingress_gateway import IngressGateway, IngressPort
 from txconsul.xds.kinds.ingress_tls import leaf_names, listener_tls
 
 
-def collect(queries: ProxyQueries, proxy: Proxy) -> Steps[IngressGateway | None]:
+def collect(queries: Queries, proxy: Proxy) -> Steps[IngressGateway | None]:
     """Return the snapshot; None without the certificate."""
     name = proxy.service.service
     leaf = leaf_certificate(queries, name, required=True)
@@ -36,7 +36,7 @@ def collect(queries: ProxyQueries, proxy: Proxy) -> Steps[IngressGateway | None]
 
 
 def _port(
-    queries: ProxyQueries, proxy: Proxy, entry: IngressGatewayConfigEntry, listener: IngressListener
+    queries: Queries, proxy: Proxy, entry: IngressGatewayConfigEntry, listener: IngressListener
 ) -> Steps[IngressPort]:
     services = listener.services or ()
     if any(service.name == ANY_SERVICE for service in services):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import asdict, replace
 
 from txconsul.agent.mesh.kinds.mesh_gateway_peering import collect_peering
-from txconsul.agent.mesh.queries import ProxyQueries
+from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import (
     config_entry,
     mesh_gateways,
@@ -28,7 +28,7 @@ from txconsul.xds.proxy_config import upstream_settings
 _NO_RESOLVER = ServiceResolverConfigEntry()
 
 
-def collect(queries: ProxyQueries, proxy: Proxy) -> Steps[MeshGateway]:
+def collect(queries: Queries, proxy: Proxy) -> Steps[MeshGateway]:
     """Return the snapshot."""
     names = queries.read("the list of services", reads.services, DCSpecificRequest(datacenter=queries.datacenter))
     request = ConfigEntryQuery(datacenter=queries.datacenter, kind=ServiceResolverConfigEntry.KIND)
@@ -51,18 +51,18 @@ def collect(queries: ProxyQueries, proxy: Proxy) -> Steps[MeshGateway]:
     )
 
 
-def _servers(queries: ProxyQueries) -> ExposedServers:
+def _servers(queries: Queries) -> ExposedServers:
     servers = service_instances(queries, "consul", ServiceResolverSubset(), queries.datacenter, connect=False)
     return ExposedServers(domain=queries.sources.domain, servers=servers.nodes)
 
 
-def _service(queries: ProxyQueries, name: str, resolver: ServiceResolverConfigEntry) -> ServiceSubsets:
+def _service(queries: Queries, name: str, resolver: ServiceResolverConfigEntry) -> ServiceSubsets:
     """Return a service with those of its subsets that have instances in the mesh."""
     service = service_subsets(queries, name, resolver, connect=True)
     return replace(service, subsets=[(subset, instances) for subset, instances in service.subsets if instances.nodes])
 
 
-def _limits(queries: ProxyQueries, gateway: str) -> dict[str, int]:
+def _limits(queries: Queries, gateway: str) -> dict[str, int]:
     """Return the limits that the gateway's C{service-defaults} have for all upstreams."""
     entry = config_entry(queries, ServiceConfigEntry, gateway)
     defaults = entry.upstream_config.defaults if entry and entry.upstream_config else None

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from txconsul.agent.mesh.peer_queries import dialed_peers, imported_instances, peers_of_service
-from txconsul.agent.mesh.queries import WAIT_SECONDS, ProxyQueries
+from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries
 from txconsul.agent.mesh.service_queries import service_instances
 from txconsul.agent.mesh.upstreams import compiled_chain
 from txconsul.connect.peering_token import server_name
@@ -33,7 +33,7 @@ from txconsul.xds.kinds.mesh_gateway_peering import ExportedChain, GatewayPeerin
 _SERVER_NAME = re.compile(r"server\.[a-z0-9_-]+\.peering\.[a-z0-9-]+\.consul")
 
 
-def collect_peering(queries: ProxyQueries, proxy: Proxy, limits: dict[str, int]) -> Steps[GatewayPeering]:
+def collect_peering(queries: Queries, proxy: Proxy, limits: dict[str, int]) -> Steps[GatewayPeering]:
     """@param limits: for the clusters of exported services."""
     trust, mesh = proxy.roots.trust_domain, proxy.options.mesh
     peers = trusted_peers(trust, peers_of_service(queries, proxy.service.service, proxy.service.kind))
@@ -61,7 +61,7 @@ def collect_peering(queries: ProxyQueries, proxy: Proxy, limits: dict[str, int])
     )
 
 
-def _consumers(queries: ProxyQueries) -> dict[str, list[str]]:
+def _consumers(queries: Queries) -> dict[str, list[str]]:
     """The peers of each exported service."""
     by_peer = queries.read("the exported services", exported_chains, DCSpecificRequest(datacenter=queries.datacenter))
     consumers: dict[str, list[str]] = {}
@@ -72,7 +72,7 @@ def _consumers(queries: ProxyQueries) -> dict[str, list[str]]:
 
 
 def _exported_chain(
-    queries: ProxyQueries, name: str, peers: Sequence[str], trust: str, limits: dict[str, int]
+    queries: Queries, name: str, peers: Sequence[str], trust: str, limits: dict[str, int]
 ) -> ExportedChain | None:
     """Targets in other datacenters and of peers get no instances: a peer reaches only this datacenter."""
     chain = compiled_chain(queries, Upstream(destination_name=name))
@@ -86,7 +86,7 @@ def _exported_chain(
     return ExportedChain(peers=peers, upstream=exported_upstream(trust, chain, instances, limits))
 
 
-def _certificate(queries: ProxyQueries) -> IssuedCert | None:
+def _certificate(queries: Queries) -> IssuedCert | None:
     leaves, token = queries.sources.leaves, queries.token
     # The agent keeps a certificate until it expires, also if the token has lost its permission.
     if not queries.authorizer.may("write", "mesh"):
@@ -94,7 +94,7 @@ def _certificate(queries: ProxyQueries) -> IssuedCert | None:
     return queries.result("the gateway's certificate", lambda index: leaves.of_mesh_gateway(token, index, WAIT_SECONDS))
 
 
-def _imported(queries: ProxyQueries, name: str, peer: PeerTrust) -> dict[str, Instances]:
+def _imported(queries: Queries, name: str, peer: PeerTrust) -> dict[str, Instances]:
     """The peer's gateways for a service. The peer chooses the server name, but only within its own trust domain."""
     nodes = imported_instances(queries, name, peer.name)
     meta = peer_metadata(peer, nodes)
@@ -104,7 +104,7 @@ def _imported(queries: ProxyQueries, name: str, peer: PeerTrust) -> dict[str, In
     return {sni: Instances(nodes=nodes, use_wan=True)} if is_its_own else {}
 
 
-def _own_servers(queries: ProxyQueries) -> Instances:
+def _own_servers(queries: Queries) -> Instances:
     """The ports for peers of the servers that can become the leader."""
     nodes = []
     for server in service_instances(
@@ -117,7 +117,7 @@ def _own_servers(queries: ProxyQueries) -> Instances:
     return Instances(nodes=nodes)
 
 
-def _peer_servers(queries: ProxyQueries, trust: str) -> dict[str, Instances]:
+def _peer_servers(queries: Queries, trust: str) -> dict[str, Instances]:
     """Of several peerings with one cluster, the latest has the addresses."""
     own = server_name(queries.datacenter, trust)
     return {

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from txconsul.agent.mesh.peer_queries import peers_of_service
-from txconsul.agent.mesh.queries import ProxyQueries
+from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import intentions_for, jwt_providers, leaf_certificate
 from txconsul.agent.mesh.transparent_proxy import collect_outbound
 from txconsul.agent.mesh.upstreams import resolve_upstream
@@ -12,7 +12,7 @@ from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.sidecar import Sidecar
 
 
-def collect(queries: ProxyQueries, proxy: Proxy) -> Steps[Sidecar | None]:
+def collect(queries: Queries, proxy: Proxy) -> Steps[Sidecar | None]:
     """Return the snapshot; None without the certificate or the intentions."""
     config = proxy.service.proxy
     leaf = leaf_certificate(queries, config.destination_service_name, required=True)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from txconsul.agent.mesh.peer_queries import peers_of_service
-from txconsul.agent.mesh.queries import ProxyQueries
+from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import (
     config_entry,
     gateway_services,
@@ -22,7 +22,7 @@ from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.terminating_gateway import RepresentedService, TerminatingGateway
 
 
-def collect(queries: ProxyQueries, proxy: Proxy) -> Steps[TerminatingGateway]:
+def collect(queries: Queries, proxy: Proxy) -> Steps[TerminatingGateway]:
     """Return the snapshot."""
     linked, refused = [], []
     for link in gateway_services(queries, proxy.service.service):
@@ -36,7 +36,7 @@ def collect(queries: ProxyQueries, proxy: Proxy) -> Steps[TerminatingGateway]:
     return TerminatingGateway(proxy=proxy, linked=linked, refused=refused)
 
 
-def _linked_service(queries: ProxyQueries, link: GatewayService) -> RepresentedService | None:
+def _linked_service(queries: Queries, link: GatewayService) -> RepresentedService | None:
     """Return one service; None without the data that protects it."""
     name = link.service.name
     leaf, intentions = leaf_certificate(queries, name), intentions_for(queries, name)
