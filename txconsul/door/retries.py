@@ -12,11 +12,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from math import inf
 from random import Random
-from typing import TYPE_CHECKING
+
+from twisted.python.failure import Failure
 
 from txconsul.backoff import Backoff
 from txconsul.door.blocking_query import JITTER_SHARE, bounded_seconds
 from txconsul.door.door_context import NextHop
+from txconsul.door.method_registry import Endpoint
 from txconsul.errors import (
     CallLost,
     LeaderNotTracked,
@@ -27,12 +29,7 @@ from txconsul.errors import (
     ServerUnreachable,
 )
 from txconsul.records.base import Record
-
-if TYPE_CHECKING:
-    from twisted.python.failure import Failure
-
-    from txconsul.door.method_registry import Endpoint
-    from txconsul.records.query import Context, QueryOptions
+from txconsul.records.query import Context, QueryOptions
 
 #: The first pause as a share of C{hold_timeout}. With its jitter it is 1/32 on average, as in Consul.
 FIRST_PAUSE_SHARE = 1 / 48

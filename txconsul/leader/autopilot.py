@@ -8,7 +8,7 @@ Source: Consul's documentation of Autopilot.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -17,6 +17,7 @@ from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.consensus import Consensus
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.metrics.jobs import NoJob
@@ -31,12 +32,9 @@ from txconsul.records.operator.raft import (
     AutopilotServerHealth,
     AutopilotState,
 )
+from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
-
-if TYPE_CHECKING:
-    from txconsul.consensus import Consensus
-    from txconsul.serf.members import Member
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 #: Seconds between two health checks. Responses count if they arrive within half of that.
 CHECK_SECONDS = 2.0

@@ -7,16 +7,12 @@ Source: docs/internals/wire/gossip.md, section 7.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from twisted.application.service import Service
 from twisted.logger import Logger
 
+from txconsul.door.server_context import ServerContext
 from txconsul.errors import RequestRefused
 from txconsul.metrics.jobs import NoJob
-
-if TYPE_CHECKING:
-    from txconsul.door.server_context import ServerContext
 
 #: The name of the event; its payload is the leader's node name.
 NEW_LEADER = "consul:new-leader"

@@ -9,7 +9,6 @@ Source: Consul's documentation of Autopilot.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, DeferredLock
@@ -17,12 +16,10 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
+from txconsul.consensus import Consensus
 from txconsul.leader.autopilot import Autopilot, ServerPool
 from txconsul.metrics.jobs import Job
 from txconsul.raft.autopilot import ChangeKind, ServerChange, demotions, promotions, removals
-
-if TYPE_CHECKING:
-    from txconsul.consensus import Consensus
 
 #: Seconds between two rounds of promotions and removals.
 ACT_SECONDS = 10.0

@@ -14,7 +14,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
 from itertools import compress
 from math import nan
-from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
+from typing import Generic, Protocol, TypeVar
 
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred, DeferredList
@@ -26,6 +26,7 @@ from txconsul.backoff import Backoff
 from txconsul.door.long_reads import in_steps
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
+from txconsul.door.server_context import ServerContext
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
 from txconsul.following import Incomplete, follow
 from txconsul.language.duration import SECOND
@@ -37,9 +38,6 @@ from txconsul.records.command import Command
 from txconsul.records.query import Context, QueryOptions
 from txconsul.state.commands import encode_command
 from txconsul.steps import Steps
-
-if TYPE_CHECKING:
-    from txconsul.door.server_context import ServerContext
 
 #: Seconds between two rounds, however often something changes.
 PAUSE_SECONDS = 1.0

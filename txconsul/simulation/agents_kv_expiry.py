@@ -10,17 +10,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from random import Random
-from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
 from txconsul.simulation.agents_clients import ClientWorld, Lost, WorkloadClient
 from txconsul.simulation.invariants import InvariantViolated
-
-if TYPE_CHECKING:
-    from txconsul.testing.memory_agent import MemoryAgent
-    from txconsul.testing.memory_cluster import MemoryCluster
+from txconsul.testing.memory_agent import MemoryAgent
+from txconsul.testing.memory_cluster import MemoryCluster
 
 #: The most keys at a time.
 KEYS_MAX = 4

@@ -10,7 +10,6 @@ Source: Consul's documentation of the prepared query HTTP API.
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
 
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
@@ -18,9 +17,7 @@ from txconsul.records.catalog.prepared_queries import PreparedQuery
 from txconsul.state.db.table import with_indexes
 from txconsul.state.db.uuid_keys import query_key
 from txconsul.state.query_template import QueryTemplate
-
-if TYPE_CHECKING:
-    from txconsul.state.schema.tables import Tables
+from txconsul.state.schema.tables import Tables
 
 _INDEX = "prepared-queries"
 _UUID = re.compile(r"[\da-f]{8}-[\da-f]{4}-[\da-f]{4}-[\da-f]{4}-[\da-f]{12}", re.ASCII | re.IGNORECASE)

@@ -7,14 +7,11 @@ Source: Consul's "Agent telemetry reference": C{raft.wal.*}.
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 import msgspec
 
+from txconsul.interfaces import IMetricSink
 from txconsul.metrics.metrics import Gauge
-
-if TYPE_CHECKING:
-    from txconsul.interfaces import IMetricSink
 
 
 class LogCounts(msgspec.Struct):

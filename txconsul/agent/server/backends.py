@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from zope.interface.verify import verifyObject
 
+from txconsul.agent.configuration import AgentConfiguration
 from txconsul.agent.configuration.sections.transports import hide_secrets
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import ILogStore, IMetricSink, IRaftStoreProvider, ISnapshotStore, IStableStore
@@ -23,9 +24,6 @@ from txconsul.storage.disk_thread import Worker
 from txconsul.storage.segment_backend import BUILT_IN_NAMES, SegmentBackend
 from txconsul.storage.segments import TAIL_BYTES_MAX
 from txconsul.storage.snapshots import SnapshotStore
-
-if TYPE_CHECKING:
-    from txconsul.agent.configuration import AgentConfiguration
 
 #: The name of a backend is also that of its directory.
 _NAME = re.compile(r"[A-Za-z0-9_-]{1,64}")

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
@@ -21,9 +20,7 @@ from txconsul.records.acl.objects import ACLTokenBatchDeleteRequest
 from txconsul.records.command import Command
 from txconsul.state.commands import encode_command
 from txconsul.state.db.watches import table
-
-if TYPE_CHECKING:
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 #: Tokens deleted by one command.
 BATCH = 4096

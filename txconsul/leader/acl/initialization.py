@@ -7,7 +7,6 @@ Source: Consul's documentation of the ACL system and of C{acl.tokens.initial_man
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 from twisted.application.service import Service
@@ -32,9 +31,7 @@ from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.state.acl.hashes import policy_hash, token_hash
 from txconsul.state.commands import encode_command
-
-if TYPE_CHECKING:
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 #: Seconds before a failed write is repeated.
 RETRY_SECONDS = 5.0

@@ -5,21 +5,17 @@ them, so they arrive with old data, snapshots and replication.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from twisted.internet.defer import Deferred
 
 from txconsul.acl.ignored_restrictions import ignored_restrictions
 from txconsul.acl.rules import read_stored
+from txconsul.door.server_context import ServerContext
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.acl.objects import ACLPolicy
 from txconsul.state.db.watches import table
-
-if TYPE_CHECKING:
-    from txconsul.door.server_context import ServerContext
 
 #: Seconds between two passes over the policies.
 PAUSE_SECONDS = 1.0

@@ -13,13 +13,14 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from msgspec.structs import replace
 from twisted.application.service import MultiService
 from twisted.internet.defer import Deferred
 
 from txconsul.door.read_responses import ReadResponse
+from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import objects
 from txconsul.endpoints.acl import tokens as token_methods
 from txconsul.errors import TxconsulError
@@ -42,10 +43,7 @@ from txconsul.records.command import Command
 from txconsul.records.query import QueryOptions
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.secrets import same_secret
-
-if TYPE_CHECKING:
-    from txconsul.door.server_context import ServerContext
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 #: Items read or written at once.
 BATCH = 512

@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 from twisted.application.service import Service
@@ -21,6 +20,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.consensus import Consensus
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.catalog import registration
 from txconsul.interfaces import ICaller
@@ -34,13 +34,10 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.raft.autopilot import ChangeKind, ServerChange, TooManyRemovals, addition, moves
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.query import ITSELF
+from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
-
-if TYPE_CHECKING:
-    from txconsul.consensus import Consensus
-    from txconsul.serf.members import Member
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 #: Seconds between two checks of all members (Consul's value), and before a new leader deregisters nodes that are not in
 #: the pool: after a restart of all servers, or a restored snapshot, they may join it a moment later.

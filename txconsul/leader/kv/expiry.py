@@ -8,12 +8,12 @@ time of expiry keeps the index (L{txconsul.state.kv.keys}). So no deletion is pr
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from twisted.internet.defer import DeferredList
 from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
+from txconsul.consensus import Consensus
 from txconsul.errors import Unavailable
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
@@ -22,10 +22,7 @@ from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.txn import TxnRequest
 from txconsul.state.commands import encode_command
 from txconsul.state.schema.expiring_keys import NEXT_EXPIRY
-
-if TYPE_CHECKING:
-    from txconsul.consensus import Consensus
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 #: Keys deleted in one turn: about 5 ms of work.
 BATCH = 100

@@ -10,13 +10,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from twisted.internet.defer import DeferredList
 from twisted.internet.task import deferLater
 
 from txconsul.backoff import Backoff
 from txconsul.door import long_reads
+from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.kv import replication_status
 from txconsul.endpoints.kv.keys import get as get_entry
 from txconsul.endpoints.kv.keys import list_ as list_entries
@@ -41,11 +41,8 @@ from txconsul.records.query import QueryOptions
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.txn import TxnKVOp, TxnOp, TxnRequest
 from txconsul.state.commands import encode_command
+from txconsul.state.store import Store
 from txconsul.steps import Steps
-
-if TYPE_CHECKING:
-    from txconsul.door.server_context import ServerContext
-    from txconsul.state.store import Store
 
 #: How long a query waits for a change. It may have reached a server that has lost its datacenter, and would see none.
 WAIT_SECONDS = 60.0

@@ -10,7 +10,6 @@ Source: Consul's documentation of sessions.
 from __future__ import annotations
 
 import heapq
-from typing import TYPE_CHECKING
 
 from twisted.application.service import Service
 from twisted.internet.interfaces import IReactorTime
@@ -27,9 +26,7 @@ from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.kv.sessions import Session, SessionRequest
 from txconsul.records.query import ITSELF
-
-if TYPE_CHECKING:
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 #: How many TTLs a session lives without being renewed.
 TTL_MULTIPLIER = 2

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import deque
 from math import inf
-from typing import TYPE_CHECKING
 
 from twisted.application.service import Service
 from twisted.internet.interfaces import IReactorTime
@@ -22,9 +21,7 @@ from txconsul.interfaces import ICaller
 from txconsul.metrics.jobs import Job
 from txconsul.records.kv.keys import TombstoneRequest
 from txconsul.records.query import ITSELF
-
-if TYPE_CHECKING:
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 #: How long a tombstone is kept, in seconds: longer than the longest blocking query.
 TTL_SECONDS = 15 * 60.0

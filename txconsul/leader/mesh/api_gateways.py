@@ -7,7 +7,6 @@ L{txconsul.connect.api_gateways} computes them.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from twisted.internet.defer import gatherResults
 from twisted.internet.interfaces import IReactorTime
@@ -20,9 +19,7 @@ from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
 from txconsul.state.commands import encode_command
 from txconsul.state.db.watches import table
-
-if TYPE_CHECKING:
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 
 class APIGateways(StateWatcher):

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 from twisted.application.service import Service
@@ -43,10 +42,8 @@ from txconsul.providers.plugin_calls import PluginTimedOut
 from txconsul.providers.verified_ca import VerifiedExternalCA, current_intermediate
 from txconsul.records.mesh.ca import CAConfiguration, CARequest, CARoot
 from txconsul.records.mesh.certificate_requests import IssuedCert
+from txconsul.state.store import Store
 from txconsul.storage.disk_thread import Worker
-
-if TYPE_CHECKING:
-    from txconsul.state.store import Store
 
 #: Seconds before a failed initialization is repeated.
 RETRY_SECONDS = 5.0

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from twisted.internet.defer import Deferred, DeferredLock
 
 from txconsul.connect.spiffe import trust_domain
@@ -15,9 +13,7 @@ from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration, CALeafRequest, CARequest, CARoot
 from txconsul.state.commands import encode_command
 from txconsul.state.mesh.ca import ROOTS
-
-if TYPE_CHECKING:
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 
 def propose_change(propose: Propose, request: CARequest) -> Deferred[object]:

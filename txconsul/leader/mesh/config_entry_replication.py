@@ -11,13 +11,14 @@ Source: Consul's documentation of configuration entries.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 
 from txconsul.connect.chain_config_entries import CHAIN_KINDS
 from txconsul.door.long_reads import in_steps
 from txconsul.door.read_responses import ReadResponse
+from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.mesh import config_entries
 from txconsul.errors import InvalidRequest
 from txconsul.leader.replication import Change, call_datacenter, may_read
@@ -34,9 +35,6 @@ from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.query import QueryOptions
 from txconsul.state.machine import StateMachine
 from txconsul.steps import Steps
-
-if TYPE_CHECKING:
-    from txconsul.door.server_context import ServerContext
 
 #: Exported services belong to the primary datacenter only, and each leader computes the bound API gateways itself.
 _KINDS = KINDS.keys() - {ExportedServicesConfigEntry.KIND, BoundAPIGatewayConfigEntry.KIND}

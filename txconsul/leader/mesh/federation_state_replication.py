@@ -7,20 +7,17 @@ Source: Consul's documentation of WAN federation through mesh gateways.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Sequence
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from txconsul.door.read_responses import ReadResponse
+from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.mesh import federation
 from txconsul.leader.replication import Change, call_datacenter
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
 from txconsul.records.mesh.federation import FederationState, FederationStateRequest
 from txconsul.records.query import QueryOptions
-
-if TYPE_CHECKING:
-    from txconsul.door.server_context import ServerContext
 
 
 class FederationStates:

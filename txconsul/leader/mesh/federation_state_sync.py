@@ -6,18 +6,14 @@ Source: Consul's documentation of WAN federation through mesh gateways.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from txconsul.door.method_registry import call_method
+from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.mesh import federation
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
 from txconsul.records.mesh.federation import FederationState, FederationStateRequest
 from txconsul.records.query import ITSELF, Context
 from txconsul.state.db.watches import instances_of_kind
-
-if TYPE_CHECKING:
-    from txconsul.door.server_context import ServerContext
 
 _KIND = "mesh-gateway"
 

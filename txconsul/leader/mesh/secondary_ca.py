@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -37,9 +37,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.ca import CAConfiguration, CARoot
 from txconsul.records.mesh.certificate_requests import CASignRequest
 from txconsul.records.query import Context, QueryOptions
-
-if TYPE_CHECKING:
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 #: How long the blocking query for the primary's roots may take, in seconds.
 ROOTS_SECONDS = 600

@@ -6,7 +6,7 @@ Source: Consul's documentation of cluster peering through mesh gateways.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.nodes import CheckServiceNode
@@ -16,9 +16,7 @@ from txconsul.records.health import CRITICAL
 from txconsul.records.peering import Peering
 from txconsul.state.db.watches import Key, config_entry, instances_of_kind, service
 from txconsul.state.mesh.exported_chains import SERVERS
-
-if TYPE_CHECKING:
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 MESH_GATEWAY = "mesh-gateway"
 #: The watch keys of L{dial_addresses}, apart from the peering, and of L{advertised_addresses}.

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -51,9 +50,7 @@ from txconsul.records.secrets import same_secret
 from txconsul.state.commands import encode_command
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import table
-
-if TYPE_CHECKING:
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 #: The gRPC method of the stream.
 STREAM = "/hashicorp.consul.internal.peerstream.PeerStreamService/StreamResources"

@@ -6,7 +6,7 @@ Source: Consul's documentation of cluster peering, and the messages of its serve
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -28,9 +28,7 @@ from txconsul.state.db.watches import Key, instances_of_kind, mesh, service, tab
 from txconsul.state.mesh.ca import ROOTS
 from txconsul.state.mesh.exported_chains import CHAIN_ENTRIES, exported_chain, exported_to, is_in_mesh, local_targets
 from txconsul.state.mesh.exported_services import EXPORTED
-
-if TYPE_CHECKING:
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 #: The suffix for the service name of mesh gateways that lead to an exported service. Exported services cannot have it.
 _PROXY_SUFFIX = "-sidecar-proxy"

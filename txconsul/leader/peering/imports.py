@@ -6,20 +6,16 @@ Source: Consul's documentation of cluster peering.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Container, Iterable
 
 from msgspec.structs import replace
 
+from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode, DeregisterRequest, RegisterRequest, registration_of
 from txconsul.records.command import Command
 from txconsul.records.health import HealthCheck
-
-if TYPE_CHECKING:
-    from collections.abc import Container, Iterable
-
-    from txconsul.records.base import Record
-    from txconsul.state.catalog.reads import Catalog
-    from txconsul.state.store import Store
+from txconsul.state.catalog.reads import Catalog
+from txconsul.state.store import Store
 
 Change = tuple[Command, "Record"]
 #: The name of a node and the id of its service, in lower case as in the catalog's keys.

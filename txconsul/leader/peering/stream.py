@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -29,6 +29,7 @@ from txconsul.leader.peering import imports as peer_imports
 from txconsul.leader.peering.exports import ALL_SERVICES, THE_ADDRESSES, THE_BUNDLE, ExportedResource, resources_of
 from txconsul.leader.peering.refusals import Refusals
 from txconsul.metrics.jobs import Job
+from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.peer_stream import (
     UPSERT,
@@ -52,10 +53,7 @@ from txconsul.records.peering import (
     StreamStatus,
 )
 from txconsul.state.db.watches import Wait
-
-if TYPE_CHECKING:
-    from txconsul.records.base import Record
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 #: Consul's values in seconds: between two heartbeats, and without any message before the stream ends.
 HEARTBEAT_SECONDS = 15.0

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import cycle
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, DeferredLock, TimeoutError
@@ -17,6 +16,7 @@ from twisted.internet.task import deferLater
 
 from txconsul.codec.peer_stream import decode, encode
 from txconsul.connect.peering_token import encode_token, read_token, server_name
+from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.mesh import ca
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
@@ -44,10 +44,7 @@ from txconsul.records.peering import (
 )
 from txconsul.records.query import ITSELF
 from txconsul.records.secrets import same_secret
-
-if TYPE_CHECKING:
-    from txconsul.door.door_context import Ask
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 #: The gRPC method that exchanges a token's secret.
 EXCHANGE = "/hashicorp.consul.internal.peerstream.PeerStreamService/ExchangeSecret"

@@ -7,7 +7,6 @@ Source: Consul's documentation of auth methods and binding rules. The error mess
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING
 
 from txconsul.errors import InvalidRequest
 from txconsul.records.acl.objects import (
@@ -20,9 +19,7 @@ from txconsul.records.acl.objects import (
 )
 from txconsul.state.acl.tokens import ACLTokens
 from txconsul.state.db.uuid_keys import uuid_key
-
-if TYPE_CHECKING:
-    from txconsul.state.schema.tables import Tables
+from txconsul.state.schema.tables import Tables
 
 
 class ACLLogins:

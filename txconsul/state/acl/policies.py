@@ -7,7 +7,6 @@ Source: Consul's documentation of the ACL system and its HTTP API. The error mes
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -24,9 +23,7 @@ from txconsul.records.acl.objects import (
 )
 from txconsul.state.acl.links import check_identities, refresh_links, resolve_links, with_template_ids
 from txconsul.state.db.uuid_keys import uuid_key
-
-if TYPE_CHECKING:
-    from txconsul.state.schema.tables import Tables
+from txconsul.state.schema.tables import Tables
 
 
 class ACLPolicies:

@@ -7,7 +7,6 @@ Source: Consul's documentation of the ACL system and its HTTP API. The error mes
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -27,9 +26,7 @@ from txconsul.state.acl.links import Rows, check_identities, refresh_links, reso
 from txconsul.state.db.table import with_indexes
 from txconsul.state.db.uuid_keys import uuid_key
 from txconsul.state.schema.acl_tables import expires
-
-if TYPE_CHECKING:
-    from txconsul.state.schema.tables import Tables
+from txconsul.state.schema.tables import Tables
 
 #: The entry of the index table with the index of the ACL bootstrap.
 _BOOTSTRAP = "acl-token-bootstrap"

@@ -9,13 +9,10 @@ restart. Of a check that was failing in a snapshot, it is only known that it has
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from txconsul.records.health import PASSING
 from txconsul.state.db import watches
-
-if TYPE_CHECKING:
-    from txconsul.state.schema.tables import Pair, Tables
+from txconsul.state.schema.tables import Pair, Tables
 
 #: A Unix time in ns, and whether the real time may be earlier.
 Since = tuple[int, bool]

@@ -13,22 +13,19 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator
 from operator import attrgetter
-from typing import TYPE_CHECKING
 
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.records.ui import NodeInfo, ServiceSummary, node_info
 from txconsul.state.catalog.list_rows import LazyRow
+from txconsul.state.catalog.reads import Catalog
 from txconsul.state.catalog.service_summaries import Summaries, listing_summary
 from txconsul.state.db.memory_release import clear_in_steps
 from txconsul.state.db.watches import Key
 from txconsul.state.schema.names import mesh_name
+from txconsul.state.schema.tables import Tables
 from txconsul.steps import Steps, finish
-
-if TYPE_CHECKING:
-    from txconsul.state.catalog.reads import Catalog
-    from txconsul.state.schema.tables import Tables
 
 #: A list is dropped after this many rows have changed since its last request. Clients that poll request it far more
 #: often.

@@ -9,13 +9,10 @@ Source: Consul's internal UI endpoints; Consul's type CatalogSummary.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from typing import TYPE_CHECKING
 
 from txconsul.records.health import CRITICAL, PASSING, WARNING
 from txconsul.records.ui import CatalogSummary, HealthSummary
-
-if TYPE_CHECKING:
-    from txconsul.state.schema.tables import Pair, Tables
+from txconsul.state.schema.tables import Pair, Tables
 
 #: The severity of a status; 0 for all others.
 _BADNESS = {WARNING: 1, CRITICAL: 2}

@@ -10,7 +10,6 @@ Source: Consul's documentation of transparent proxy.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -19,9 +18,7 @@ from txconsul.records.catalog.services import ServiceAddress
 from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
 from txconsul.records.mesh.virtual_ip import FreeVirtualIP, PeeredServiceName, ServiceName, ServiceVirtualIP
 from txconsul.state.schema.gateways import TERMINATING
-
-if TYPE_CHECKING:
-    from txconsul.state.schema.tables import Tables
+from txconsul.state.schema.tables import Tables
 
 #: The system metadata entry that enables virtual addresses.
 SWITCH = "virtual-ips"

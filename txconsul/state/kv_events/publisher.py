@@ -8,15 +8,12 @@ a client waits for, so its cost does not depend on the number of readers. A woke
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING
 
 from txconsul.errors import DiskFailed, DiskFull, EventsGone, IndexNotReached, Unavailable
 from txconsul.state.db.table import Change
 from txconsul.state.kv_events.changes import TooManyEvents, events_of
 from txconsul.state.kv_events.history import EventHistory
-
-if TYPE_CHECKING:
-    from txconsul.state.store import Store
+from txconsul.state.store import Store
 
 #: How many readers are called at once.
 WOKEN_AT_ONCE = 50
