@@ -8,7 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.gossip.addresses import BadAddress, JoinAddress, address_of, format_address, parse
+from txconsul.gossip.addresses import BadAddress, JoinAddress, address_of, parse
+from txconsul.language.host_port import join_address
 
 
 class ParseTests(SynchronousTestCase):
@@ -54,7 +55,7 @@ class ParseTests(SynchronousTestCase):
     )
     def test_round(self, host: str, port: int) -> None:
         """A formatted address is parsed again."""
-        self.assertEqual(parse(format_address(host, port), 1), JoinAddress("", host, port))
+        self.assertEqual(parse(join_address(host, port), 1), JoinAddress("", host, port))
 
     @given(st.text(alphabet="[]:/%.0123456789abcdefx ²") | st.text())
     def test_anything(self, text: str) -> None:

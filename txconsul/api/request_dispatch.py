@@ -8,7 +8,6 @@ L{txconsul.api.request_resolver} finds the route, which defines what the path do
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from ipaddress import ip_address
 from time import perf_counter
 
 from msgspec import Struct
@@ -29,6 +28,7 @@ from txconsul.errors import Forbidden, TxconsulError
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.interfaces import ICaller
+from txconsul.language.ip_addresses import parse_ip
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.config_entry.base import ConfigEntry
@@ -159,12 +159,8 @@ class APIDispatcher(API):
         return token or (_read_headers(request).context or self._anonymous).token
 
     def _check_writer(self, request: Request) -> None:
-        address = request.client.rpartition(":")[0].strip("[]")
-        try:
-            source = ip_address(address)
-        except ValueError:
-            raise Forbidden("Access is restricted") from None
-        if not any(source in network for network in self.settings.write_networks):
+        source = parse_ip(request.client.rpartition(":")[0].strip("[]"))
+        if source is None or not any(source in network for network in self.settings.write_networks):
             raise Forbidden("Access is restricted")
 
     # ---- errors ----

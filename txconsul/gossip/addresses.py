@@ -6,11 +6,11 @@ Source: memberlist's documentation of C{Join}; the error messages are those of G
 
 from __future__ import annotations
 
-from ipaddress import ip_address
 from typing import NamedTuple
 
 from txconsul.errors import RequestRefused
 from txconsul.language.host_port import PORT_MAX
+from txconsul.language.ip_addresses import parse_ip, unmapped
 
 
 class BadAddress(RequestRefused):
@@ -80,18 +80,5 @@ def address_of(text: str) -> str | None:
     >>> address_of("FD00:0::1"), address_of("fe80::1%eth0"), address_of("db1")
     ('fd00::1', 'fe80::1', None)
     """
-    try:
-        address = ip_address(text.partition("%")[0])
-    except ValueError:
-        return None
-    return str(getattr(address, "ipv4_mapped", None) or address)
-
-
-def format_address(host: str, port: int) -> str:
-    """
-    Format a host and a port.
-
-    >>> format_address("fd00::1", 8301)
-    '[fd00::1]:8301'
-    """
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    address = parse_ip(text.partition("%")[0])
+    return None if address is None else str(unmapped(address))

@@ -21,6 +21,7 @@ from twisted.python.failure import Failure
 
 from txconsul.driver import TimeSlicer
 from txconsul.interfaces import IMemberTransport, INetwork, IQueuedDatagramTransport
+from txconsul.language.ip_addresses import unmapped
 from txconsul.net.dial_errors import dial_error
 from txconsul.net.dialing import DialTarget, factory_for
 from txconsul.net.interfaces import IStreamTransport
@@ -57,9 +58,7 @@ def host_of(addr: bytes) -> str:
 @lru_cache(maxsize=4096)
 def addr_of(host: str) -> bytes:
     """Pack an IP address into 16 bytes, or into 4 if it is an IPv4 address, even a mapped one."""
-    address = ip_address(host)
-    mapped = getattr(address, "ipv4_mapped", None)
-    return (mapped or address).packed
+    return unmapped(ip_address(host)).packed
 
 
 class GossipProtocol(DatagramProtocol):

@@ -27,10 +27,11 @@ if sys.platform == "win32":  # before the imports that would fail there
     raise SystemExit(not_on_windows("twist txconsul-gossip"))
 
 from txconsul.driver import Alarm
-from txconsul.gossip.addresses import BadAddress, address_of, format_address, parse
+from txconsul.gossip.addresses import BadAddress, address_of, parse
 from txconsul.gossip.pool import GossipPool, JoinFailed
 from txconsul.gossip.protocol import printable
 from txconsul.interfaces import INetwork
+from txconsul.language.host_port import join_address
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import global_reactor
 from txconsul.process import monotonic, stop_failed
@@ -178,7 +179,7 @@ class PoolService(Service):
         yield self._worker.close()
 
     def _on_opened(self) -> Deferred[None]:
-        _log.info("{name} is at {address}", name=printable(self.pool.name), address=format_address(*self.pool.address))
+        _log.info("{name} is at {address}", name=printable(self.pool.name), address=join_address(*self.pool.address))
         return self._join()
 
     def _on_open_failed(self, failure: Failure) -> None:
@@ -192,9 +193,9 @@ class PoolService(Service):
             try:
                 yield self.pool.join(host, port)
             except JoinFailed as error:
-                _log.warn("{peer} cannot be joined: {error}", peer=format_address(host, port), error=printable(error))
+                _log.warn("{peer} cannot be joined: {error}", peer=join_address(host, port), error=printable(error))
             else:
-                _log.info("joined by {address}", address=format_address(host, port))
+                _log.info("joined by {address}", address=join_address(host, port))
                 return
         if self._joins and self.running:
             self._retry.start(RETRY_SECONDS)
@@ -213,7 +214,7 @@ class PoolService(Service):
 
 
 def _describe_member(member: Member) -> str:
-    address = format_address(str(ip_address(member.addr)), member.port)
+    address = join_address(str(ip_address(member.addr)), member.port)
     return " ".join([printable(member.name), address, *[printable(f"{key}={member.tags[key]}") for key in member.tags]])
 
 

@@ -26,3 +26,13 @@ def split_address(address: str, default_port: int | None = None) -> tuple[str, i
     if not (port.isascii() and port.isdigit()) or int(port) > PORT_MAX:
         raise ValueError(f"address {address}: invalid port")
     return host, int(port)
+
+
+def join_address(host: object, port: object) -> str:
+    """
+    Format a host and a port as C{host:port}.
+
+    >>> join_address("fd00::1", 8301), join_address("web", 80)
+    ('[fd00::1]:8301', 'web:80')
+    """
+    return f"[{host}]:{port}" if ":" in str(host) else f"{host}:{port}"

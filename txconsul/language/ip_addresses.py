@@ -2,7 +2,20 @@
 
 from __future__ import annotations
 
-from ipaddress import IPv6Address
+from ipaddress import IPv4Address, IPv6Address, ip_address
+
+
+def parse_ip(text: str) -> IPv4Address | IPv6Address | None:
+    """Parse an IP address; None for any other text."""
+    try:
+        return ip_address(text)
+    except ValueError:
+        return None
+
+
+def unmapped(address: IPv4Address | IPv6Address) -> IPv4Address | IPv6Address:
+    """The IPv4 address that is mapped into an IPv6 address, as Go sees it. Any other is returned unchanged."""
+    return getattr(address, "ipv4_mapped", None) or address
 
 
 def canonical_address(host: str) -> str:

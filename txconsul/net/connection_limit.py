@@ -17,6 +17,8 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.net.factory_wrapper import FactoryWrapper
+
 #: File descriptors that are not for accepted connections: the log, snapshots, listeners, and outgoing connections.
 FILES_RESERVED = 128
 #: Seconds between two warnings about one limit.
@@ -81,7 +83,7 @@ class ConnectionLimit:
 
 
 @implementer(IProtocolFactory)
-class LimitedFactory:
+class LimitedFactory(FactoryWrapper):
     """
     A factory whose connections count for a limit.
 
@@ -89,15 +91,9 @@ class LimitedFactory:
     """
 
     def __init__(self, limit: ConnectionLimit, factory: IProtocolFactory) -> None:
+        super().__init__(factory)
         self.limit = limit
         self.is_counted_below = False
-        self._factory = factory
-
-    def doStart(self) -> None:
-        self._factory.doStart()
-
-    def doStop(self) -> None:
-        self._factory.doStop()
 
     def buildProtocol(self, addr: IAddress) -> IProtocol | None:
         if self.is_counted_below:  # not None: Twisted's WrappingFactory would take it for a protocol

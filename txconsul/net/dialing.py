@@ -23,6 +23,7 @@ from zope.interface import implementer
 
 from txconsul.errors import PeerMisbehaved, Unavailable
 from txconsul.interfaces import INetwork
+from txconsul.language.host_port import join_address
 from txconsul.net.dial_errors import dial_error
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.tls.certificates import ANONYMOUS, Identity
@@ -107,7 +108,7 @@ class DialTarget(NamedTuple):
         """The network and the address, as in Go's error messages."""
         if self.path:
             return f"unix {self.path}"
-        return f"tcp [{self.host}]:{self.port}" if ":" in self.host else f"tcp {self.host}:{self.port}"
+        return f"tcp {join_address(self.host, self.port)}"
 
     def description(self) -> str:
         """Twisted's endpoint string."""

@@ -74,7 +74,7 @@ class _Reader:
         self._elements = 0
 
     def record(self, record: type[R], raw: object, where: str) -> Steps[R]:
-        raw = _unwrap_block(raw)
+        raw = unwrap_block(raw)
         if raw is None:
             return record()
         if not isinstance(raw, dict):
@@ -134,7 +134,7 @@ class _Reader:
         if shape.kind is Kind.MAP:
             return (yield from self.map(field, shape.of, raw, where))
         expected = bytes if shape.kind is Kind.BYTES else shape.of
-        return self.scalar(field, expected, _unwrap_block(raw) if self._weak else raw, where)
+        return self.scalar(field, expected, unwrap_block(raw) if self._weak else raw, where)
 
     def count(self) -> Steps[None]:
         """Count an element, and end the step after enough of them."""
@@ -239,7 +239,7 @@ def _plain_number(value: float) -> str:
     return str(int(value)) if math.isfinite(value) and value == int(value) else format(value, "f").rstrip("0")
 
 
-def _unwrap_block(raw: object) -> object:
+def unwrap_block(raw: object) -> object:
     """Unwrap a list with one element: a block."""
     return raw[0] if isinstance(raw, list) and len(raw) == 1 else raw
 
@@ -257,7 +257,7 @@ def opaque(raw: object) -> object:
 
 def _unwrap_nested_blocks(raw: object) -> object:
     if isinstance(raw, dict):
-        return {key: _unwrap_nested_blocks(_unwrap_block(value)) for key, value in raw.items()}
+        return {key: _unwrap_nested_blocks(unwrap_block(value)) for key, value in raw.items()}
     if isinstance(raw, list):
         return [_unwrap_nested_blocks(element) for element in raw]
     return raw

@@ -13,6 +13,7 @@ from ipaddress import ip_address
 
 import msgspec
 
+from txconsul.language.host_port import join_address
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 
@@ -73,7 +74,7 @@ class ServerParts(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def address(self) -> str:
         """The address for RPC and Raft, C{host:port}."""
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return join_address(self.host, self.port)
 
 
 def server_of(member: Member) -> ServerParts | None:

@@ -13,6 +13,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from ipaddress import ip_address
 
+from txconsul.language.host_port import join_address
+from txconsul.language.ip_addresses import unmapped
 from txconsul.serf.lamport import LTIME_MAX
 from txconsul.serf.members import Member
 from txconsul.serf.outputs import EventKind, MemberEvent, UserEventReceived
@@ -198,9 +200,7 @@ class Snapshot:
 def _alive_line(name: str, address: Address) -> bytes:
     """The line of an alive member."""
     addr, port = address
-    host = ip_address(addr)
-    quoted = f"[{host}]" if host.version == 6 else str(host)
-    return b"%s%s %s:%d\n" % (_ALIVE, _encode(name), quoted.encode(), port)
+    return b"%s%s %s\n" % (_ALIVE, _encode(name), join_address(ip_address(addr), port).encode())
 
 
 def _can_be_written(member: Member) -> bool:
@@ -210,9 +210,7 @@ def _can_be_written(member: Member) -> bool:
 
 def _address(member: Member) -> Address:
     """A member's address. IPv4 mapped into IPv6 becomes IPv4, as in Go."""
-    host = ip_address(member.addr)
-    mapped = getattr(host, "ipv4_mapped", None)
-    return (mapped or host).packed, member.port
+    return unmapped(ip_address(member.addr)).packed, member.port
 
 
 def _read_address(text: bytes) -> Address | None:

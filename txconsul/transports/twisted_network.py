@@ -25,6 +25,7 @@ from zope.interface import implementer
 from txconsul.interfaces import INetwork
 from txconsul.net.datagrams import RECEIVE_BUFFER_BYTES
 from txconsul.net.dual_stack import strip_ipv4_mapping
+from txconsul.net.factory_wrapper import FactoryWrapper
 from txconsul.net.listeners import BACKLOG, open_listener
 from txconsul.net.reactor import DATAGRAM_BYTES_MAX, ReactorNetwork, parse_datagrams, parse_description
 from txconsul.system.sockets import set_datagram_buffers
@@ -94,16 +95,7 @@ def _unmap(address: IAddress) -> IAddress:
 
 
 @implementer(IProtocolFactory)
-class _UnmappingFactory:
-    def __init__(self, factory: IProtocolFactory) -> None:
-        self._factory = factory
-
-    def doStart(self) -> None:
-        self._factory.doStart()
-
-    def doStop(self) -> None:
-        self._factory.doStop()
-
+class _UnmappingFactory(FactoryWrapper):
     def buildProtocol(self, addr: IAddress) -> IProtocol | None:
         return self._factory.buildProtocol(_unmap(addr))
 

@@ -13,8 +13,9 @@ from zope.interface.verify import verifyObject
 from tests.agent.local_agent import NoNetwork, NoPrograms
 from tests.isolation import run_isolated
 from txconsul.agent.joining.discovery import Discovery, redact_entry
-from txconsul.agent.joining.provider_plugins import find_provider, names
+from txconsul.agent.joining.provider_plugins import find_provider
 from txconsul.interfaces import IAddressProvider
+from txconsul.plugins import ADDRESS_PROVIDERS
 
 
 class IsolatedTests(SynchronousTestCase):
@@ -31,7 +32,7 @@ class InstalledTests(TestCase):
     def test_plugins(self) -> None:
         """Both providers are found by their names."""
         for name in ("aws", "k8s"):
-            self.assertIn(name, names())
+            self.assertIn(name, ADDRESS_PROVIDERS.names())
             verifyObject(IAddressProvider, find_provider(name))
 
     async def test_missingLibrary(self) -> None:

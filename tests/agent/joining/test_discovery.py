@@ -21,8 +21,9 @@ from tests.agent.local_agent import NoNetwork, NoPrograms
 from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.joining import discovery
 from txconsul.agent.joining.discovery import CannotDiscover, Discovery, is_discovered, redact_entry
-from txconsul.agent.joining.provider_plugins import find_provider, names
+from txconsul.agent.joining.provider_plugins import find_provider
 from txconsul.interfaces import IAddressProvider
+from txconsul.plugins import ADDRESS_PROVIDERS
 
 DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "extending.md"
 
@@ -45,7 +46,7 @@ class ExampleTests(PeerCase):
         """The addresses of a page; an error for a missing one."""
         install(self)
         verifyObject(IAddressProvider, find_provider("inventory"))
-        self.assertIn("inventory", names())
+        self.assertIn("inventory", ADDRESS_PROVIDERS.names())
         host, _, port = (await self.listen(Factory.forProtocol(Page))).partition(":")
         find = Discovery(self.network, program_starter(reactor)).find
         entry = f"provider=inventory endpoint=tcp:{host}:{port} path="

@@ -34,11 +34,11 @@ from txconsul.endpoints.acl.token_preparation import fresh_token_id
 from txconsul.endpoints.acl.tokens import propose
 from txconsul.endpoints.mesh import ca
 from txconsul.errors import InvalidRequest, NoLeader, TxconsulError, Unavailable
-from txconsul.gossip.addresses import format_address
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.quote import quote
 from txconsul.language.go.time import pack_time
+from txconsul.language.host_port import join_address
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.objects import ACLNodeIdentity, ACLToken, ACLTokenBatchSetRequest
 from txconsul.records.catalog.requests import DCSpecificRequest
@@ -177,7 +177,7 @@ class AutoConfigServer:
         lan, configuration = self._pools.lan, self._configuration
         names = sorted({configuration.node_name, *(server.name for server in self._router.locals())})
         members = [member for member in map(lan.core.members.get, names) if member is not None]
-        joins = {"retry_join": [format_address(str(ip_address(member.addr)), member.port) for member in members]}
+        joins = {"retry_join": [join_address(str(ip_address(member.addr)), member.port) for member in members]}
         if lan.keyring is None:
             return joins
         return {

@@ -18,7 +18,7 @@ from zope.interface import implementer
 
 from txconsul.errors import CallLost, PeerMisbehaved
 from txconsul.interfaces import ICheck, INetwork
-from txconsul.language.host_port import split_address
+from txconsul.language.host_port import join_address, split_address
 from txconsul.net.dialing import LOOPBACK, CannotDial, DialTarget, TLSOptions, dial
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 
@@ -100,7 +100,7 @@ class UDPCheck(_PortCheck):
         host, port = split_address(self._address)
         lookup = self._network.resolve(host or LOOPBACK)
         address = await lookup.addTimeout(self._timeout, self._network.clock)
-        probe = _Probe(f"[{address}]:{port}" if ":" in address else f"{address}:{port}")
+        probe = _Probe(join_address(address, port))
         interface = r"\:\:" if ":" in address else "0.0.0.0"
         local_port = await self._network.datagrams(f"udp:0:interface={interface}", probe)
         try:

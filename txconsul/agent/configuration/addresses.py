@@ -6,13 +6,14 @@ Source: the address keys of Consul's "Agent configuration file reference".
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from collections.abc import Callable, Sequence
 
 import msgspec
 
 from txconsul.agent.configuration.host.network_interfaces import Interface
+from txconsul.language.host_port import join_address
+from txconsul.language.ip_addresses import parse_ip, unmapped
 
 #: An argument of a plugin's endpoint string that may be a secret.
 _SECRET_ARGUMENT = re.compile(r"(:\w*(?:pass|secret|token|key)\w*=)(?:[^:\\]|\\.)*", re.IGNORECASE)
@@ -52,7 +53,7 @@ class ListenAddress(msgspec.Struct, frozen=True):
             return ("haproxy:" if self.is_proxied else "") + _SECRET_ARGUMENT.sub(r"\1hidden", self.description)
         if self.path:
             return self.path
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return join_address(self.host, self.port)
 
     def endpoint(self, unix_mode: str = "") -> str:
         """
@@ -162,12 +163,5 @@ def parse_address(word: str) -> ListenAddress | None:
 
 def _normalize_ip(word: str) -> str | None:
     """The usual form of an IP address; None if it is not one, or has a zone."""
-    try:
-        address = ipaddress.ip_address("::" if word == "[::]" else word)
-    except ValueError:
-        return None
-    if isinstance(address, ipaddress.IPv6Address):
-        if address.scope_id is not None:
-            return None
-        address = address.ipv4_mapped or address
-    return str(address)
+    address = parse_ip("::" if word == "[::]" else word)
+    return None if address is None or "%" in word else str(unmapped(address))

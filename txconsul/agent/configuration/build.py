@@ -29,6 +29,7 @@ from txconsul.agent.configuration.setting_declaration import Section, Setting, s
 from txconsul.agent.configuration.sources import MergedSources
 from txconsul.agent.configuration.tls import build_tls
 from txconsul.language.go.quote import quote
+from txconsul.language.ip_addresses import parse_ip
 from txconsul.records.catalog.services import Locality
 
 #: The default port for gRPC with TLS, on servers only.
@@ -251,9 +252,7 @@ def _validate_connect(values: MergedValues) -> None:
     )
     for section, key in (("AutoEncrypt.IPSAN", "auto_encrypt.ip_san"), ("auto_config.ip_sans", "auto_config.ip_sans")):
         for text in values.strings(key):
-            try:
-                ipaddress.ip_address(text)
-            except ValueError:
+            if parse_ip(text) is None:
                 values.warnings.append(f"Cannot parse ip {quote(text)} from {section}")
 
 

@@ -25,7 +25,7 @@ from txconsul.agent.configuration.value_types import (
     ValueKind,
 )
 from txconsul.errors import ConfigurationError
-from txconsul.records.weak_decode import brief, opaque
+from txconsul.records.weak_decode import brief, opaque, unwrap_block
 
 _INTEGER_RANGES = {
     "int": (-(2**63), 2**63 - 1),
@@ -84,7 +84,7 @@ class _Decoder:
         return _OMIT
 
     def decode_block(self, block: BlockKind, raw: object, name: str) -> object:
-        raw = _unwrap_single(raw)
+        raw = unwrap_block(raw)
         if raw is None:
             return _OMIT
         if not isinstance(raw, dict):
@@ -121,14 +121,14 @@ class _Decoder:
 
     def decode_value(self, kind: ValueKind, raw: object, name: str) -> object:
         if isinstance(kind, Scalar):
-            return self._decode_scalar(kind, _unwrap_single(raw), name)
+            return self._decode_scalar(kind, unwrap_block(raw), name)
         if isinstance(kind, BlockKind):
             return self.decode_block(kind, raw, name)
         if isinstance(kind, (Strings, BlockList, Opaques)):
             return self._decode_list(kind, raw, name)
         if isinstance(kind, BlockMap) and isinstance(raw, list) and all(isinstance(item, dict) for item in raw):
             raw = [{label: block for item in raw for label, block in item.items()}]  # several blocks with labels
-        raw = _unwrap_single(raw)
+        raw = unwrap_block(raw)
         if raw is None:
             return _OMIT
         if not isinstance(raw, dict):
@@ -200,8 +200,3 @@ class _Decoder:
             return self._integer_type
         names = {str: "string", float: "float64", list: "slice", dict: "map"}
         return next(name for type_, name in names.items() if isinstance(value, type_))
-
-
-def _unwrap_single(raw: object) -> object:
-    """The element of a list with one element; other values as they are."""
-    return raw[0] if isinstance(raw, list) and len(raw) == 1 else raw

@@ -18,6 +18,7 @@ from zope.interface import implementer
 from txconsul.agent.joining.provider_plugins import in_thread
 from txconsul.interfaces import IAddressProvider, INetwork
 from txconsul.language.go.strconv import parse_bool
+from txconsul.language.host_port import join_address
 
 if TYPE_CHECKING:
     from kubernetes.client import ApiException, Configuration
@@ -145,7 +146,7 @@ def addresses_of(pods: Iterable[Mapping[str, Any]], host_network: bool) -> list[
             port = _find_port(pod, port_name, host_network)
             if port is None:
                 continue
-            address = f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+            address = join_address(address, port)
         addresses.append(address)
     return addresses
 

@@ -21,11 +21,6 @@ def find_provider(name: str, given: Iterable[object] = ()) -> IAddressProvider |
     return ADDRESS_PROVIDERS.including(given).find(name)
 
 
-def names() -> list[str]:
-    """Return the names of all installed providers, sorted."""
-    return ADDRESS_PROVIDERS.names()
-
-
 def in_thread(network: INetwork, work: Callable[[], list[str]]) -> Deferred[list[str]]:
     """Do blocking work in a thread of its own. The process can end without waiting for it."""
     thread = DiskThread(network.clock, "discovery")

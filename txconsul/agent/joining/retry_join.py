@@ -20,12 +20,12 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.joining.discovery import CannotDiscover, is_discovered, redact_entry
-from txconsul.agent.joining.provider_plugins import names
 from txconsul.agent.timers import cancel
 from txconsul.backoff import Backoff
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.metrics.jobs import Job
+from txconsul.plugins import ADDRESS_PROVIDERS
 
 #: The pause after the first failed attempt. It doubles each time, up to C{retry_interval}. So agents that start
 #: together find each other soon.
@@ -129,7 +129,7 @@ class RetryJoin(Service):
             pool=settings.pool,
             addresses=", ".join(redact_entry(address) for address in settings.addresses),
             # Plugins are loaded only if this message is shown.
-            providers=lambda: "".join(f", provider={name}" for name in names()),
+            providers=lambda: "".join(f", provider={name}" for name in ADDRESS_PROVIDERS.names()),
         )
         retries = 0
         backoff = Backoff(settings.interval if settings.retries_max else FIRST_PAUSE_SECONDS, settings.interval)

@@ -21,8 +21,9 @@ from txconsul.agent.pools.join_addresses import resolve
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.errors import TxconsulError
-from txconsul.gossip.addresses import format_address, parse
+from txconsul.gossip.addresses import parse
 from txconsul.interfaces import INetwork
+from txconsul.language.host_port import join_address
 
 _log = Logger("txconsul.agent.joining")
 
@@ -85,7 +86,7 @@ async def resolve_entries(
             for text in await find(entry) if is_discovered(entry) else [entry]:
                 host = text if keep_ports else parse(text, 0).host
                 for address, port in await resolve(network, host, configuration.ports.server):
-                    addresses[format_address(address, port)] = None
+                    addresses[join_address(address, port)] = None
         except TxconsulError as error:
             _log.warn(
                 "Cannot find the servers of an entry entry={entry}: {error}", entry=redact_entry(entry), error=error

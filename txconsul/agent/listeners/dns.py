@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 import socket
 
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
@@ -13,6 +12,7 @@ from txconsul.dns.server import DNSServer
 from txconsul.dns.settings import DNSSettings
 from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
+from txconsul.language.ip_addresses import parse_ip
 from txconsul.metrics.metrics import Metrics
 from txconsul.sized_cache import Budget
 
@@ -35,10 +35,8 @@ def recursor_address(address: str) -> tuple[str, int]:
         host, _, port = address.partition(":")
     if not (port.isascii() and port.isdigit() and 0 < int(port) < 65536):
         raise ValueError(f"invalid recursor address: {address}")
-    try:
-        return str(ipaddress.ip_address(host)), int(port)
-    except ValueError:
-        pass
+    if ip := parse_ip(host):
+        return str(ip), int(port)
     try:
         addresses = socket.getaddrinfo(host, int(port), type=socket.SOCK_DGRAM)
     except OSError as error:

@@ -20,7 +20,9 @@ from twisted.internet.protocol import connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.language.ip_addresses import unmapped
 from txconsul.net.dual_stack import strip_ipv4_mapping
+from txconsul.net.factory_wrapper import FactoryWrapper
 from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.remote_address import host_of
 from txconsul.net.throttled_log import ThrottledLog
@@ -108,8 +110,7 @@ def _parse_binary(data: bytes) -> ProxyProtocolHeader | None:
 
 def _tcp_address(host: str | bytes, port: int) -> IAddress:
     """The address in its usual form, so that one client has one name."""
-    address = ip_address(host)
-    text = str(getattr(address, "ipv4_mapped", None) or address)
+    text = str(unmapped(ip_address(host)))
     return IPv6Address("TCP", text, port) if ":" in text else IPv4Address("TCP", text, port)
 
 
@@ -153,16 +154,10 @@ class ProxyHeaders:
 
 
 @implementer(IProtocolFactory)
-class _ProxiedFactory:
+class _ProxiedFactory(FactoryWrapper):
     def __init__(self, headers: ProxyHeaders, factory: IProtocolFactory) -> None:
+        super().__init__(factory)
         self._headers = headers
-        self._factory = factory
-
-    def doStart(self) -> None:
-        self._factory.doStart()
-
-    def doStop(self) -> None:
-        self._factory.doStop()
 
     def buildProtocol(self, addr: IAddress) -> IProtocol | None:
         if not self._headers.is_trusted(addr):

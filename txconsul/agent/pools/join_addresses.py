@@ -14,8 +14,9 @@ from twisted.logger import Logger
 
 from txconsul.agent.pools.dns_over_tcp import Nameserver, resolve_over_tcp
 from txconsul.errors import TxconsulError, Unavailable, several
-from txconsul.gossip.addresses import BadAddress, address_of, format_address, parse
+from txconsul.gossip.addresses import BadAddress, address_of, parse
 from txconsul.interfaces import INetwork
+from txconsul.language.host_port import join_address
 
 _log = Logger("txconsul.agent.joining")
 
@@ -82,7 +83,7 @@ async def join_all(
             try:
                 await join(host, port)
             except Exception as error:  # for any error, the other addresses are still tried
-                problems.append(f"Failed to join {format_address(host, port)}: {error}")
+                problems.append(f"Failed to join {join_address(host, port)}: {error}")
                 _log.info("{problem}", problem=problems[-1])
             else:
                 joined += 1

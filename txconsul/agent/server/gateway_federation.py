@@ -22,9 +22,10 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.timers import ReportingMultiService, cancel, in_background
 from txconsul.errors import Unavailable
-from txconsul.gossip.addresses import BadAddress, format_address, parse
+from txconsul.gossip.addresses import BadAddress, parse
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
+from txconsul.language.host_port import join_address
 from txconsul.metrics.jobs import Job
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.nodes import CheckServiceNode
@@ -122,7 +123,7 @@ class GatewayFederation(ReportingMultiService):
         self._lookup_jobs[entry].succeeded()
         if addresses and addresses != self._configured.get(entry):
             self._configured[entry] = addresses
-            found = " ".join(format_address(*address) for address in addresses)
+            found = " ".join(join_address(*address) for address in addresses)
             self._log.info("Mesh gateways of the primary datacenter: {found}", found=found)
 
     # ---- start and stop ----

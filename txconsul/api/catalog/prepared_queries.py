@@ -7,7 +7,6 @@ Source: Consul's documentation of the prepared query HTTP API.
 from __future__ import annotations
 
 from functools import partial
-from ipaddress import ip_address
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -43,6 +42,7 @@ from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.duration import SECOND
 from txconsul.language.go.strconv import atoi, parse_bool
+from txconsul.language.ip_addresses import parse_ip
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.prepared_queries import (
     PreparedQuery,
@@ -148,11 +148,8 @@ def _translate_not_found(failure: Failure) -> Failure:
 def _client_address(request: Request) -> str:
     """The client's address, as the first proxy has seen it; empty if it is unknown."""
     forwarded = request.header(b"x-forwarded-for")
-    if forwarded:
-        try:
-            return str(ip_address(forwarded.decode("latin-1").partition(",")[0].strip()))
-        except ValueError:
-            pass
+    if forwarded and (address := parse_ip(forwarded.decode("latin-1").partition(",")[0].strip())):
+        return str(address)
     return request.client.rpartition(":")[0].strip("[]")
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 from collections.abc import Mapping
 from typing import NamedTuple
 
@@ -14,6 +13,8 @@ from txconsul.cli.tables import table
 from txconsul.codec.apipath import api_path
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import BOOL, STRING, Flag
+from txconsul.language.host_port import join_address
+from txconsul.language.ip_addresses import parse_ip
 
 _ALL_SEGMENTS = "_all"
 _ANY = ".*"
@@ -127,11 +128,8 @@ def _table_row(member: _Member, detailed: bool) -> list[str]:
 
 
 def _address(member: Mapping[str, object]) -> str:
-    try:
-        host = str(ipaddress.ip_address(str(member.get("Addr", ""))))
-    except ValueError:
-        host = ""  # as Go shows an invalid address
-    return f"{f'[{host}]' if ':' in host else host}:{member.get('Port', 0)}"
+    host = parse_ip(str(member.get("Addr", ""))) or ""  # as Go shows an invalid address
+    return join_address(host, member.get("Port", 0))
 
 
 @command(Flag("wan", BOOL, "Join the WAN pool: the servers of all datacenters."), *CLIENT_FLAGS, PARTITION_FLAG)

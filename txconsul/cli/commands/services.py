@@ -7,7 +7,6 @@ one: C{10.0.0.1.7} and C{1..2} are typing errors.
 
 from __future__ import annotations
 
-import ipaddress
 from typing import TYPE_CHECKING
 
 from txconsul.cli.command_call import Call, Failed, command, failing
@@ -16,6 +15,7 @@ from txconsul.cli.http_flags import HTTP_WRITE_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import INT, KEY_VALUES, LIST, STRING, Flag
 from txconsul.language.go.strconv import atoi
+from txconsul.language.ip_addresses import parse_ip
 
 if TYPE_CHECKING:
     from txconsul.records.catalog.services import ServiceDefinition
@@ -72,21 +72,13 @@ def check_address(address: str, *, port_allowed: bool = False) -> None:
         host, port = split_host_port(address)
     except ValueError:
         host, port = address, ""
-    if not _is_ip(host):
+    if "%" in host or not parse_ip(host):
         if _looks_like_ip(host):
             raise ValueError(f"malformed IP address: {host}")
         if not host.strip():
             raise ValueError("address cannot be empty")
     if port and not port_allowed:
         raise ValueError("address should not contain port")
-
-
-def _is_ip(text: str) -> bool:
-    try:
-        ipaddress.ip_address(text)
-    except ValueError:
-        return False
-    return "%" not in text
 
 
 def _looks_like_ip(text: str) -> bool:

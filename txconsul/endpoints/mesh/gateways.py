@@ -6,7 +6,6 @@ Source: Consul's documentation of transparent proxy, of gateways, and of the cat
 
 from __future__ import annotations
 
-from ipaddress import IPv6Address, ip_address
 from typing import TYPE_CHECKING
 
 from txconsul.caching.entry import CachedType
@@ -14,6 +13,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import NoCommit, Rows, read, write
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.errors import InvalidRequest
+from txconsul.language.ip_addresses import parse_ip, unmapped
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.command import Command
@@ -142,10 +142,7 @@ def assign_manual_service_vips(
 
 def _validate_ipv4(string: str) -> None:
     """@raise InvalidRequest: this is no IPv4 address."""
-    try:
-        address = None if "%" in string else ip_address(string)
-    except ValueError:
-        address = None
-    if address is None or (isinstance(address, IPv6Address) and address.ipv4_mapped is None):
+    address = None if "%" in string else parse_ip(string)
+    if address is None or unmapped(address).version != 4:
         description = "<nil>" if address is None else str(address)
         raise InvalidRequest(f'"{description}" is not a valid IPv4 address')

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from ipaddress import IPv6Address, ip_address
 
 from txconsul.errors import InvalidRequest, several
 from txconsul.language.go.quote import quote
-from txconsul.language.host_port import PORT_MAX
+from txconsul.language.host_port import PORT_MAX, join_address
+from txconsul.language.ip_addresses import parse_ip, unmapped
 from txconsul.records.catalog.services import ExposePath, NodeService, Upstream
 
 #: The kinds of gateways. The last two have their ports in config entries, and need none in the registration.
@@ -60,11 +60,8 @@ def check_tagged_addresses(service: NodeService) -> None:
 
 def _version_of(string: str) -> int:
     """The IP version of an address, 4 or 6; 0 if it is no IP address. An IPv4-mapped IPv6 address is 4."""
-    try:
-        address = ip_address(string)
-    except ValueError:
-        return 0
-    return 4 if isinstance(address, IPv6Address) and address.ipv4_mapped is not None else address.version
+    address = parse_ip(string)
+    return 0 if address is None else unmapped(address).version
 
 
 def service_problem(service: NodeService, complete: bool = True) -> str:
@@ -216,7 +213,7 @@ def _bind_address(upstream: Upstream) -> str:
     if not upstream.local_bind_port and not upstream.local_bind_address and upstream.local_bind_socket_path:
         return upstream.local_bind_socket_path
     host = upstream.local_bind_address or "127.0.0.1"
-    return f"[{host}]:{upstream.local_bind_port}" if ":" in host else f"{host}:{upstream.local_bind_port}"
+    return join_address(host, upstream.local_bind_port)
 
 
 def _problems_of_paths(paths: Iterable[ExposePath]) -> Iterator[str]:

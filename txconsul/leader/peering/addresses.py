@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from txconsul.errors import InvalidRequest
+from txconsul.language.host_port import join_address
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.config_entry.base import as_kind
 from txconsul.records.config_entry.mesh import MeshConfigEntry
@@ -74,7 +75,7 @@ def _server_addresses(store: Store) -> list[str]:
         meta = node.service_meta or {}
         port = meta.get("grpc_tls_port") or meta.get("grpc_port")
         if port:
-            addresses.append(_join((node.tagged_addresses or {}).get("wan") or node.address, port))
+            addresses.append(join_address((node.tagged_addresses or {}).get("wan") or node.address, port))
     return addresses
 
 
@@ -85,13 +86,9 @@ def _gateway_address(gateway: CheckServiceNode, *, wan: bool) -> str:
     tagged = (registration.tagged_addresses or {}).get("wan") if wan else None
     node_address = (wan and (node.tagged_addresses or {}).get("wan")) or node.address
     if tagged is None:
-        return _join(registration.address or node_address, registration.port)
-    return _join(tagged.address or node_address, tagged.port or registration.port)
+        return join_address(registration.address or node_address, registration.port)
+    return join_address(tagged.address or node_address, tagged.port or registration.port)
 
 
 def _is_critical(gateway: CheckServiceNode) -> bool:
     return any(check.status == CRITICAL for check in gateway.checks or ())
-
-
-def _join(host: str, port: int | str) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -10,11 +10,12 @@ import re
 from base64 import b64encode
 from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
-from ipaddress import IPv4Address, IPv6Address, ip_address
+from ipaddress import IPv4Address, IPv6Address
 from typing import Literal
 from urllib.parse import SplitResult, unquote_to_bytes
 
-from txconsul.language.host_port import split_address
+from txconsul.language.host_port import join_address, split_address
+from txconsul.language.ip_addresses import parse_ip
 from txconsul.net.http.errors import TransportFailed
 from txconsul.net.http.proxy_settings import PORTS
 from txconsul.net.http.response_reader import ResponseReader
@@ -62,7 +63,7 @@ class TunnelProxy:
         return cls("http", host, port, user, unquote_to_bytes(url.password or ""))
 
     def __str__(self) -> str:
-        return f"{self.scheme}://{_join(self.host, self.port)}"
+        return f"{self.scheme}://{join_address(self.host, self.port)}"
 
 
 class TunnelRefused(Exception):
@@ -129,18 +130,11 @@ def _parse_host(host: str) -> _Host:
     name = host.encode("idna").decode()
     if not re.fullmatch(rf"[\w.-]{{1,{SOCKS_FIELD_BYTES_MAX}}}", name):
         raise ValueError(host)
-    try:
-        return ip_address(name)
-    except ValueError:
-        return name
-
-
-def _join(host: _Host, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in str(host) else f"{host}:{port}"
+    return parse_ip(name) or name
 
 
 def _http_handshake(proxy: TunnelProxy, host: _Host, port: int, send: Callable[[bytes], object]) -> _Handshake:
-    authority = _join(host, port)
+    authority = join_address(host, port)
     lines = [f"CONNECT {authority} HTTP/1.1", f"Host: {authority}"]
     if proxy.user is not None:
         lines.append(f"Proxy-Authorization: Basic {b64encode(proxy.user + b':' + proxy.password).decode()}")

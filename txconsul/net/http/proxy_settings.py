@@ -11,10 +11,11 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections.abc import Mapping
-from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
+from ipaddress import ip_network
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from txconsul.language.host_port import split_address
+from txconsul.language.ip_addresses import parse_ip
 
 PORTS = {"http": 80, "https": 443}
 #: Means every host in C{NO_PROXY}.
@@ -51,20 +52,13 @@ def _environment_value(environment: Mapping[str, str], name: str) -> str:
     return environment.get(name) or environment.get(name.lower()) or ""
 
 
-def _parse_ip(text: str) -> IPv4Address | IPv6Address | None:
-    try:
-        return ip_address(text)
-    except ValueError:
-        return None
-
-
 def _is_loopback(host: str) -> bool:
-    address = _parse_ip(host)
+    address = parse_ip(host)
     return host == "localhost" or (address is not None and address.is_loopback)
 
 
 def _is_excepted(host: str, port: str, exceptions: str) -> bool:
-    address = _parse_ip(host)
+    address = parse_ip(host)
     for text in (entry.strip().lower() for entry in exceptions.split(",")):
         if text == EVERY:
             return True
@@ -81,7 +75,7 @@ def _is_excepted(host: str, port: str, exceptions: str) -> bool:
             continue
         if not name or (exception_port and str(exception_port) != port):
             continue
-        exception_address = _parse_ip(name)
+        exception_address = parse_ip(name)
         if exception_address is not None:
             if exception_address == address:
                 return True

@@ -7,6 +7,7 @@ import sys
 from typing import TYPE_CHECKING
 from urllib.parse import SplitResult
 
+from txconsul.language.host_port import join_address
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
 from txconsul.net.os_errors import system_error
@@ -118,7 +119,7 @@ def _dial_tcp(settings: ClientSettings) -> socket.socket:
             connection.connect(address)
         except OSError as error:
             connection.close()
-            name = _go_address(address)
+            name = join_address(*address[:2])
             reason = "i/o timeout" if isinstance(error, TimeoutError) else f"connect: {system_error(error)}"
             failure = failure or f"dial tcp {name}: {reason}"
             continue
@@ -153,11 +154,6 @@ def _host_and_port(settings: ClientSettings) -> tuple[str, int]:
     return host or "localhost", int(port)
 
 
-def _go_address(address: tuple[object, ...]) -> str:
-    host, port = str(address[0]), address[1]
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-
 def endpoints(connection: socket.socket) -> str:
     """Both addresses of a connection, as in Go's errors."""
     try:
@@ -165,5 +161,5 @@ def endpoints(connection: socket.socket) -> str:
     except OSError:
         return ""
     if isinstance(remote, tuple):
-        return f"tcp {_go_address(local)}->{_go_address(remote)}"
+        return f"tcp {join_address(*local[:2])}->{join_address(*remote[:2])}"
     return f"unix {remote if isinstance(remote, str) else ''}".rstrip()

@@ -34,6 +34,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.net.factory_wrapper import FactoryWrapper
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.stream import Stream
 from txconsul.net.tls.handshakes import HandshakeQueue
@@ -365,22 +366,16 @@ class TLSTransport:
 
 
 @implementer(IProtocolFactory)
-class TLSFactory:
+class TLSFactory(FactoryWrapper):
     """Puts the protocols of another factory inside TLS; see L{TLSTransport} for the parameters."""
 
     def __init__(
         self, creator: Creator, factory: IProtocolFactory, *, is_client: bool, handshakes: HandshakeQueue | None = None
     ) -> None:
+        super().__init__(factory)
         self._creator = creator
-        self._factory = factory
         self._is_client = is_client
         self._handshakes = handshakes
-
-    def doStart(self) -> None:
-        self._factory.doStart()
-
-    def doStop(self) -> None:
-        self._factory.doStop()
 
     def buildProtocol(self, addr: IAddress | None) -> TLSTransport | None:
         protocol = self._factory.buildProtocol(addr)  # type: ignore[arg-type]

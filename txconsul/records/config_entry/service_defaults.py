@@ -6,7 +6,6 @@ Source: Consul's documentation of service defaults; Consul's type ServiceConfigE
 
 from __future__ import annotations
 
-import ipaddress
 from typing import Annotated, ClassVar
 
 import msgspec
@@ -14,6 +13,7 @@ from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest, several
 from txconsul.language.host_port import PORT_MAX
+from txconsul.language.ip_addresses import parse_ip
 from txconsul.records.base import DURATION_INPUT, OMIT_JSON, UINT, Duration, Record, Uint
 from txconsul.records.catalog.services import EnvoyExtension, ExposeConfig, MeshGatewayConfig, TransparentProxyConfig
 from txconsul.records.config_entry.base import ConfigEntry, check_meta, refuse
@@ -212,9 +212,7 @@ def _destination_problems(destination: DestinationConfig) -> list[str]:
 
 
 def _is_reachable(address: str) -> bool:
-    try:
-        ipaddress.ip_address(address)
-    except ValueError:
+    if parse_ip(address) is None:
         name = address.removesuffix(".")
         labels = name.encode("utf-8", "surrogateescape").split(b".")
         fits = all(0 < len(label) <= _LABEL_BYTES_MAX for label in labels) and len(name) < _NAME_BYTES_MAX

@@ -261,7 +261,7 @@ class KVStore:
             return None
         else:
             acquired = existing.lock_index + 1
-        return self.set(index, _with_lock(entry, acquired, holder), update_session=True)
+        return self.set(index, replace(entry, lock_index=acquired, session=holder), update_session=True)
 
     def unlock(self, index: int, entry: DirEntry) -> DirEntry | None:
         """
@@ -275,7 +275,7 @@ class KVStore:
         existing = self._find(entry.key)
         if existing is None or existing.session != entry.session:
             return None
-        return self.set(index, _with_lock(entry, existing.lock_index, ""), update_session=True)
+        return self.set(index, replace(entry, lock_index=existing.lock_index, session=""), update_session=True)
 
     def release(self, index: int, keys: Keys) -> None:
         """Release locked keys, for any session. One session may hold thousands, so this avoids L{set}."""
@@ -337,16 +337,3 @@ class KVStore:
                 if (stones.get(key) or up_to + 1) <= up_to:  # unless it was deleted again in the meantime
                     stones.drop(key)
             yield
-
-
-def _with_lock(entry: DirEntry, lock_index: int, session: str) -> DirEntry:
-    return DirEntry(
-        create_index=entry.create_index,
-        flags=entry.flags,
-        key=entry.key,
-        lock_index=lock_index,
-        modify_index=entry.modify_index,
-        session=session,
-        value=entry.value,
-        expires_at=entry.expires_at,
-    )

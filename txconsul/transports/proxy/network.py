@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from ipaddress import IPv4Network, IPv6Network, ip_address
+from ipaddress import IPv4Network, IPv6Network
 from typing import NoReturn
 
 from twisted.internet.defer import Deferred, fail, maybeDeferred
@@ -14,6 +14,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
+from txconsul.language.ip_addresses import parse_ip
 from txconsul.net.connecting import CONNECT_SECONDS
 from txconsul.net.dialing import DialTarget
 from txconsul.net.http.proxy_handshake import TunnelProxy
@@ -101,10 +102,8 @@ class ProxiedNetwork:
         return opening.addErrback(self._log_proxy_error, target)
 
     def _is_direct(self, host: str) -> bool:
-        try:
-            return any(ip_address(host) in network for network in self._direct)
-        except ValueError:  # a name
-            return False
+        address = parse_ip(host)
+        return address is not None and any(address in network for network in self._direct)
 
     def _raise_timeout(self, result: object, seconds: float) -> NoReturn:
         raise ProxyError(self._proxy, f"no tunnel within {seconds:g} s")

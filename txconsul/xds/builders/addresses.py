@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import re
 from functools import partial
-from ipaddress import ip_address
 
+from txconsul.language.ip_addresses import parse_ip
 from txconsul.records.catalog.services import Upstream
 from txconsul.xds.envoy_protobuf import Message
 from txconsul.xds.errors import BadSetting, parsed
@@ -32,11 +32,7 @@ def is_ip(host: str) -> bool:
     """Whether this is an IP address, not a host name."""
     if ":" not in host:
         return _IPV4.fullmatch(host) is not None  # much faster than ip_address
-    try:
-        ip_address(host)
-    except ValueError:
-        return False
-    return True
+    return parse_ip(host) is not None
 
 
 def upstream_address(upstream: Upstream) -> Message:

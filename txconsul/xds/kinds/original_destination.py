@@ -7,9 +7,9 @@ Source: Consul's documentation of transparent proxy and of permissive mTLS; Envo
 from __future__ import annotations
 
 from collections.abc import Iterable
-from ipaddress import IPv6Address
 
 from txconsul.language.host_port import PORT_MAX
+from txconsul.language.ip_addresses import canonical_address
 from txconsul.records.catalog.services import ConnectProxyConfig
 from txconsul.xds.builders.addresses import is_ip
 from txconsul.xds.builders.filters import envoy_filter, tcp_proxy
@@ -32,12 +32,7 @@ TO_ORIGINAL_DESTINATION: Message = {"type": "ORIGINAL_DST", "lb_policy": "CLUSTE
 
 def canonical_ip(text: str) -> str:
     """An IP address in one spelling, since Envoy rejects a listener that has it twice. Empty for anything else."""
-    if "%" in text or not is_ip(text):
-        return ""
-    if ":" not in text:
-        return text
-    address = IPv6Address(text)
-    return str(address.ipv4_mapped or address)
+    return canonical_address(text) if "%" not in text and is_ip(text) else ""
 
 
 def prefix_ranges(addresses: Iterable[str]) -> list[Message]:

@@ -5,7 +5,6 @@ Source: Consul's "Agent configuration file reference".
 """
 
 from collections.abc import Mapping
-from ipaddress import ip_address
 from typing import Any
 
 from txconsul.agent.configuration.merged_values import MergedValues
@@ -20,6 +19,7 @@ from txconsul.agent.configuration.setting_declaration import (
     section,
     setting,
 )
+from txconsul.language.ip_addresses import parse_ip
 from txconsul.storage.defaults import SEGMENT_BYTES
 
 _MIB = 1024 * 1024
@@ -285,13 +285,4 @@ class AutoEncrypt(Section, frozen=True, kw_only=True):
 
 def valid_addresses(texts: tuple[str, ...]) -> tuple[str, ...]:
     """The strings that are IP addresses."""
-    return tuple([text for text in texts if _is_address(text)])
-
-
-def _is_address(text: str) -> bool:
-    """Whether a string is an IP address."""
-    try:
-        ip_address(text)
-    except ValueError:
-        return False
-    return True
+    return tuple([text for text in texts if parse_ip(text)])

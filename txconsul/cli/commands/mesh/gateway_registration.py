@@ -8,7 +8,7 @@ from txconsul.cli.command_call import Call, Failed, failing
 from txconsul.cli.commands.mesh.sidecar_registration import only_registration
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import BOOL, KEY_VALUES, STRING, Flag
-from txconsul.language.host_port import split_address
+from txconsul.language.host_port import join_address, split_address
 
 #: The values of -gateway, with the kinds of their registrations.
 GATEWAYS = {name: f"{name}-gateway" for name in ("api", "ingress", "mesh", "terminating")}
@@ -113,7 +113,7 @@ def _register(call: Call, kind: str, id: str) -> str:
     host, port = flag_addresses["lan"]
     check = {
         "Name": f"{kind} listening",
-        "TCP": f"[{host}]:{port}" if ":" in host else f"{host or _THIS_HOST}:{port}",
+        "TCP": join_address(host or _THIS_HOST, port),
         "Interval": "10s",
         "DeregisterCriticalServiceAfter": call.flags["deregister-after-critical"],
     }

@@ -5,11 +5,11 @@ from __future__ import annotations
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from ipaddress import ip_address
 
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.language.go.flags import STRING, Flag
 from txconsul.language.host_port import PORT_MAX, split_address
+from txconsul.language.ip_addresses import parse_ip
 
 #: Seconds to wait for a connection.
 _DIAL_SECONDS = 5.0
@@ -54,10 +54,7 @@ def _host_of(address: str) -> str:
     if address.startswith("unix://"):
         raise ValueError("a Unix socket has no ports")
     address = address.rpartition("://")[2].partition("/")[0]
-    try:
-        return str(ip_address(address))
-    except ValueError:
-        return split_address(address, 0)[0]
+    return str(parse_ip(address) or split_address(address, 0)[0])
 
 
 def _parse_port(text: str) -> int:
