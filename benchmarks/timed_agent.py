@@ -102,7 +102,7 @@ class TimedPoller:
 
 
 def main(path: str, *flags: str) -> None:
-    from txconsul.process import install_agent_reactor
+    from txconsul.system.reactors import install_agent_reactor
 
     install_agent_reactor()
     from twisted.internet import reactor

@@ -283,6 +283,11 @@ class LayerTests(SynchronousTestCase):
         renewing = {package(module) for module, path in modules().items() if '"/v1/session/renew"' in path.read_text()}
         self.assertEqual(renewing & {"cli", "client"}, {"client"})
 
+    def test_oneWayToJoinAddresses(self) -> None:
+        """L{join_address} puts an IPv6 host in brackets before its port. Accepting a connection saves that call."""
+        joining = {module for module, path in modules().items() if "}]:{" in path.read_text()}
+        self.assertEqual(joining, {"txconsul.language.host_port", "txconsul.net.remote_address"})
+
     def test_noShapelessNames(self) -> None:
         """No module has a name that fits everything."""
         shapeless = ("util", "common", "misc", "helper", "manager", "handler")

@@ -8,7 +8,8 @@ that clients get.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 
 def several(problems: Sequence[str]) -> str:
@@ -327,3 +328,12 @@ class GapInLog(ValueError):
 def not_on_windows(what: str) -> str:
     """The message for an agent, or another part that needs the calls of POSIX, on Windows."""
     return f"{what} does not run on Windows: it needs Linux, macOS or WSL."
+
+
+@contextmanager
+def invalid_as(prefix: str) -> Iterator[None]:
+    """Put C{prefix} and a colon before the text of an L{InvalidRequest} that the block raises."""
+    try:
+        yield
+    except InvalidRequest as error:
+        raise InvalidRequest(f"{prefix}: {error}") from None

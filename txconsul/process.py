@@ -21,7 +21,6 @@ from twisted.internet.interfaces import IReactorCore, IReactorTime
 from txconsul.children import set_child_file_limit
 from txconsul.errors import TxconsulError
 from txconsul.net.interfaces import IReactor
-from txconsul.system import reactors
 from txconsul.system.processes import best_file_limit, file_limit, set_file_limit
 
 T = TypeVar("T")
@@ -63,11 +62,6 @@ def notify(state: str, environment: Mapping[str, str] = os.environ) -> bool:
     except OSError:
         return False
     return True
-
-
-def install_agent_reactor() -> None:
-    """Install the reactor of C{txconsul agent}, unless there is one already."""
-    reactors.install_agent_reactor()
 
 
 def monotonic(reactor: IReactorTime) -> None:

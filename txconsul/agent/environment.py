@@ -18,10 +18,9 @@ from uuid import UUID
 
 from txconsul.agent.garbage_collector import GarbageCollector, configure_collector
 from txconsul.agent.pools.dns_over_tcp import Nameserver, system_nameserver
+from txconsul.language.duration import SECOND
 from txconsul.process import notify, raise_file_limit
 from txconsul.system.processes import usable_file_limit
-
-_NANOSECONDS = 1_000_000_000
 
 
 @dataclass(frozen=True)
@@ -56,7 +55,7 @@ class Environment:
 
     def now_utc(self) -> float:
         """The time of day, in seconds since 1970."""
-        return self.wall_ns() / _NANOSECONDS
+        return self.wall_ns() / SECOND
 
     def fork_random(self) -> Random:
         """A random generator for one part, not affected by other parts. Not for secrets."""

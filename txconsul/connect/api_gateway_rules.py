@@ -26,6 +26,7 @@ from txconsul.records.config_entry.router import (
     ServiceRouteHTTPMatchQueryParam,
     ServiceRouteMatch,
 )
+from txconsul.records.copying import FieldsOf, copier
 
 #: The match of a rule without matches.
 ANY_REQUEST = HTTPMatch(path=HTTPPathMatch(match="prefix", value="/"))
@@ -86,19 +87,15 @@ def _value(condition: HTTPHeaderMatch | HTTPPathMatch, kind: str) -> str:
     return condition.value if condition.match == kind else ""
 
 
+_destination = copier(ServiceRouteDestination, FieldsOf(TimeoutFilter), FieldsOf(RetryFilter), given="prefix_rewrite")
+
+
 def router_destination(rule: HTTPFilters, service: HTTPFilters) -> ServiceRouteDestination:
     """The rewrite, timeouts and retries for a service of a rule. A filter of the service replaces that of the rule."""
     timeouts = service.timeout_filter or rule.timeout_filter or TimeoutFilter()
     retries = service.retry_filter or rule.retry_filter or RetryFilter()
-    return ServiceRouteDestination(
-        prefix_rewrite=(service.url_rewrite or rule.url_rewrite or URLRewrite()).path,
-        request_timeout=timeouts.request_timeout,
-        idle_timeout=timeouts.idle_timeout,
-        num_retries=retries.num_retries,
-        retry_on=retries.retry_on,
-        retry_on_connect_failure=retries.retry_on_connect_failure,
-        retry_on_status_codes=retries.retry_on_status_codes,
-    )
+    rewrite = service.url_rewrite or rule.url_rewrite or URLRewrite()
+    return _destination(timeouts, retries, prefix_rewrite=rewrite.path)
 
 
 def header_modifiers(filters: Sequence[HTTPHeaderFilter] | None) -> list[HTTPHeaderModifiers]:

@@ -13,7 +13,7 @@ from txconsul.connect.chain_config_entries import Read, entries_of_chain
 from txconsul.connect.chain_targets import ANYWHERE, ChainParameters, ChainTargets
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
-from txconsul.records.config_entry.base import E, as_kind
+from txconsul.records.config_entry.base import HTTP_LIKE, E, as_kind
 from txconsul.records.config_entry.router import (
     ServiceRoute,
     ServiceRouteDestination,
@@ -23,8 +23,6 @@ from txconsul.records.config_entry.router import (
 )
 from txconsul.records.config_entry.splitter import ServiceSplitterConfigEntry
 from txconsul.records.mesh.discovery_chain import DiscoveryGraphNode, DiscoveryRoute, DiscoverySplit, DiscoveryTarget
-
-HTTP_LIKE = frozenset({"http", "http2", "grpc"})
 
 #: The most splitters in a row. All servers must refuse the same entries, so the limit is far below what Python's stack
 #: allows.

@@ -48,11 +48,10 @@ from txconsul.dns.truncation import TCP_ANSWERS_MAX, Room, encode_for_tcp, encod
 from txconsul.errors import TxconsulError
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.requests import ServiceSpecificRequest
+from txconsul.records.catalog.services import SERVERS_SERVICE
 
 #: Name servers in one response.
 NAME_SERVERS_MAX = 3
-#: The service of Consul's servers.
-SERVERS = "consul"
 #: Layouts of responses that are remembered.
 LAYOUTS_MAX = 4096
 
@@ -231,7 +230,7 @@ class Responder:
         """Add NS records for up to three servers to a section, and their addresses as additional records."""
         settings = self._settings
         try:
-            instances = await records.lookups.instances(ParsedName("service", SERVERS))
+            instances = await records.lookups.instances(ParsedName("service", SERVERS_SERVICE))
         except TxconsulError as error:
             self._context.log.warn(type(error), "cannot find the name servers of the zone: {error}", error=error)
             return

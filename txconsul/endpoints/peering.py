@@ -17,7 +17,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import NoCommit, RowReply, Rows, Rule, read, server, write
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.acl import filters as acl_filters
-from txconsul.errors import InvalidRequest
+from txconsul.errors import InvalidRequest, invalid_as
 from txconsul.language.go.time import pack_time
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
@@ -56,10 +56,8 @@ class PeeringDisabled(InvalidRequest):
 
 def _validate_name_and_meta(name: str, meta: dict[str, str] | None) -> None:
     check_peer_name(name)
-    try:
+    with invalid_as("meta tags failed validation"):
         check_service_metadata("", meta)
-    except InvalidRequest as error:
-        raise InvalidRequest(f"meta tags failed validation: {error}") from None
 
 
 @server("Peering.GenerateToken", PeeringGenerateTokenRequest, Rule.WRITE, reply=str)

@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_public_key
 from zope.interface import implementer
 
 from txconsul.codec import json
-from txconsul.errors import InvalidRequest
+from txconsul.errors import InvalidRequest, invalid_as
 from txconsul.interfaces import IAuthMethod
 from txconsul.language.go.quote import quote
 from txconsul.providers.auth_context import AuthMethodContext
@@ -128,10 +128,8 @@ class JWTMethod:
             raise InvalidRequest("'OIDCDiscoveryCACert' should not be set unless 'OIDCDiscoveryURL' is set")
         self._keys: list[_PublicKey] = []
         for number, pem in enumerate(config.jwt_validation_pub_keys):
-            try:
+            with invalid_as(f"error parsing public key JWTValidationPubKeys[{number}]"):
                 self._keys.append(_public_key(pem))
-            except InvalidRequest as error:
-                raise InvalidRequest(f"error parsing public key JWTValidationPubKeys[{number}]: {error}") from None
         for name in config.jwt_supported_algs:
             if name not in _ALGORITHMS:
                 raise InvalidRequest(f"Invalid supported algorithm: {name}")
@@ -161,10 +159,8 @@ class JWTMethod:
         config = self._config
         where = "OIDCDiscoveryURL" if config.oidc_discovery_url else "JWKSURL"
         if not self._keys:
-            try:
+            with invalid_as(f"error checking {where}"):
                 await self._fetch_keys()
-            except InvalidRequest as error:
-                raise InvalidRequest(f"error checking {where}: {error}") from None
 
     async def identify(self, token: str) -> dict[str, object]:
         """

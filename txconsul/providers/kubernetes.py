@@ -15,7 +15,7 @@ import msgspec
 from zope.interface import implementer
 
 from txconsul.codec import json
-from txconsul.errors import InvalidRequest
+from txconsul.errors import InvalidRequest, invalid_as
 from txconsul.interfaces import IAuthMethod
 from txconsul.net.http.http1 import Response
 from txconsul.providers.auth_context import AuthMethodContext
@@ -61,10 +61,8 @@ class KubernetesMethod:
                 raise InvalidRequest(f"Config.{name} is required")
         if not _is_jwt(config.service_account_jwt):
             raise InvalidRequest("Config.ServiceAccountJWT is not a valid JWT")
-        try:
+        with invalid_as("error parsing kubernetes ca cert"):
             self._fetcher = Fetcher(context.network, config.ca_cert, context.environment)
-        except InvalidRequest as error:
-            raise InvalidRequest(f"error parsing kubernetes ca cert: {error}") from None
         self._host = (config.host if "://" in config.host else f"https://{config.host}").rstrip("/")
         self._headers = {"Authorization": f"Bearer {config.service_account_jwt}"}
 
@@ -98,10 +96,8 @@ class KubernetesMethod:
 
     async def _service_name(self, namespace: str, name: str) -> str:
         path = f"/api/v1/namespaces/{escaped(namespace, '')}/serviceaccounts/{escaped(name, '')}"
-        try:
+        with invalid_as("annotation lookup failed"):
             account = await self._request(path)
-        except InvalidRequest as error:
-            raise InvalidRequest(f"annotation lookup failed: {error}") from None
         return str(_part(_part(account, "metadata"), "annotations").get(_SERVICE_NAME, name))
 
     async def _request(self, path: str, method: str = "GET", body: bytes = b"") -> object:

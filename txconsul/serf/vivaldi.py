@@ -21,6 +21,7 @@ from random import Random
 from msgspec.structs import replace
 
 from txconsul.errors import PeerMisbehaved
+from txconsul.language.duration import SECOND
 from txconsul.records.catalog.coordinates import Position
 from txconsul.serf.coordinate import ERROR_MAX, HEIGHT_MIN, ORIGIN, distance, have_same_dimensions, raw_distance
 
@@ -38,8 +39,6 @@ ADJUSTMENT_WINDOW = 20
 #: The distance from the origin, in seconds, at which gravity is one second. Gravity stops all nodes from drifting away
 #: together.
 GRAVITY_RHO = 150.0
-
-_NANOSECONDS = 1_000_000_000
 
 
 class BadMeasurement(PeerMisbehaved):
@@ -82,7 +81,7 @@ class Vivaldi:
             raise BadMeasurement("coordinate is invalid")
         if not have_same_dimensions(self.position, other):
             raise BadMeasurement("dimensions aren't compatible")
-        if not 0 <= rtt <= RTT_SECONDS_MAX * _NANOSECONDS:
+        if not 0 <= rtt <= RTT_SECONDS_MAX * SECOND:
             raise BadMeasurement(f"round trip time not in valid range: {rtt} ns")
         seconds = self._median(node, _seconds(rtt))
         self._apply_measurement(other, seconds)
@@ -146,8 +145,8 @@ class Vivaldi:
 
 
 def _seconds(nanoseconds: int) -> float:
-    whole, rest = divmod(nanoseconds, _NANOSECONDS)
-    return whole + rest / _NANOSECONDS
+    whole, rest = divmod(nanoseconds, SECOND)
+    return whole + rest / SECOND
 
 
 def _length(vec: list[float]) -> float:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from txconsul.errors import InvalidRequest
+from txconsul.errors import InvalidRequest, invalid_as
 from txconsul.language.go.quote import quote
 from txconsul.records.peering import (
     DELETING,
@@ -114,10 +114,8 @@ class Peerings:
             self._tables.peering_secrets.remove(key)
         self._put(index, changed)
         if secrets is not None:
-            try:
+            with invalid_as("failed to write peering establishment secret"):
                 self.write_secrets(secrets)
-            except InvalidRequest as error:
-                raise InvalidRequest(f"failed to write peering establishment secret: {error}") from None
 
     def _check_same(self, peering: Peering, present: Peering) -> None:
         if peering.dials != present.dials:

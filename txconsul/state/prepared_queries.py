@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 
-from txconsul.errors import InvalidRequest
+from txconsul.errors import InvalidRequest, invalid_as
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.prepared_queries import PreparedQuery
 from txconsul.state.db.table import with_indexes
@@ -131,10 +131,8 @@ class PreparedQueries:
             raise InvalidRequest(f"invalid session {quote(query.session)}")
         query = with_indexes(query, index, present)
         if query.template.type:
-            try:
+            with invalid_as("failed compiling template"):
                 self._template(key, query)
-            except InvalidRequest as error:
-                raise InvalidRequest(f"failed compiling template: {error}") from None
         tables.prepared_queries.put(key, query)
         tables.indexes.put(_INDEX, index)
 
@@ -144,10 +142,8 @@ class PreparedQueries:
 
         @raise InvalidRequest: the id is not a UUID.
         """
-        try:
+        with invalid_as("failed prepared query delete"):
             key = query_key(id)
-        except InvalidRequest as error:
-            raise InvalidRequest(f"failed prepared query delete: {error}") from None
         if key in self._tables.prepared_queries.rows:
             self._remove(index, key)
 

@@ -20,6 +20,7 @@ from txconsul.agent.environment import Environment
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.startup import agent_service
 from txconsul.agent.unsupported_settings import check
+from txconsul.language.duration import SECOND
 from txconsul.net.http.client import request
 from txconsul.net.http.http1 import Response
 from txconsul.net.memory import MemoryNetwork
@@ -38,7 +39,6 @@ BEGAN_UTC = 1_700_000_000
 FILES = 4096
 #: The data directory in the configuration, for its check. Nothing is written there.
 _DIRECTORY = "/memory"
-_NANOSECONDS = 1_000_000_000
 
 #: The body of a request: bytes, a string, or a value to send as JSON.
 Body = bytes | str | dict[str, Any] | list[Any]
@@ -202,7 +202,7 @@ class MemoryAgent:
         self._cluster.clock.callLater(0, self.kill)
 
     def _wall_ns(self) -> int:
-        return int((BEGAN_UTC + self._cluster.clock.now + self.wall_offset) * _NANOSECONDS)
+        return int((BEGAN_UTC + self._cluster.clock.now + self.wall_offset) * SECOND)
 
     def _load_configuration(self, received: Mapping[str, object] = {}) -> AgentConfiguration:
         keys = {

@@ -23,7 +23,6 @@ T = TypeVar("T")
 #: A host and a port.
 HostPort = tuple[str, int]
 
-HTTP_LIKE = frozenset({"http", "http2", "grpc"})
 _MILLISECOND = 10**6
 #: Envoy's limit for C{max_request_headers_kb}.
 _HEADERS_KB_MAX = 8192

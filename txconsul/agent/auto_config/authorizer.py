@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 
 from txconsul.agent.configuration.sections.auto_config import AutoConfigAuthorization
 from txconsul.door.acl_context import LoginIdentity
-from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
+from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError, invalid_as
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND
 from txconsul.language.go.quote import quote
@@ -43,10 +43,8 @@ class StaticAuthorizer:
         """
         context = AuthMethodContext(name="auto_config", network=network, now=now, environment=environment)
         self._assertions = settings.claim_assertions
-        try:
+        with invalid_as(f"{_KEY} has invalid configuration"):
             self._method = VerifiedMethod(JWTFactory(), _method_config(settings), context)
-        except InvalidRequest as error:
-            raise InvalidRequest(f"{_KEY} has invalid configuration: {error}") from None
         for assertion in self._assertions:
             try:
                 _compile(assertion, "fake", self._method.empty_identity())

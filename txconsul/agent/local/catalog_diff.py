@@ -24,7 +24,7 @@ from txconsul.agent.tokens import AgentTokens
 from txconsul.codec import json
 from txconsul.door.long_reads import in_steps
 from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
-from txconsul.records.catalog.services import NodeService, with_default_port
+from txconsul.records.catalog.services import SERVERS_SERVICE, NodeService, with_default_port
 from txconsul.records.health import CRITICAL, SERF_HEALTH, HealthCheck
 from txconsul.steps import Steps
 
@@ -40,8 +40,6 @@ KINDS = (
     "service.deregistration",
     "service.registration",
 )
-#: The service that the leader registers for servers. Agents must not remove it.
-SERVERS_SERVICE = "consul"
 
 
 def same_service(own: NodeService, in_catalog: NodeService) -> bool:

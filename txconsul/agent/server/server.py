@@ -42,6 +42,7 @@ from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.peering import PeeringDisabled
 from txconsul.errors import Unavailable
 from txconsul.interfaces import IRaftTransport
+from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.leader.autopilot import Autopilot, ServerPool
 from txconsul.leader.catalog.coordinates import CoordinateUpdates
@@ -59,7 +60,6 @@ from txconsul.serf.coordinate import ORIGIN
 from txconsul.sized_cache import Budget
 from txconsul.state.store import Store
 
-_NANOSECONDS = 1_000_000_000
 #: Seconds before a new leader tries again to establish its leadership.
 ESTABLISH_RETRY_SECONDS = 1.0
 
@@ -80,7 +80,7 @@ class _Machine(MeasuredMachine):
         if delays := self.store.take_lock_delays():
             add, now = self._lock_delays.add, self._now()
             for key, delay in delays:
-                add(key, delay / _NANOSECONDS, now)
+                add(key, delay / SECOND, now)
         self.store.failure_times.note(index, self._time_of)
         super().applied(index)
 

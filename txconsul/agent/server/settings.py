@@ -29,9 +29,6 @@ SESSION_TTL_MIN = 10 * SECOND
 _AUTHORITY_DEFAULTS = {"LeafCertTTL": "72h", "IntermediateCertTTL": "8760h", "RootCertTTL": "87600h"}
 
 
-_NANOSECONDS = 1_000_000_000
-
-
 class ServerSettings(Record, frozen=True):
     """
     The configuration of a server.
@@ -72,7 +69,7 @@ class ServerSettings(Record, frozen=True):
     follower_reads: bool = False
     timing: Timing = Timing()
     policy: SnapshotPolicy = SnapshotPolicy()
-    session_ttl_min: int = 10 * _NANOSECONDS
+    session_ttl_min: int = 10 * SECOND
     any_key: bool = False
     default_query_time: float = 300.0
     max_query_time: float = 600.0

@@ -33,7 +33,8 @@ def run(call: Call) -> int:
         # Before the other imports, which take a while. Other transports are validated first, and open their own ports.
         early = open_early(configuration) if configuration.transports.are_default else {}
 
-        from txconsul.process import handle_signals, install_agent_reactor, monotonic, stop_once
+        from txconsul.process import handle_signals, monotonic, stop_once
+        from txconsul.system.reactors import install_agent_reactor
 
         install_agent_reactor()
         # Loading Twisted leaves 0.5 MB of garbage. The modules below reuse that memory if it is freed now.

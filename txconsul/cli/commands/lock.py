@@ -14,9 +14,9 @@ from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
 from txconsul.cli.kv_requests import strip_slash
 from txconsul.cli.locks import CommandLock, command_lock
 from txconsul.client.errors import ClientError
+from txconsul.language.duration import SECOND
 from txconsul.language.go.flags import BOOL, DURATION, INT, STRING, Flag
 
-_SECOND = 1_000_000_000
 #: The exit status for a program that failed, with -child-exit-code.
 _PROGRAM_FAILED = 2
 _EXPIRED = "the session has ended, or was not renewed in time"
@@ -84,7 +84,7 @@ def _run_locked(call: Call, lock: CommandLock, name: str, words: list[str], inte
     call.print_verbose("Attempting lock acquisition")
     try:
         with failing("Lock acquisition failed", ClientError):
-            if not lock.acquire(name, call.flags["timeout"] / _SECOND, call.flags["monitor-retry"]):
+            if not lock.acquire(name, call.flags["timeout"] / SECOND, call.flags["monitor-retry"]):
                 raise Failed(_NOT_ACQUIRED)
         if not lock.is_held:
             raise Failed(f"Lock acquisition failed: {_EXPIRED}")

@@ -12,11 +12,10 @@ from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS
 from txconsul.codec import json
 from txconsul.errors import TxconsulError
+from txconsul.language.duration import MILLISECOND
 from txconsul.language.go.flags import BOOL, Flag
 from txconsul.records.catalog.coordinates import Coordinate, Position
 from txconsul.serf.coordinate import closest_segment, distance, have_same_dimensions
-
-_MILLISECOND = 1_000_000
 
 
 @command(Flag("wan", BOOL, "Compare servers of all datacenters instead of nodes of one."), *CLIENT_FLAGS)
@@ -51,7 +50,7 @@ def run(call: Call) -> int | None:
     if not have_same_dimensions(first, second):
         raise Failed(f"The coordinates of {nodes[0]} and {nodes[1]} have different numbers of dimensions")
     call.print(
-        f"Estimated {nodes[0]} <-> {nodes[1]} rtt: {distance(first, second) / _MILLISECOND:.3f} ms"
+        f"Estimated {nodes[0]} <-> {nodes[1]} rtt: {distance(first, second) / MILLISECOND:.3f} ms"
         f" (using {'WAN' if wan else 'LAN'} coordinates)"
     )
     return None

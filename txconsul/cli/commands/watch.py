@@ -132,10 +132,8 @@ def _parameters(call: Call) -> dict[str, object]:
     parameters: dict[str, object] = {name: call.flags[name] for name in names if call.flags[name]}
     passing = call.flags["passingonly"]
     if passing:
-        try:
+        with failing("Failed to parse passingonly flag", ValueError):
             parameters["passingonly"] = parse_bool(passing)
-        except ValueError as error:
-            raise Failed(f"Failed to parse passingonly flag: {error}") from None
     return parameters
 
 

@@ -22,7 +22,7 @@ from txconsul.endpoints.acl.redirects import require_tokens
 from txconsul.endpoints.acl.token_preparation import TTL_MIN, prepare_create
 from txconsul.endpoints.acl.tokens import call_in_primary, propose
 from txconsul.endpoints.acl.validation import is_uuid
-from txconsul.errors import InvalidRequest, PermissionDenied
+from txconsul.errors import InvalidRequest, PermissionDenied, invalid_as
 from txconsul.language.duration import format_duration
 from txconsul.language.go.quote import quote
 from txconsul.records.acl.objects import (
@@ -95,32 +95,28 @@ async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, aut
 async def set_method(server: ServerContext, request: ACLAuthMethodSetRequest, authorizer: Authorizer) -> ACLAuthMethod:
     """Write an auth method. Its provider may contact the identity provider first."""
     authorizer.require("write", "acl")
-    method, prefix = request.auth_method, "Invalid Auth Method:"
+    method, prefix = request.auth_method, "Invalid Auth Method"
     if not method.name:
-        raise InvalidRequest(f"{prefix} no Name is set")
+        raise InvalidRequest(f"{prefix}: no Name is set")
     if not is_auth_method(method.name):
-        raise InvalidRequest(f"{prefix} invalid Name. Only alphanumeric characters, '-' and '_' are allowed")
+        raise InvalidRequest(f"{prefix}: invalid Name. Only alphanumeric characters, '-' and '_' are allowed")
     existing = server.store.acl_logins.method(method.name)[1]
     if existing is not None:
         if method.type not in ("", existing.type):
             raise InvalidRequest("the Type field of an Auth Method is immutable")
         method = replace(method, type=existing.type)
     auth_methods = server.acl.methods
-    try:
+    with invalid_as(prefix):
         await auth_methods.validate_type(method.type)
-    except InvalidRequest as error:
-        raise InvalidRequest(f"{prefix} {error}") from None
     ttl = method.max_token_ttl
     if ttl and ttl < TTL_MIN:
         raise InvalidRequest(f"MaxTokenTTL {format_duration(ttl)} cannot be less than {format_duration(TTL_MIN)}")
     if method.token_locality not in ("", "local", "global"):
-        raise InvalidRequest(f"{prefix} TokenLocality should be one of 'local' or 'global'")
+        raise InvalidRequest(f"{prefix}: TokenLocality should be one of 'local' or 'global'")
     if method.token_locality == "global" and server.primary:
-        raise InvalidRequest(f"{prefix} TokenLocality 'global' can only be used in the primary datacenter")
-    try:
+        raise InvalidRequest(f"{prefix}: TokenLocality 'global' can only be used in the primary datacenter")
+    with invalid_as(prefix):
         await auth_methods.check(method)
-    except InvalidRequest as error:
-        raise InvalidRequest(f"{prefix} {error}") from None
     command = ACLAuthMethodBatchSetRequest(auth_methods=(method,))
     written: ACLAuthMethod = (await propose(server, Command.ACL_AUTH_METHOD_SET, command, "auth method upsert"))[0]
     return written

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rows, read, write
 from txconsul.endpoints.acl.write_permissions import WritePermissions
-from txconsul.errors import InvalidRequest, NotFound, PermissionDenied
+from txconsul.errors import InvalidRequest, NotFound, PermissionDenied, invalid_as
 from txconsul.language.duration import BadDuration, parse_duration
 from txconsul.records.catalog.prepared_queries import (
     PreparedQuery,
@@ -73,20 +73,16 @@ def apply(
     if request.op != "create":
         permissions.require_stored_query(_find_existing(store, query.id))
     if request.op in ("create", "update"):
-        try:
+        with invalid_as("Invalid prepared query"):
             _validate_query(query)
-        except InvalidRequest as error:
-            raise InvalidRequest(f"Invalid prepared query: {error}") from None
     elif request.op != "delete":
         raise InvalidRequest(f"Unknown prepared query operation: {request.op}")
     return PreparedQueryRequest(datacenter=request.datacenter, op=request.op, query=query)
 
 
 def _find_existing(store: Store, id: str) -> PreparedQuery:
-    try:
+    with invalid_as("Prepared Query lookup failed"):
         _, query = store.prepared_queries.get(id)
-    except InvalidRequest as error:
-        raise InvalidRequest(f"Prepared Query lookup failed: {error}") from None
     if query is None:
         raise InvalidRequest(f"Cannot modify non-existent prepared query: '{id}'")
     return query

@@ -16,6 +16,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import NoCommit, Rows, read, write
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.errors import BadRequest, InvalidRequest, NotYetUpgraded, Unavailable
+from txconsul.language.duration import MILLISECOND
 from txconsul.language.go.quote import quote
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import (
@@ -45,7 +46,6 @@ _WITH_EXPIRY = STORING_VERBS | {"unlock"}
 #: Verbs that only transactions have.
 _READ_VERBS = frozenset({"get", "get-tree", "get-or-empty"})
 _CHECK_VERBS = frozenset({"check-index", "check-session", "check-not-exists"})
-_MILLISECOND = 1_000_000
 #: Consul's servers would keep expired keys.
 EXPIRY_CONDITION = "Keys can expire only while all servers of the datacenter run txconsul"
 
@@ -181,7 +181,7 @@ def apply_expiring(
     if isinstance(prepared, NoCommit):
         return prepared
     _require_expiry(leader)
-    expires_at = -(-(leader.wall() + request.ttl) // _MILLISECOND)  # rounded up: never early
+    expires_at = -(-(leader.wall() + request.ttl) // MILLISECOND)  # rounded up: never early
     return replace(prepared, dir_ent=replace(prepared.dir_ent, expires_at=expires_at))
 
 

@@ -19,6 +19,7 @@ from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer
 from txconsul.door.method_registry import Rows, read
 from txconsul.errors import InvalidRequest
+from txconsul.records.catalog.services import SERVERS_SERVICE
 from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest, PartitionSpecificRequest
 from txconsul.records.mesh.intentions import ANY
 from txconsul.records.mesh.virtual_ip import PeeredServiceName, ServiceName
@@ -29,8 +30,6 @@ if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
     from txconsul.state.store import Store
 
-#: The servers' own service is never an upstream.
-_SERVERS = "consul"
 #: Names that are looked at in one step.
 _STEP_NAMES = 1000
 
@@ -84,7 +83,7 @@ def _allowed(
         names.all() if allows_others else [ServiceName(name=name) for name in sorted(filter(belongs, decisions))]
     )
     denied = {name.lower() for name, allowed in decisions.items() if not allowed}
-    denied |= {request.service_name.lower(), _SERVERS}
+    denied |= {request.service_name.lower(), SERVERS_SERVICE}
     allowed: list[ServiceName] = []
     for start in range(0, len(candidates), _STEP_NAMES):
         if start:

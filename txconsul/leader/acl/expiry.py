@@ -12,6 +12,7 @@ from itertools import islice
 from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
+from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.leader.proposals import Propose
 from txconsul.leader.state_watcher import StateWatcher
@@ -30,7 +31,6 @@ CHECK_SECONDS = 60.0
 LATE_SECONDS = 0.1
 #: Seconds between two commands.
 PAUSE_SECONDS = 1.0
-_NANOSECONDS = 1_000_000_000
 
 
 class ACLExpiry(StateWatcher):
@@ -65,7 +65,7 @@ class ACLExpiry(StateWatcher):
         ends = [acl.expiring.first(local=local) for local in self._localities]
         left = [unpack_time(now[:1] + end + now[13:]) - unpack_time(now) for end in ends if end is not None]
         if left:
-            self._check_in(min(CHECK_SECONDS, max(LATE_SECONDS, min(left) / _NANOSECONDS)))
+            self._check_in(min(CHECK_SECONDS, max(LATE_SECONDS, min(left) / SECOND)))
         self._watch_keys(table("acl-tokens"))
 
     def _delete(self, accessors: tuple[str, ...]) -> None:

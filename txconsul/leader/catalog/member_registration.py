@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from txconsul.leader.catalog.member_index import MemberIndex, node_id_of
 from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
-from txconsul.records.catalog.services import Locality, NodeService, Weights
+from txconsul.records.catalog.services import SERVERS_SERVICE, Locality, NodeService, Weights
 from txconsul.records.health import CRITICAL, PASSING, SERF_HEALTH, HealthCheck
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, build_of, server_of
@@ -34,7 +34,6 @@ RENAMED_FROM = "consul-renamed-from"
 
 Write = RegisterRequest | DeregisterRequest
 
-SERVICE = "consul"
 #: Versions of memberlist's protocol: current, newest, oldest. Those of Consul 1.21.
 PROTOCOLS = (2, 5, 1)
 
@@ -65,7 +64,11 @@ def server_service(
         if value > 0:
             meta[name] = str(value)
     return NodeService(
-        id=SERVICE, service=SERVICE, port=port, weights=Weights(passing=1, warning=1), meta=dict(sorted(meta.items()))
+        id=SERVERS_SERVICE,
+        service=SERVERS_SERVICE,
+        port=port,
+        weights=Weights(passing=1, warning=1),
+        meta=dict(sorted(meta.items())),
     )
 
 
@@ -123,7 +126,7 @@ def _is_registered(store: Store, node: Node, request: RegisterRequest) -> bool:
         return False
     if request.service is None:
         return True
-    service = store.tables.services.rows.get((node.node.lower(), SERVICE))
+    service = store.tables.services.rows.get((node.node.lower(), SERVERS_SERVICE))
     return service is not None and service.meta == request.service.meta
 
 

@@ -15,6 +15,7 @@ from twisted.python.failure import Failure
 
 from txconsul.consensus import Consensus
 from txconsul.errors import Unavailable
+from txconsul.language.duration import MILLISECOND
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
@@ -34,7 +35,6 @@ RETRY_SECONDS = 0.1
 RELEASE = (0, 1, 0)
 #: Seconds for which the list of Consul's servers is cached.
 KNOWN_SECONDS = 1.0
-_MILLISECOND = 1_000_000
 
 
 class KeyExpiry(StateWatcher):
@@ -100,7 +100,7 @@ class KeyExpiry(StateWatcher):
         self._unwatch()
         if self._deleting:
             return
-        keys, now = self._store.tables.expiring_keys, self._wall_ns() // _MILLISECOND
+        keys, now = self._store.tables.expiring_keys, self._wall_ns() // MILLISECOND
         first = keys.first()
         if 0 < first <= now:
             self._delete(now)

@@ -11,18 +11,18 @@ from typing import NamedTuple
 from txconsul.errors import InvalidRequest
 from txconsul.language.host_port import join_address
 from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.services import SERVERS_SERVICE
 from txconsul.records.config_entry.base import as_kind
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.health import CRITICAL
 from txconsul.records.peering import Peering
 from txconsul.state.db.watches import Key, config_entry, instances_of_kind, service
-from txconsul.state.mesh.exported_chains import SERVERS
 from txconsul.state.store import Store
 
 MESH_GATEWAY = "mesh-gateway"
 #: The watch keys of L{dial_addresses}, apart from the peering, and of L{advertised_addresses}.
 DIAL_KEYS: tuple[Key, ...] = (config_entry(MeshConfigEntry.KIND, "mesh"), instances_of_kind(MESH_GATEWAY))
-ADVERTISED_KEYS: tuple[Key, ...] = (*DIAL_KEYS, service(SERVERS))
+ADVERTISED_KEYS: tuple[Key, ...] = (*DIAL_KEYS, service(SERVERS_SERVICE))
 
 
 class DialAddresses(NamedTuple):
@@ -71,7 +71,7 @@ def peers_through_gateways(store: Store) -> bool:
 
 def _server_addresses(store: Store) -> list[str]:
     addresses = []
-    for node in store.catalog.service_nodes(SERVERS)[1]:
+    for node in store.catalog.service_nodes(SERVERS_SERVICE)[1]:
         meta = node.service_meta or {}
         port = meta.get("grpc_tls_port") or meta.get("grpc_port")
         if port:

@@ -11,7 +11,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from txconsul.codec.peer_stream import ADDRESSES, BUNDLE, SERVICE, SERVICES
-from txconsul.connect.discovery_chain import HTTP_LIKE
 from txconsul.connect.sni import exported_name
 from txconsul.connect.spiffe import GatewayID, ServiceID, trust_domain
 from txconsul.errors import TxconsulError
@@ -19,8 +18,9 @@ from txconsul.leader.peering.addresses import ADVERTISED_KEYS, MESH_GATEWAY, adv
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, PeeringServiceMeta, ServiceConnect
+from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.filter import filter_for
-from txconsul.records.health import CRITICAL, MAINTENANCE, PASSING, WARNING, HealthCheck
+from txconsul.records.health import CRITICAL, MAINTENANCE, MAINTENANCE_IDS, PASSING, WARNING, HealthCheck
 from txconsul.records.mesh.discovery_chain import DiscoveryTarget
 from txconsul.records.peer_stream import ExportedInstances, ExportedServiceList, PeeringServerAddresses
 from txconsul.records.peering import PeeringTrustBundle
@@ -34,8 +34,6 @@ from txconsul.state.store import Store
 _PROXY_SUFFIX = "-sidecar-proxy"
 #: In increasing order of severity.
 _STATUSES = (PASSING, WARNING, CRITICAL, MAINTENANCE)
-#: The ids of maintenance checks.
-_MAINTENANCE = ("_node_maintenance", "_service_maintenance:")
 
 
 class ExportedResource(NamedTuple):
@@ -193,7 +191,7 @@ def _combined_checks(instance: CheckServiceNode) -> tuple[HealthCheck, ...]:
     assert instance.service is not None
     checks, id = instance.checks or (), instance.service.id or instance.service.service
     status = max([check.status for check in checks if check.status in _STATUSES], key=_STATUSES.index, default=PASSING)
-    if any(check.check_id.startswith(_MAINTENANCE) for check in checks):
+    if any(check.check_id.startswith(MAINTENANCE_IDS) for check in checks):
         status = MAINTENANCE
     return (
         HealthCheck(

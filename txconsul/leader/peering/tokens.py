@@ -19,7 +19,7 @@ from txconsul.connect.peering_token import encode_token, read_token, server_name
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.mesh import ca
-from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError
+from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError, invalid_as
 from txconsul.grpc.client import CallFailed, SingleCall, UnaryConversation
 from txconsul.grpc.server import StatusCode
 from txconsul.language.go.quote import quote
@@ -91,10 +91,8 @@ class PeeringTokens:
         return server_name(self._remote.datacenter, roots.trust_domain), pems
 
     async def _write(self, request: PeeringWriteRequest) -> None:
-        try:
+        with invalid_as("failed to write peering"):
             await self._peers.apply(Command.PEERING_WRITE, request)
-        except InvalidRequest as error:
-            raise InvalidRequest(f"failed to write peering: {error}") from None
 
     # ---- creating a token ----
 

@@ -12,6 +12,9 @@ import msgspec
 
 from txconsul.records.base import DURATION_INPUT, HIDE_JSON, OMIT_JSON, OMIT_WIRE, Duration, Record, Uint
 
+#: The service that the leader registers for each server. Agents leave it alone, and it is no part of the mesh.
+SERVERS_SERVICE = "consul"
+
 
 class Weights(Record, frozen=True):
     """The share of DNS answers that an instance gets, by its health."""

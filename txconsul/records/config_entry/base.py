@@ -16,6 +16,8 @@ from txconsul.language.go.quote import quote
 from txconsul.records.base import OMIT_JSON, UINT, Record, Uint
 from txconsul.steps import Steps
 
+#: The protocols of services whose requests a proxy can route and filter.
+HTTP_LIKE = frozenset({"http", "http2", "grpc"})
 _META_PAIRS_MAX = 64
 _META_KEY_BYTES_MAX = 128
 _META_VALUE_BYTES_MAX = 512

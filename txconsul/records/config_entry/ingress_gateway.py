@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.records.base import OMIT_JSON, Record, Uint
-from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.base import HTTP_LIKE, ConfigEntry
 from txconsul.records.config_entry.domain_names import is_domain_name
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
 from txconsul.records.config_entry.service_defaults import PassiveHealthCheck
@@ -22,7 +22,6 @@ from txconsul.records.config_entry.tls import check_tls
 
 #: The wildcard for all services.
 ANY_SERVICE = "*"
-_HTTP_LIKE = frozenset({"http", "http2", "grpc"})
 
 
 class GatewayTLSSDSConfig(Record, frozen=True):
@@ -138,7 +137,7 @@ def _check_tls(tls: GatewayTLSConfig) -> None:
 
 def _check_listener(listener: IngressListener, tls: GatewayTLSConfig) -> None:
     services, where = listener.services or (), f"(listener on port {listener.port})"
-    if listener.protocol != "tcp" and listener.protocol not in _HTTP_LIKE:
+    if listener.protocol != "tcp" and listener.protocol not in HTTP_LIKE:
         raise InvalidRequest(
             f"protocol must be 'tcp', 'http', 'http2', or 'grpc'. '{listener.protocol}' is an unsupported protocol"
         )

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from txconsul.errors import InvalidRequest
+from txconsul.errors import InvalidRequest, invalid_as
 from txconsul.language.go.time import format_time, unpack_time
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.acl.objects import (
@@ -117,10 +117,8 @@ class ACLTokens:
                 raise InvalidRequest("ACL bootstrap no longer allowed")
             if request.reset_index != self.bootstrap_index:
                 raise InvalidRequest("Invalid ACL bootstrap reset index")
-        try:
+        with invalid_as("failed inserting bootstrap token"):
             (token,) = self.set(index, ACLTokenBatchSetRequest(tokens=(request.token,)))
-        except InvalidRequest as error:
-            raise InvalidRequest(f"failed inserting bootstrap token: {error}") from None
         self._tables.indexes.put(_BOOTSTRAP, index)
         return token
 

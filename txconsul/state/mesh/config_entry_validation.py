@@ -13,10 +13,10 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from txconsul.connect.chain_config_entries import CHAIN_KINDS, PROXY_DEFAULTS, entries_of_chain
-from txconsul.connect.discovery_chain import HTTP_LIKE, Chain
+from txconsul.connect.discovery_chain import Chain
 from txconsul.errors import InvalidRequest, several
 from txconsul.language.go.quote import quote
-from txconsul.records.config_entry.base import ConfigEntry, E, as_kind
+from txconsul.records.config_entry.base import HTTP_LIKE, ConfigEntry, E, as_kind
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
 from txconsul.records.config_entry.intentions import IntentionJWTRequirement, ServiceIntentionsConfigEntry
 from txconsul.records.config_entry.jwt_provider import JWTProviderConfigEntry

@@ -12,6 +12,7 @@ from txconsul.connect.chain_config_entries import CHAIN_KINDS, entries_of_chain
 from txconsul.connect.chain_targets import ANYWHERE, ChainParameters
 from txconsul.connect.discovery_chain import Chain
 from txconsul.errors import InvalidRequest
+from txconsul.records.catalog.services import SERVERS_SERVICE
 from txconsul.records.config_entry.base import as_kind
 from txconsul.records.config_entry.exported_services import ExportedService, ExportedServicesConfigEntry
 from txconsul.records.mesh.discovery_chain import DiscoveryTarget
@@ -22,8 +23,6 @@ from txconsul.state.schema.chain_summaries import has_chain_entries
 if TYPE_CHECKING:
     from txconsul.state.store import Store
 
-#: The servers' own service is never exported.
-SERVERS = "consul"
 _ALL = "*"
 
 #: The watch keys of the entries that say which chains are exported, and where they lead.
@@ -46,7 +45,7 @@ def exported_to(store: Store, peer: str) -> list[str]:
     names = set(services_of_peer(store, peer))
     if peer in _consumers(store, _ALL):
         names.update([entry.entry_name for kind in CHAIN_KINDS for entry in store.config_entries.list(kind)])
-    return sorted(names - {SERVERS, _ALL})
+    return sorted(names - {SERVERS_SERVICE, _ALL})
 
 
 def is_in_mesh(store: Store, name: str) -> bool:
@@ -60,7 +59,7 @@ def exported_chain(store: Store, name: str, datacenter: str) -> Chain | None:
         chain = Chain(name, store.config_entries.get, ChainParameters(datacenter=datacenter))
     except InvalidRequest:
         return None
-    return None if any(target.service == SERVERS for target in chain.targets.values()) else chain
+    return None if any(target.service == SERVERS_SERVICE for target in chain.targets.values()) else chain
 
 
 def local_targets(chain: Chain, datacenter: str) -> list[DiscoveryTarget]:

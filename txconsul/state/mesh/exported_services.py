@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from txconsul.records.catalog.services import SERVERS_SERVICE
 from txconsul.records.config_entry.base import as_kind
 from txconsul.records.config_entry.exported_services import ExportedServicesConfigEntry
 from txconsul.state.db.watches import Key, config_entries, table
@@ -12,8 +13,6 @@ if TYPE_CHECKING:
     from txconsul.state.store import Store
 
 _KIND = "exported-services"
-#: The servers' own service is never exported.
-_SERVERS = "consul"
 
 #: The watch keys of the responses.
 EXPORTED: tuple[Key, ...] = (config_entries(_KIND), table("services"))
@@ -26,7 +25,7 @@ def peers_by_service(store: Store) -> dict[str, set[str]]:
     for service in (entry and entry.services) or ():
         names = store.catalog.typical_names() if service.name == "*" else [service.name]
         for name in names:
-            if name != _SERVERS:
+            if name != SERVERS_SERVICE:
                 peers.setdefault(name, set()).update([consumer.peer_name for consumer in service.consumers or ()])
     return peers
 

@@ -15,12 +15,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, TypeVar
 
-from txconsul.connect.discovery_chain import HTTP_LIKE
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.nodes import CheckServiceNode
-from txconsul.records.catalog.services import NodeService
+from txconsul.records.catalog.services import SERVERS_SERVICE, NodeService
 from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry, BoundAPIGatewayConfigEntry
-from txconsul.records.config_entry.base import as_kind
+from txconsul.records.config_entry.base import HTTP_LIKE, as_kind
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
 from txconsul.records.ui import IntentionDecision, ServiceNeighbours, ServiceSummary, ServiceTopology, TopologySummary
 from txconsul.state.catalog.service_summaries import Summaries
@@ -41,8 +40,6 @@ _BY_DEFAULT, _EXACTLY, _BY_ANY = "default-allow", "specific-intention", "wildcar
 _API_GATEWAY, _BOUND = "api-gateway", "bound-api-gateway"
 #: Kinds of services in the topology. Proxies are represented by their destination services.
 _TOPOLOGY_KINDS = frozenset({"", "ingress-gateway", "api-gateway"})
-#: The servers' own service is never included.
-_SERVERS = "consul"
 
 
 def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) -> Steps[ServiceNeighbours]:
@@ -187,7 +184,7 @@ def _add_allowed(
     neighbours: dict[str, str], names: Iterable[str], own: str, decide: Callable[[str], IntentionDecision]
 ) -> Steps[None]:
     """Add the services that intentions allow, even if only for some requests."""
-    others = (name for name in names if name not in neighbours and name not in (own.lower(), _SERVERS))
+    others = (name for name in names if name not in neighbours and name not in (own.lower(), SERVERS_SERVICE))
     for name, decision in (yield from _for_each(others, decide)).items():
         if decision.allowed or decision.has_permissions:
             exact = _EXACTLY if decision.has_exact else _BY_ANY

@@ -13,9 +13,9 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from txconsul.connect.chain_config_entries import CHAIN_KINDS, DEFAULTS, PROXY_DEFAULTS, Entries, Read
-from txconsul.connect.discovery_chain import HTTP_LIKE, Chain
+from txconsul.connect.discovery_chain import Chain
 from txconsul.errors import InvalidRequest
-from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.base import HTTP_LIKE, ConfigEntry
 from txconsul.records.config_entry.exported_services import ExportedServicesConfigEntry
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry

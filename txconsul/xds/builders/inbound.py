@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from txconsul.records.base import Record
+from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.config_entry.mesh import MeshHTTPConfig
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
@@ -22,7 +23,6 @@ from txconsul.xds.builders.rbac import denial_reason, rbac_rules
 from txconsul.xds.builders.secrets import downstream_tls
 from txconsul.xds.envoy_protobuf import Message
 from txconsul.xds.output import Output
-from txconsul.xds.proxy_config import HTTP_LIKE
 
 #: A service's SPIFFE ID in the header with the client's certificate, and the names of its groups.
 _IDENTITY = r".*URI=spiffe://([^/]+.[^/]+)(?:/ap/([^/]+))?/ns/([^/]+)/dc/([^/]+)/svc/([^/;,]+).*"

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from txconsul.connect.envoy_validation import limited_path_problem
 from txconsul.language.duration import SECOND
+from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.config_entry.rate_limits import (
     InstanceLevelRateLimits,
     InstanceLevelRouteRateLimits,
@@ -17,7 +18,6 @@ from txconsul.xds.builders.filters import envoy_filter
 from txconsul.xds.builders.routes import ANY_PATH, path_match
 from txconsul.xds.envoy_protobuf import Message, declare, duration, typed
 from txconsul.xds.output import Output
-from txconsul.xds.proxy_config import HTTP_LIKE
 
 declare("""
 LocalRateLimit = envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit: 1 stat_prefix,

@@ -14,6 +14,7 @@ from txconsul.connect.spiffe import ServiceID
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import PeeringServiceMeta, Upstream
+from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.config_entry.envoy.extensions import LAMBDA
 from txconsul.records.config_entry.locality import ORDER_BY_LOCALITY
 from txconsul.records.mesh.discovery_chain import (
@@ -40,7 +41,7 @@ from txconsul.xds.builders.secrets import UpstreamTLS, add_peer_roots, peer_root
 from txconsul.xds.envoy_protobuf import Message
 from txconsul.xds.errors import BadSetting
 from txconsul.xds.output import Output
-from txconsul.xds.proxy_config import HTTP_LIKE, UpstreamSettings, upstream_settings
+from txconsul.xds.proxy_config import UpstreamSettings, upstream_settings
 
 #: The C{DestinationType} of an upstream that is no service.
 PREPARED_QUERY = "prepared_query"

@@ -16,6 +16,7 @@ from txconsul.connect.sni import internal_server_name
 from txconsul.connect.spiffe import ServiceID
 from txconsul.language.duration import SECOND
 from txconsul.records.base import Record
+from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.config_entry.service_defaults import DestinationConfig
 from txconsul.steps import Steps
 from txconsul.xds.builders.addresses import address
@@ -28,7 +29,7 @@ from txconsul.xds.builders.secrets import UpstreamTLS
 from txconsul.xds.envoy_protobuf import Message, declare, duration, prebuilt
 from txconsul.xds.kinds.original_destination import canonical_ip, prefix_ranges
 from txconsul.xds.output import Output
-from txconsul.xds.proxy_config import HTTP_LIKE, UpstreamSettings
+from txconsul.xds.proxy_config import UpstreamSettings
 
 declare("""
 ListenerFilter: 4 filter_disabled ListenerFilterPredicate

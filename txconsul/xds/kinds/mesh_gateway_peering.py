@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from txconsul.connect.peering_token import server_name
 from txconsul.connect.sni import exported_name
 from txconsul.records.base import Record
+from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
 from txconsul.records.peering import PeerTrust
 from txconsul.steps import Steps
@@ -24,7 +25,7 @@ from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clust
 from txconsul.xds.envoy_protobuf import Message, prebuilt
 from txconsul.xds.kinds.gateway_clusters import add_gateway_cluster, sni_chain
 from txconsul.xds.output import Output
-from txconsul.xds.proxy_config import HTTP_LIKE, GatewaySettings
+from txconsul.xds.proxy_config import GatewaySettings
 
 
 class ExportedChain(Record, frozen=True):

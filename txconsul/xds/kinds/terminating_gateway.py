@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from txconsul.connect.sni import exported_name, internal_server_name
 from txconsul.records.base import Record
+from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import DestinationConfig
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
@@ -40,7 +41,7 @@ from txconsul.xds.kinds.bind_addresses import gateway_addresses
 from txconsul.xds.kinds.destinations import external_clusters
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets, add_gateway_cluster
 from txconsul.xds.output import Output
-from txconsul.xds.proxy_config import HTTP_LIKE, GatewaySettings, HostPort
+from txconsul.xds.proxy_config import GatewaySettings, HostPort
 from txconsul.xds.unsupported_listeners import INBOUND
 
 
