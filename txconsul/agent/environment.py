@@ -9,6 +9,7 @@ from __future__ import annotations
 import gc
 import os
 import socket
+import sys
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
@@ -34,6 +35,7 @@ class Environment:
     @ivar nameserver: the DNS server that finds agents to join, asked over TCP before the network is set up; None for
         none.
     @ivar busy_seconds: the CPU time of the reactor's thread. That of a simulated process does not pass.
+    @ivar memory_blocks: counts those of Python, which takes milliseconds in a large process. A simulated one has none.
     @ivar environment: the environment variables, such as those of HTTP proxies.
     @ivar collector_callbacks: called by the garbage collector, like C{gc.callbacks}. A simulated process has its own
         list.
@@ -52,6 +54,7 @@ class Environment:
     wrote: Callable[[int], object] = lambda rows: None
     environment: Mapping[str, str] = field(default_factory=dict)
     busy_seconds: Callable[[], float] = lambda: 0.0
+    memory_blocks: Callable[[], int] = lambda: 0
 
     def now_utc(self) -> float:
         """The time of day, in seconds since 1970."""
@@ -77,6 +80,7 @@ def shared_process() -> Environment:
         nameserver=system_nameserver,
         environment=os.environ,
         busy_seconds=time.thread_time,
+        memory_blocks=sys.getallocatedblocks,
     )
 
 

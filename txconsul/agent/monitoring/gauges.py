@@ -10,7 +10,7 @@ from __future__ import annotations
 import gc
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from txconsul import CONSUL_VERSION
 from txconsul.agent.monitoring.telemetry import Telemetry
@@ -18,7 +18,7 @@ from txconsul.metrics.metrics import Gauge
 from txconsul.system.processes import own_memory
 
 
-def runtime_gauges(telemetry: Telemetry) -> Iterator[Gauge]:
+def runtime_gauges(telemetry: Telemetry, memory_blocks: Callable[[], int] = sys.getallocatedblocks) -> Iterator[Gauge]:
     """Memory, objects and threads of this process."""
     try:
         resident, virtual = own_memory()
@@ -27,7 +27,7 @@ def runtime_gauges(telemetry: Telemetry) -> Iterator[Gauge]:
     except (OSError, ValueError):  # this system does not report it
         pass
     yield from (
-        Gauge("runtime.heap_objects", sys.getallocatedblocks()),
+        Gauge("runtime.heap_objects", memory_blocks()),
         Gauge("runtime.num_goroutines", threading.active_count()),
         Gauge("runtime.total_gc_runs", sum(generation["collections"] for generation in gc.get_stats())),
         Gauge("runtime.total_gc_pause_ns", telemetry.collected_ns),

@@ -57,7 +57,7 @@ class BasicParts:
         sinks = sinks_for(configuration.telemetry, self.network, configuration.plugins)
         self.telemetry = Telemetry(metrics, clock, environment.now_utc, environment.collector_callbacks, sinks)
         self.telemetry.setServiceParent(parent)
-        metrics.gauges(lambda: runtime_gauges(self.telemetry))
+        metrics.gauges(lambda: runtime_gauges(self.telemetry, environment.memory_blocks))
         metrics.gauges(self.job_registry.gauges)
         if configuration.telemetry.enable_host_metrics:
             times = CPUTimes()
