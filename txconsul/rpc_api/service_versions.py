@@ -15,7 +15,7 @@ from msgspec import Struct
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.long_reads import STEP_ROWS, in_steps
 from txconsul.endpoints.acl import filters as acl_filters
-from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.nodes import CheckServiceNode, instance_key
 from txconsul.rpc_api import subscribe_events as events
 from txconsul.steps import Steps
 
@@ -92,7 +92,7 @@ class Version:
         keys: set[Key] = set()
         for batch in in_steps(after):
             for instance in batch:
-                key = _key_of(instance)
+                key = instance_key(instance)
                 keys.add(key)
                 row = self.rows.get(key)
                 if row is None or (row.instance is not instance and row.instance != instance):
@@ -104,7 +104,7 @@ class Version:
             yield
         if len(instances) < len(version.rows):
             for batch in in_steps(before):
-                for key in map(_key_of, batch):
+                for key in map(instance_key, batch):
                     if key not in keys:
                         version._set(key, None)
                 yield
@@ -206,12 +206,6 @@ class Version:
         if len(self._messages) >= _CACHED_MAX:
             del self._messages[next(iter(self._messages))]
         self._messages[key] = messages
-
-
-def _key_of(instance: CheckServiceNode) -> Key:
-    assert instance.node is not None
-    assert instance.service is not None
-    return instance.node.node, instance.service.id
 
 
 def _without_equal_ends(before: _Instances, after: _Instances) -> Steps[tuple[_Instances, _Instances]]:

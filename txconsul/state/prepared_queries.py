@@ -9,10 +9,9 @@ Source: Consul's documentation of the prepared query HTTP API.
 
 from __future__ import annotations
 
-import re
-
 from txconsul.errors import InvalidRequest, invalid_as
 from txconsul.language.go.quote import quote
+from txconsul.language.uuids import UUID_TEXT
 from txconsul.records.catalog.prepared_queries import PreparedQuery
 from txconsul.state.db.table import with_indexes
 from txconsul.state.db.uuid_keys import query_key
@@ -20,7 +19,6 @@ from txconsul.state.query_template import QueryTemplate
 from txconsul.state.schema.tables import Tables
 
 _INDEX = "prepared-queries"
-_UUID = re.compile(r"[\da-f]{8}-[\da-f]{4}-[\da-f]{4}-[\da-f]{4}-[\da-f]{12}", re.ASCII | re.IGNORECASE)
 
 
 Found = list[PreparedQuery]
@@ -71,7 +69,7 @@ class PreparedQueries:
             raise MissingQueryID()
         tables = self._tables
         rows = tables.prepared_queries.rows
-        if _UUID.fullmatch(id_or_name):
+        if UUID_TEXT.fullmatch(id_or_name):
             query = rows.get(query_key(id_or_name))
             if query is not None:
                 if query.template.type:
@@ -125,7 +123,7 @@ class PreparedQueries:
             others = tables.query_templates_by_name.keys("")
             if others and others[0] != key:
                 raise InvalidRequest("a query template with an empty name already exists")
-        if _UUID.fullmatch(query.name) and query_key(query.name) in rows:
+        if UUID_TEXT.fullmatch(query.name) and query_key(query.name) in rows:
             raise InvalidRequest(f"name '{query.name}' aliases an existing query ID")
         if query.session and query.session.lower() not in tables.sessions.rows:
             raise InvalidRequest(f"invalid session {quote(query.session)}")

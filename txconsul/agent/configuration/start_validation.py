@@ -12,10 +12,10 @@ import re
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.sections.cluster import TLSProtocol
+from txconsul.language.uuids import UUID_TEXT
 from txconsul.net.tls.certificates import TLSUnusable, identity
 
 _LEVELS = ("TRACE", "DEBUG", "INFO", "WARN", "ERR", "ERROR")
-_UUID = re.compile("[0-9a-fA-F]{8}-[0-9a-fA-F]{4}-[0-9a-fA-F]{4}-[0-9a-fA-F]{4}-[0-9a-fA-F]{12}")
 _UUID_CHARACTERS = 36
 #: AES keys for gossip, in bytes.
 _GOSSIP_KEY_BYTES = (16, 24, 32)
@@ -35,7 +35,7 @@ def validate_for_start(configuration: AgentConfiguration) -> None:
         "log_level",
     )
     node_id = configuration.node_id
-    if node_id and not _UUID.fullmatch(node_id):
+    if node_id and not UUID_TEXT.fullmatch(node_id):
         reason = "uuid string is wrong length" if len(node_id) != _UUID_CHARACTERS else "uuid is improperly formatted"
         raise values.refusal(f"failed to setup node ID: specified NodeID is invalid: {reason}", "node_id")
     if configuration.encrypt:

@@ -18,7 +18,7 @@ from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound
 from txconsul.endpoints.catalog.query_execution import execute
-from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.catalog.nodes import CheckServiceNode, instance_key
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest, PreparedQueryExecuteResponse
 from txconsul.records.catalog.services import Upstream
 from txconsul.records.health import WARNING, HealthCheck
@@ -103,7 +103,7 @@ def _execute(queries: Queries, name: str, datacenter: str) -> PreparedQueryExecu
             found = (await call_method(call, execute, request, context)).value
         except QueryNotFound:
             return ReadResponse(count + 1, _NOT_FOUND)
-        nodes = tuple(sorted(map(_without_failed_checks, found.nodes or ()), key=_instance_key))
+        nodes = tuple(sorted(map(_without_failed_checks, found.nodes or ()), key=instance_key))
         result = PreparedQueryExecuteResponse(
             service=found.service, datacenter=found.datacenter, peer_name=found.peer_name, nodes=nodes
         )
@@ -116,9 +116,3 @@ def _without_failed_checks(instance: CheckServiceNode) -> CheckServiceNode:
     """The query has decided that the instance is healthy, and may ignore checks. A warning still changes its weight."""
     has_warning = any(check.status == WARNING for check in instance.checks or ())
     return replace(instance, checks=_WARNING if has_warning else ())
-
-
-def _instance_key(instance: CheckServiceNode) -> tuple[str, str]:
-    assert instance.node is not None
-    assert instance.service is not None
-    return instance.node.node, instance.service.id

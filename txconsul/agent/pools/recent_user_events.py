@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
-from uuid import UUID
 
 from msgspec.structs import asdict
 
@@ -20,6 +19,7 @@ from txconsul.codec import gomsgpack
 from txconsul.errors import PeerMisbehaved
 from txconsul.language.regexp.matching import Allowance, Pattern, TooCostly
 from txconsul.language.regexp.syntax import BadRegexp
+from txconsul.language.uuids import UUID_TEXT
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.event import EVENT_VERSION, EventPayload, UserEvent
@@ -51,11 +51,8 @@ def read_event(payload: bytes, l_time: int) -> UserEvent:
         decoded = gomsgpack.decode(EventPayload, payload)
     except gomsgpack.BadMessage as error:
         raise BadEvent(str(error)) from None
-    try:
-        if str(UUID(decoded.id)) != decoded.id.lower():
-            raise ValueError
-    except ValueError:
-        raise BadEvent("its ID is no UUID") from None
+    if not UUID_TEXT.fullmatch(decoded.id):
+        raise BadEvent("its ID is no UUID")
     return UserEvent(**asdict(decoded), l_time=l_time)
 
 

@@ -21,10 +21,10 @@ from txconsul.endpoints.acl.binding_rule_evaluation import apply_binding_rules, 
 from txconsul.endpoints.acl.redirects import require_tokens
 from txconsul.endpoints.acl.token_preparation import TTL_MIN, prepare_create
 from txconsul.endpoints.acl.tokens import call_in_primary, propose
-from txconsul.endpoints.acl.validation import is_uuid
 from txconsul.errors import InvalidRequest, PermissionDenied, invalid_as
 from txconsul.language.duration import format_duration
 from txconsul.language.go.quote import quote
+from txconsul.language.uuids import UUID_TEXT
 from txconsul.records.acl.objects import (
     ACLAuthMethod,
     ACLAuthMethodBatchSetRequest,
@@ -62,7 +62,7 @@ async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, aut
     if not rule.id:
         rule = replace(rule, id=server.leader.fresh_id(lambda id: logins.rule(id)[1] is not None))
     else:
-        if not is_uuid(rule.id):
+        if not UUID_TEXT.fullmatch(rule.id):
             raise InvalidRequest("Binding Rule ID invalid UUID")
         existing = logins.rule(rule.id)[1]
         if existing is None:

@@ -18,9 +18,10 @@ from txconsul.acl.rules import read_rules
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rule, write
 from txconsul.endpoints.acl.redirects import require_acls
-from txconsul.endpoints.acl.validation import Find, failure_prefix, first_of, is_uuid, normalize_role, resolve_links
+from txconsul.endpoints.acl.validation import Find, failure_prefix, first_of, normalize_role, resolve_links
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
+from txconsul.language.uuids import UUID_TEXT
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES
 from txconsul.records.acl.objects import ACLPolicy, ACLPolicyBatchSetRequest, ACLRole, ACLRoleBatchSetRequest
 from txconsul.records.acl.requests import ACLPolicySetRequest, ACLRoleSetRequest
@@ -40,7 +41,7 @@ def _find_existing(kind: str, requested: R, find: Callable[[str], tuple[int, R |
 
     @raise InvalidRequest: it does not exist, or another one has this name.
     """
-    if requested.id and not is_uuid(requested.id):
+    if requested.id and not UUID_TEXT.fullmatch(requested.id):
         raise InvalidRequest(f"{kind} ID invalid UUID")
     existing = find(requested.id)[1] if requested.id else None
     if requested.id and existing is None:

@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from txconsul.door.token_resolver import ROOT_SECRETS
-from txconsul.endpoints.acl.validation import is_uuid, normalize_token, resolve_links
+from txconsul.endpoints.acl.validation import normalize_token, resolve_links
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.language.duration import MINUTE, format_duration
 from txconsul.language.go.quote import quote
 from txconsul.language.go.time import pack_time, unpack_time
+from txconsul.language.uuids import UUID_TEXT
 from txconsul.records.acl.objects import ACLToken, ACLTokenBatchSetRequest
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.secrets import same_secret
@@ -62,7 +63,7 @@ def prepare_create(
         requested = getattr(token, field)
         if requested.startswith(_RESERVED):
             raise InvalidRequest(f"Invalid Token: {name} - UUIDs with the prefix {quote(_RESERVED)} are reserved")
-        if requested and not is_uuid(requested):
+        if requested and not UUID_TEXT.fullmatch(requested):
             raise InvalidRequest(f"Invalid Token: {name} - not a valid UUID")
         if requested and _is_known(requested, store):
             raise InvalidRequest(f"Invalid Token: {name} is already in use")
@@ -110,7 +111,7 @@ def prepare_update(token: ACLToken, store: Store, leader: LeaderContext) -> ACLT
     @raise InvalidRequest: the token does not exist, or an immutable field was changed.
     """
     accessor = token.accessor_id
-    if not is_uuid(accessor):
+    if not UUID_TEXT.fullmatch(accessor):
         raise InvalidRequest("AccessorID is not a valid UUID")
     if token.secret_id in ROOT_SECRETS:
         raise PermissionDenied("Permission denied: Cannot modify root ACL")

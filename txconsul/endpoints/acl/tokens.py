@@ -22,9 +22,10 @@ from txconsul.door.token_resolver import ACLNotFound, require_initial_objects
 from txconsul.endpoints.acl.objects import stub_of
 from txconsul.endpoints.acl.redirects import redirect_to_tokens, require_acls
 from txconsul.endpoints.acl.token_preparation import fresh_token_id, has_expired, prepare_create, prepare_update
-from txconsul.endpoints.acl.validation import failure_prefix, first_of, is_uuid
+from txconsul.endpoints.acl.validation import failure_prefix, first_of
 from txconsul.errors import ACLDisabled, InvalidRequest, RequestRefused, TxconsulError
 from txconsul.language.go.time import pack_time
+from txconsul.language.uuids import UUID_TEXT
 from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
 from txconsul.records.acl.objects import (
     ACLLink,
@@ -116,7 +117,7 @@ async def _bootstrap(server: ServerContext, request: ACLInitialTokenBootstrapReq
     await acl.forget_reset()
     store = server.store
     if secret:
-        if not is_uuid(secret):
+        if not UUID_TEXT.fullmatch(secret):
             raise InvalidRequest("uuid string is wrong length" if len(secret) != 36 else "uuid is improperly formatted")
         if store.acl_tokens.with_secret(secret)[1] is not None or store.acl_tokens.of(secret)[1] is not None:
             raise InvalidRequest("Provided token cannot be used because a token with that secret already exists.")
@@ -312,7 +313,7 @@ async def delete_token(server: ServerContext, request: ACLTokenDeleteRequest, au
     """Delete a token; the reply is its accessor ID."""
     authorizer.require("write", "acl")
     accessor = request.token_id
-    if not is_uuid(accessor):
+    if not UUID_TEXT.fullmatch(accessor):
         raise InvalidRequest("Token ID is missing or an invalid UUID")
     if accessor == ANONYMOUS:
         raise InvalidRequest("Delete operation not permitted on the anonymous token")

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, TypeVar
-from uuid import UUID
 
 from msgspec.structs import replace
 
@@ -37,14 +36,6 @@ _ALLOWED = "Only lowercase alphanumeric characters, '-' and '_' are allowed"
 Links = tuple[ACLLink, ...] | None
 #: C{name or id -> (index, policy or role)}.
 Find = Callable[[str], tuple[int, ACLPolicy | ACLRole | None]]
-
-
-def is_uuid(string: str) -> bool:
-    """Whether a string is a UUID in the usual form with hyphens."""
-    try:
-        return str(UUID(string)) == string.lower()
-    except ValueError:
-        return False
 
 
 def first_of(kind: type[R]) -> Callable[[object, Sequence[R], LeaderContext], R]:

@@ -90,6 +90,13 @@ class CheckServiceNode(Record, frozen=True):
     service: NodeService | None = None
 
 
+def instance_key(instance: CheckServiceNode) -> tuple[str, str]:
+    """The name of an instance's node, and its service's ID."""
+    assert instance.node is not None
+    assert instance.service is not None
+    return instance.node.node, instance.service.id
+
+
 class RegisterRequest(Record, frozen=True):
     """
     Register a node and optionally a service and checks. In a snapshot, each record has only one of them.
