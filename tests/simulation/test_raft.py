@@ -29,7 +29,8 @@ class RaftTests(SynchronousTestCase):
 
     def test_sameSeedInAnotherProcess(self) -> None:
         """The order of sets, which differs between processes, has no effect."""
-        code = "from txconsul.simulation.raft_cluster import World; w = World(3); w.run(4.0); print(w.transcript.hash)"
+        code = "from txconsul.simulation.raft_cluster import RaftWorld\n"
+        code += "w = RaftWorld(3); w.run(4.0); print(w.transcript.hash)"
         hashes = []
         for number in (1, 2):
             environment = {**os.environ, "PYTHONHASHSEED": str(number), "PYTHONPATH": str(ROOT)}
