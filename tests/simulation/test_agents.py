@@ -105,7 +105,7 @@ class MistakeTests(SynchronousTestCase):
             """The catalog is assumed to be correct."""
 
         with patch.object(AntiEntropy, "_compare_with_catalog", compare):
-            self.assertIn("running0 does not see everything right in 180.0 s", self.found(range(40, 400)))
+            self.assertIn("running0 does not see everything right in 180.0 s", self.found(range(55, 400)))
 
     @long_search
     def test_lostEvents(self) -> None:

@@ -31,9 +31,9 @@ class ExpiryTests(SynchronousTestCase):
             if report is not None:
                 self.fail("\n" + report)
 
-    def assertFound(self, law: str, number: int = 40) -> None:
+    def assertFound(self, law: str, tried: range = range(40)) -> None:
         """Some cluster shows that this is violated."""
-        reports = (simulate(seed, kind="agents") for seed in range(number))
+        reports = (simulate(seed, kind="agents") for seed in tried)
         self.assertIn(law, next(filter(None, reports), "nothing was found"))
 
     @long_search
@@ -51,7 +51,7 @@ class ExpiryTests(SynchronousTestCase):
     def test_renewedMeanwhile(self) -> None:
         """A leader that does not see that a key is just being renewed: about one cluster of fifty shows it."""
         self.patch(key_expiry, "_may_renew", lambda *write: False)
-        self.assertFound("nothing_expires_early", 400)
+        self.assertFound("nothing_expires_early", range(61, 461))  # the first one did, unless the agents have changed
 
     @long_search
     def test_late(self) -> None:

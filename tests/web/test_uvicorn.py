@@ -10,7 +10,6 @@ import sys
 import threading
 from collections import Counter
 from pathlib import Path
-from typing import Any
 
 import httpx
 
@@ -162,7 +161,3 @@ class UvicornTests(AgentTestCase):
 
 class ConsulUvicornTests(RealConsul, UvicornTests):
     """The same with a real Consul."""
-
-    def configuration(self, **more: Any) -> str:
-        """Without the port for gRPC, which only one Consul of the machine can have."""
-        return super().configuration(ports={"grpc_tls": -1}, **more)
