@@ -18,13 +18,13 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from txconsul.connect.chain_config_entries import CHAIN_KINDS
 from txconsul.connect.discovery_chain import Chain
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
-from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
 from txconsul.records.mesh.gateway_service import GatewayService
@@ -114,7 +114,7 @@ class Gateways:
             yield entry.name.lower()
             named = {name for _, name in linked_services(entry)}
             yield from named | self._wildcard_services(entry.KIND).keys() if ANY in named else named
-        elif isinstance(entry, (ServiceConfigEntry, ProxyConfigEntry, ServiceResolverConfigEntry)):
+        elif entry is not None and entry.KIND in (ServiceConfigEntry.KIND, ProxyConfigEntry.KIND, *CHAIN_KINDS):
             yield from self._wildcard_gateways()
             if not isinstance(entry, ProxyConfigEntry):
                 yield entry.name.lower()
@@ -122,10 +122,10 @@ class Gateways:
                 yield from self._sharing_protocol(entry)
 
     def _sharing_protocol(self, entry: ConfigEntry) -> Iterable[str]:
-        """The other services, in lower case, whose protocol an entry may change. Resolvers can redirect to it."""
+        """The other services, in lower case, whose protocol an entry may change. Their chains can lead to it."""
         if isinstance(entry, ProxyConfigEntry):
             return self._tables.names_of_kind("connect-enabled")
-        return [name for _, name in self._tables.config_entries_by_kind.keys(ServiceResolverConfigEntry.KIND)]
+        return [name for kind in CHAIN_KINDS for _, name in self._tables.config_entries_by_kind.keys(kind)]
 
     def names_for_instance(self, service: NodeService) -> Iterator[str]:
         """The gateways and services, in lower case, whose lists change when an instance is added or removed."""
