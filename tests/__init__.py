@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 from typing import TypeVar
 
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, core, settings
 from hypothesis.internal.conjecture import providers
 from twisted.trial import util
 
@@ -53,10 +53,10 @@ settings.register_profile(
     suppress_health_check=[HealthCheck.too_slow],
 )
 settings.load_profile("txconsul")
-if not SEED_BASE:
-    # Hypothesis takes constants from the modules that are loaded, so its examples would depend on the earlier tests of
-    # this process. It has no setting for that.
-    providers._get_local_constants = providers.Constants
+core.global_force_seed = SEED_BASE or None
+# Hypothesis takes constants from the modules that are loaded, so its examples would depend on the earlier tests of this
+# process. It has no setting for that.
+providers._get_local_constants = providers.Constants
 
 # With Python's thresholds, collections take a sixth of the CPU time of tests with clusters.
 gc.set_threshold(50_000, 5, 10)
