@@ -119,8 +119,12 @@ def _follows(caller: Caller, table: str, key: Any, before: State, after: State) 
             checks = [("checks", (node, id.lower())) for id in old.node_checks or ()]
             if _needed("nodes", node, before) <= caller.permissions and _may_have_lost_node(caller, node, after):
                 return True
-            return caller.method != "Session.Apply" and any(
-                _needed(*check, before) <= caller.permissions or check not in after for check in checks
+            is_named = caller.method == "Session.Apply" and caller.request.session.id.lower() == key.lower()
+            return not is_named and any(
+                _needed(*check, before) <= caller.permissions
+                or check not in after
+                or (before[check] != after[check] and _follows(caller, *check, before, after))
+                for check in checks
             )
         case "kvs" if old is not None:
             return has_ended(old.session) and (new is None or new.value == old.value)

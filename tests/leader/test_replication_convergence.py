@@ -179,7 +179,13 @@ class ConfigEntryTests(Datacenters):
             commands = self.replicate()
             if is_inconsistent(self.primary):
                 intentions = [entries(served, "service-intentions") for served in (self.primary, self.secondary)]
-                self.assertEqual(*intentions, f"seed {seed}")
+                # Rules for HTTP are refused if the entry with their service's protocol was.
+                protocols = [served.store.tables.gateways.protocol for served in (self.primary, self.secondary)]
+                refused = {name for name in SERVICES if protocols[0](name) != protocols[1](name)}
+                refused &= {one.name for one in intentions[0] if any(source.permissions for source in one.sources)}
+                self.assertEqual(
+                    *([one for one in own if one.name not in refused] for own in intentions), f"seed {seed}"
+                )
                 continue
             self.assertEqual(entries(self.secondary), entries(self.primary), f"seed {seed}")
             for entry in [command.entry for command in commands if command.op == "delete"]:
