@@ -117,7 +117,7 @@ class Gateways:
         elif entry is not None and entry.KIND in (ServiceConfigEntry.KIND, ProxyConfigEntry.KIND, *CHAIN_KINDS):
             yield from self._wildcard_gateways()
             if not isinstance(entry, ProxyConfigEntry):
-                yield entry.name.lower()
+                yield entry.entry_name.lower()
             if (INGRESS, ANY) in self._tables.gateways_by_service:
                 yield from self._sharing_protocol(entry)
 
