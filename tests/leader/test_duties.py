@@ -15,8 +15,10 @@ from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.leader.kv.tombstones import STEP_SECONDS, TTL_SECONDS, Tombstones
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
+from txconsul.steps import SLICE_SECONDS, Steps
 
 
 class SessionTTLTests(SynchronousTestCase):
@@ -193,6 +195,19 @@ class FirstEntriesTests(SynchronousTestCase):
         duty.startService()
         self.addCleanup(duty.stopService)
         return [entry.KIND for entry in self.served.store.config_entries.list()]
+
+    def test_slowValidation(self) -> None:
+        """An entry does not overtake the one that it needs, whose validation takes several turns."""
+
+        def slow(entry: ProxyConfigEntry) -> Steps[None]:
+            for _ in range(3):
+                self.served.clock.rightNow += SLICE_SECONDS
+                yield
+
+        self.patch(ProxyConfigEntry, "validate_in_steps", slow)
+        self.assertEqual(self.lead(), ["mesh"])
+        self.served.clock.advance(1)
+        self.assertEqual(len(self.served.store.config_entries.list()), 3)
 
     def test_written(self) -> None:
         """They are written in order, and do not replace changed ones."""

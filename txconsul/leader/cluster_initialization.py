@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Generic, NamedTuple, TypeVar
 
 from twisted.application.service import Service
+from twisted.internet.defer import Deferred
 from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
@@ -46,12 +47,14 @@ class FirstWrite(NamedTuple, Generic[Request]):
     One write of the first leader.
 
     @ivar problem: the start of the log line if it fails.
+    @ivar is_awaited: whether later writes wait for it. Others are validated side by side, and may overtake each other.
     """
 
     method: Method[Request, object]
     request: Request
     problem: str
     level: LogLevel = LogLevel.warn
+    is_awaited: bool = False
 
 
 class FirstWrites(Service, Generic[Request]):
@@ -78,9 +81,16 @@ class FirstWrites(Service, Generic[Request]):
         """Leadership was gained."""
         super().startService()
         self._has_failed = False
+        Deferred.fromCoroutine(self._write_missing())
+
+    async def _write_missing(self) -> None:
         for write in self._missing():
             done = call_method(self._door.call, write.method, write.request, ITSELF)
             done.addCallbacks(self._on_written, self._on_failure, errbackArgs=(write,))
+            if write.is_awaited:
+                await done
+                if not self.running:
+                    return
 
     def _on_written(self, _: object) -> None:
         if not self._has_failed:
@@ -122,4 +132,4 @@ def config_entries(
             # with an index of 0, the entry is written only if there is still none
             request = ConfigEntryRequest(datacenter=datacenter, op="upsert-cas", entry=entry)
             problem = f"Failed to apply configuration entry {entry.KIND} / {entry.entry_name}"
-            yield FirstWrite(apply_config_entry, request, problem, LogLevel.error)
+            yield FirstWrite(apply_config_entry, request, problem, LogLevel.error, is_awaited=True)
