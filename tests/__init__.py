@@ -58,6 +58,9 @@ core.global_force_seed = SEED_BASE or None
 # process. It has no setting for that.
 providers._get_local_constants = providers.Constants
 
+# Trial does not print the notes of an exception, where Hypothesis puts the failing example.
+core.add_note = lambda error, note: setattr(error, "args", (f"{error}\n{note}",))
+
 # With Python's thresholds, collections take a sixth of the CPU time of tests with clusters.
 gc.set_threshold(50_000, 5, 10)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import tries
@@ -22,6 +22,11 @@ from tests.state.sequences import (
 
 #: By hand, ten thousand are worth their minutes after a change.
 EXAMPLES = tries(6)
+#: This wakes a query for the start of a node's ID: the other node might have made it ambiguous.
+_OTHER_NODE_LEAVES = [
+    *(("register", node, "10.0.0.1", None, ()) for node in ("n1", "n3")),
+    ("deregister", "n1", "", ""),
+]
 
 
 class ModelTests(SynchronousTestCase):
@@ -31,6 +36,7 @@ class ModelTests(SynchronousTestCase):
         """Results, answers, indexes and wake-ups are the model's; a refused command or transaction changes nothing."""
 
         @settings(max_examples=EXAMPLES)
+        @example(_OTHER_NODE_LEAVES)
         @given(COMMANDS)
         def agree(commands: list[tuple[Any, ...]]) -> None:
             hold(self, commands)

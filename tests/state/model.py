@@ -120,7 +120,8 @@ class Model:
         if node is None:  # for the prefix of an id, any new or removed node may match
             return self.index("node gone"), None, None if name in ALL_NAMED else self.rows(self.nodes)
         found = ((node, *self.nodes[node]), [row for row in self.rows(self.services) if row[0] == node])
-        return self.index(("node", node), *([] if name == node else ["node gone"])), found, found
+        watched = found if name == node else (found, self.rows(self.nodes))
+        return self.index(("node", node), *([] if name == node else ["node gone"])), found, watched
 
     def named(self, name: str) -> str | None:
         return next((node for node in self.nodes if name == node or name == IDS.get(node, "")[:8]), None)
