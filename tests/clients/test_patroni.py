@@ -185,16 +185,23 @@ class PatroniTests(ProcessTestCase):
         for name in self.hosts:
             self.start(name)
         for number in range(KILLS):
-            primary = self.settled()
+            primary = self.seen_primary(watch)
             self.assertEqual(watch.seen[number:], [primary])
             self.kill_our_leader()
             self.assertEqual(self.settled(), primary)
             self.kill(primary)
             self.until("another primary", lambda count=number + 1: len(watch.seen) > count)
             self.start(primary)
-        self.assertEqual(watch.seen[KILLS:], [self.settled()])
+        primary = self.seen_primary(watch)
+        self.assertEqual(watch.seen[KILLS:], [primary])
         watch.stop()
         self.assertEqual(watch.double, [])
+
+    def seen_primary(self, watch: Watch) -> str:
+        """Like L{settled}, but also wait until the watch has seen the primary: the catalog can have it earlier."""
+        primary = self.settled()
+        self.until("a primary that the watch has seen", lambda: watch.seen[-1:] == [primary])
+        return primary
 
     def settled(self) -> str:
         """Wait until there are a primary and two replicas. @return: the primary."""
