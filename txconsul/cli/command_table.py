@@ -137,6 +137,7 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
     ("operator", "autopilot", "state"): CommandRow(
         "Show the health of each server", ".commands.operator.autopilot:state"
     ),
+    ("operator", "datacenter"): CommandRow("Replace the primary datacenter"),
     ("operator", "doctor"): CommandRow("Find the cause of trouble in a datacenter", ".commands.operator.doctor:run"),
     ("operator", "raft"): CommandRow("Show and change the Raft configuration"),
     ("operator", "raft", "list-peers"): CommandRow("List the servers", ".commands.operator.raft:list_peers"),

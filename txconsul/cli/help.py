@@ -186,6 +186,10 @@ GROUP_HELP = {
       $ txconsul operator autopilot state
       $ txconsul operator autopilot set-config -min-quorum=3
 """,
+    "operator datacenter": """
+  The primary datacenter has the ACLs, the configuration entries and the root
+  certificate of a federation. These commands help when it is lost or replaced.
+""",
     "operator raft": """
   Shows and changes which servers replicate the state.
 
