@@ -28,6 +28,10 @@ READ_REPLICAS = "rr"
 FOLLOWER_READS = "fr"
 #: The feature of servers and client agents that apply rate limits and locality-aware routing in the service mesh.
 LIMITS_AND_LOCALITY = "ll"
+#: The feature of servers that have L{PRIMARY_TAG} whenever they have the setting.
+ANNOUNCES_PRIMARY = "pd"
+#: The tag with a server's C{primary_datacenter}, if its configuration has that key.
+PRIMARY_TAG = "primary_dc"
 #: Longer strings cannot be 64-bit numbers.
 _DIGITS_MAX = 20
 _WORD = 1 << 63
@@ -46,6 +50,9 @@ class ServerParts(msgspec.Struct, frozen=True, kw_only=True):
     @ivar build: the first version number in its build, three numbers.
     @ivar release: the release of txconsul, three numbers; zeros for Consul's own servers and for txconsul 0.1.0.
     @ivar flags: the features it announces, by name: its tags (C{ft_fs} is C{fs}), and those in its build.
+    @ivar primary_datacenter: the datacenter that it treats as the primary; empty if it does not announce that, as
+        Consul's servers.
+    @ivar names_primary: whether its configuration has C{primary_datacenter}. Otherwise that is its own datacenter.
     """
 
     name: str
@@ -70,6 +77,8 @@ class ServerParts(msgspec.Struct, frozen=True, kw_only=True):
     flags: Mapping[str, int]
     release: tuple[int, int, int] = (0, 0, 0)
     has_acls: bool = True
+    primary_datacenter: str = ""
+    names_primary: bool = False
 
     @property
     def address(self) -> str:
@@ -100,7 +109,7 @@ def _parse(
         for tag, value in items:
             if tag.startswith("sl_"):
                 _number(value.rpartition(":")[2])
-        datacenter = tags.get("dc", "")
+        datacenter, flags = tags.get("dc", ""), _features_of(tags)
         return ServerParts(
             name=name,
             short_name=name.removesuffix(f".{datacenter}"),
@@ -121,9 +130,11 @@ def _parse(
             status=status,
             read_replica="nonvoter" in tags or "read_replica" in tags,
             use_tls="use_tls" in tags,
-            flags=_features_of(tags),
+            flags=flags,
             release=release_of(tags.get("build", "")),
             has_acls=tags.get("acls") != "0",
+            primary_datacenter=tags.get(PRIMARY_TAG, datacenter if ANNOUNCES_PRIMARY in flags else ""),
+            names_primary=PRIMARY_TAG in tags,
         )
     except ValueError:
         return None

@@ -6,6 +6,7 @@ import json
 from ipaddress import ip_address
 from typing import Any
 
+import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
@@ -17,6 +18,7 @@ from txconsul.agent.pools.tags import FEATURES, LANRules, WANRules, client_tags,
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import server_of
+from txconsul.serf.tags import TAGS_BYTES_MAX
 
 ID = "11111111-2222-3333-4444-555555555555"
 SERVER = {
@@ -94,6 +96,31 @@ class OwnTagsTests(ConfigurationTestCase):
             tags = server_tags(self.configuration(**values), ID)
             self.assertEqual({name: tags.get(name) for name in said}, said)
             self.assertFalse(set(tags) & unsaid, values)
+
+    def test_primary(self) -> None:
+        """Both pools show a server's primary datacenter, and whether its configuration names it."""
+        for values, wanted in (
+            ({}, ("dc1", False)),
+            ({"primary_datacenter": ""}, ("dc1", False)),
+            ({"primary_datacenter": "dc1"}, ("dc1", True)),
+            ({"primary_datacenter": "DC2"}, ("dc2", True)),
+            ({"acl_datacenter": "dc2"}, ("dc2", True)),
+        ):
+            for wan in (False, True):
+                found = server_of(member(**server_tags(self.configuration(**values), ID, wan=wan)))
+                self.assertEqual((found.primary_datacenter, found.names_primary), wanted)
+        self.assertEqual(server_of(member()).primary_datacenter, "")
+
+    def test_size(self) -> None:
+        """The tags fit into a gossip message with the longest names of datacenters."""
+        configuration = self.configuration(
+            datacenter="a" * 64,
+            primary_datacenter="b" * 64,
+            read_replica=True,
+            ports={"grpc": 18502, "grpc_tls": 18503, "server": 18300, "serf_wan": 18302},
+            tls={"internal_rpc": {"ca_path": "x"}},
+        )
+        self.assertLess(len(msgspec.msgpack.encode(server_tags(configuration, ID))), TAGS_BYTES_MAX - 32)
 
     def test_client(self) -> None:
         """A client has fewer tags, and optionally its reconnect timeout."""

@@ -15,7 +15,15 @@ from txconsul.rpc import frames
 from txconsul.rpc.snapshot.messages import SIZED_SNAPSHOTS
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.server_members import FOLLOWER_READS, LIMITS_AND_LOCALITY, READ_REPLICAS, build_of, server_of
+from txconsul.serf.server_members import (
+    ANNOUNCES_PRIMARY,
+    FOLLOWER_READS,
+    LIMITS_AND_LOCALITY,
+    PRIMARY_TAG,
+    READ_REPLICAS,
+    build_of,
+    server_of,
+)
 
 #: The oldest and the newest supported version of the protocol between agents (C{protocol}).
 PROTOCOL_MIN, PROTOCOL_MAX = 2, 3
@@ -23,7 +31,7 @@ PROTOCOL_MIN, PROTOCOL_MAX = 2, 3
 BUILD = f"{CONSUL_VERSION}:txconsul-{__version__}"
 #: What every server of this build supports. The names are appended to its build, so that a server with the default
 #: configuration has exactly Consul's tags. Other agents find them in C{ServerParts.flags}.
-FEATURES: tuple[str, ...] = (READ_REPLICAS, frames.FEATURE, LIMITS_AND_LOCALITY, SIZED_SNAPSHOTS)
+FEATURES: tuple[str, ...] = (READ_REPLICAS, frames.FEATURE, LIMITS_AND_LOCALITY, SIZED_SNAPSHOTS, ANNOUNCES_PRIMARY)
 #: The same for client agents.
 CLIENT_FEATURES: tuple[str, ...] = (LIMITS_AND_LOCALITY,)
 #: Says that a server issues certificates to client agents. Only transports with mutual TLS need it.
@@ -78,6 +86,8 @@ def server_tags(configuration: AgentConfiguration, node_id: str, *, wan: bool = 
     tags |= tls_tags(configuration)
     if not wan and configuration.issues_agent_certificates and not configuration.transports.are_default:
         tags[AUTO_ENCRYPT_TAG] = "1"
+    if configuration.raw.get("primary_datacenter"):
+        tags[PRIMARY_TAG] = configuration.primary_datacenter
     if configuration.bootstrap:
         tags["bootstrap"] = "1"
     if configuration.read_replica:
