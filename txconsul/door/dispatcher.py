@@ -182,6 +182,8 @@ class Door:
             return self._read_with_max_stale(endpoint, request, context, retry)
         # A redirect must see the datacenter that a client agent's request names.
         if rule is _PRIMARY and (endpoint.redirect is None or self.context.status.is_server):
+            if self.context.status.is_server:
+                self._server.check_shared_write()
             primary = self.context.primary
             if primary and request.datacenter != primary and type(context) is Relayed:
                 context = Context(token=context.token, source=context.source)  # its body names this datacenter

@@ -237,6 +237,9 @@ class ServerContext(DoorContext):
     @ivar kv_events: the events of the key-value store; None without C{kv_events.enabled}.
     @ivar key_replications: the state of C{kv_replication}, on the leader.
     @ivar read_indexes: None if this server forwards reads while it does not lead.
+    @ivar check_shared_write: raises an error while the servers disagree on the primary datacenter, so that a write of
+        what all datacenters share could be lost.
+    @ivar changes_role: whether this server's C{primary_datacenter} gives its datacenter another role than the state.
     @ivar risks_promotion: whether this is a read replica, and its leader would promote it.
     @ivar selections: the cached results of prepared queries.
     @ivar overview: the cached health of the whole catalog.
@@ -254,6 +257,8 @@ class ServerContext(DoorContext):
     kv_events: Feed | None = None
     key_replications: Callable[[], Sequence[KeyReplicationStatus]] = list
     read_indexes: ReadIndexWaiter | None = None
+    check_shared_write: Callable[[], None] = lambda: None
+    changes_role: Callable[[], bool] = lambda: False
     risks_promotion: Callable[[], bool] = lambda: False
     read_state: Callable[[str, ReadRequest, Authorizer], ReadResult | Deferred[ReadResult]] = field(init=False)
     mesh_authority: InitVar[MeshAuthority | None] = None

@@ -106,6 +106,12 @@ KINDS = {
     "ca_provider": JobKind(
         CERTIFICATES, "Login of the CA provider", "Check that the provider, such as Vault, runs and accepts the token."
     ),
+    "new_root": JobKind(
+        CERTIFICATES,
+        "Distribution of the new primary's root",
+        "Set primary_datacenter in the other datacenters, and restart their servers. Until then the old root signs. To"
+        " stop waiting, set ForceWithoutCrossSigning with txconsul connect ca set-config.",
+    ),
     "secondary_ca": JobKind(CERTIFICATES, "Intermediate certificate from the primary", _PRIMARY, time_limit=900),
     "leaf_certificates": JobKind(
         CERTIFICATES,
@@ -138,6 +144,11 @@ KINDS = {
     "autopilot": JobKind(CLUSTER, "Promoting and removing servers", "Check txconsul operator autopilot state."),
     "initialization": JobKind(
         CLUSTER, "Initial writes of the leader", "Correct the servers' configuration, or write what is missing."
+    ),
+    "takeover": JobKind(
+        CLUSTER,
+        "Change of the primary datacenter",
+        "Give all voters the same primary_datacenter, and restart them. Remove a lost one with txconsul force-leave.",
     ),
     "retry_join": JobKind(
         CLUSTER,

@@ -90,7 +90,7 @@ class CAProviders:
         self._factories = PluginLookup(CA_PROVIDERS.including(plugins.given), plugins.worker, plugins.network.clock)
         self._own_worker, self._plugins_worker = worker, _BoundedWorker(plugins.worker)
         self._datacenter = datacenter
-        self._is_primary = is_primary
+        self.is_primary = is_primary
         self._rows = rows
         self._change = change
         self._entropy = entropy
@@ -100,23 +100,27 @@ class CAProviders:
         self._caches: dict[str, dict[str, object]] = {}
         #: The classes of providers that are known to provide the whole interface.
         self._verified: set[type] = set()
-        #: The configuration that was validated last, with its settings.
-        self._validated: tuple[CAConfiguration, AuthoritySettings] | None = None
+        #: The configuration that was validated last for each role, with its settings.
+        self._validated: dict[bool, tuple[CAConfiguration, AuthoritySettings]] = {}
 
-    async def create(self, configuration: CAConfiguration, root: str, *, is_stored: bool) -> ICAProvider:
+    async def create(
+        self, configuration: CAConfiguration, root: str, *, is_stored: bool, is_primary: bool | None = None
+    ) -> ICAProvider:
         """
         Create the provider for one operation.
 
         @param root: the PEM of the active root certificate; empty if there is none yet.
         @param is_stored: whether the cluster uses a provider of this name already.
+        @param is_primary: its role; by default that of this datacenter.
         @raise InvalidRequest: the plugin is missing or broken, or the settings are invalid.
         """
         name, config = configuration.provider, configuration.config or {}
+        is_primary = self.is_primary if is_primary is None else is_primary
         factory = await self._factories.find(name)
         try:
             if factory is None:
-                raise InvalidRequest(describe_missing(name, config, self._is_primary, is_stored=is_stored))
-            context = self._context(configuration, self._settings(factory, configuration))
+                raise InvalidRequest(describe_missing(name, config, is_primary, is_stored=is_stored))
+            context = self._context(configuration, self._settings(factory, configuration, is_primary), is_primary)
         except BadCASettings as error:
             raise InvalidRequest(f"error configuring provider: {error}") from None
         caller = caller_of(factory)
@@ -128,15 +132,19 @@ class CAProviders:
             return provider
         return (VerifiedExternalCA if is_external else VerifiedCA)(provider, caller, context, root)
 
-    def _settings(self, factory: ICAProviderFactory, configuration: CAConfiguration) -> AuthoritySettings:
-        if self._validated is None or self._validated[0] is not configuration:
-            self._validated = configuration, validate_settings(factory, configuration.config or {}, self._is_primary)
-        return self._validated[1]
+    def _settings(
+        self, factory: ICAProviderFactory, configuration: CAConfiguration, is_primary: bool
+    ) -> AuthoritySettings:
+        validated = self._validated.get(is_primary)
+        if validated is None or validated[0] is not configuration:
+            settings = validate_settings(factory, configuration.config or {}, is_primary)
+            validated = self._validated[is_primary] = configuration, settings
+        return validated[1]
 
-    def _context(self, configuration: CAConfiguration, settings: AuthoritySettings) -> CAContext:
+    def _context(self, configuration: CAConfiguration, settings: AuthoritySettings, is_primary: bool) -> CAContext:
         return CAContext(
             datacenter=self._datacenter,
-            is_primary=self._is_primary,
+            is_primary=is_primary,
             cluster_id=configuration.cluster_id,
             trust_domain=trust_domain(configuration.cluster_id),
             leaf_seconds=settings.leaf_cert_ttl / SECOND,

@@ -27,10 +27,14 @@ _NODE_STATUS = {
 _ACTIVITY = {MemberStatus.FAILED: 1, MemberStatus.LEAVING: 2, MemberStatus.ALIVE: 3}
 
 
+def servers_in(pool: GossipPool | None) -> list[ServerParts]:
+    """The servers among the members of a pool."""
+    return [] if pool is None or pool.node is None else [*filter(None, map(server_of, pool.node.members))]
+
+
 def servers_without(pools: Iterable[GossipPool | None], feature: str) -> list[str]:
     """The servers in these pools that do not announce a feature, as C{name.datacenter}."""
-    members = [member for pool in pools if pool is not None and pool.node is not None for member in pool.node.members]
-    older = without_feature(filter(None, map(server_of, members)), feature)
+    older = without_feature([server for pool in pools for server in servers_in(pool)], feature)
     return sorted({f"{server.short_name}.{server.datacenter}" for server in older})
 
 

@@ -23,7 +23,7 @@ from txconsul.agent.requests.routing import Routing
 from txconsul.agent.server.acl_bootstrap_reset import BootstrapReset
 from txconsul.agent.server.bootstrap_expect import BootstrapExpect
 from txconsul.agent.server.cluster_peering_port import PeerPort, call_peer
-from txconsul.agent.server.datacenter_members import ServersOfPool, servers_without
+from txconsul.agent.server.datacenter_members import ServersOfPool, servers_in, servers_without
 from txconsul.agent.server.endpoint_modules import load_endpoint_modules
 from txconsul.agent.server.gauges import authority_gauges, log_age_gauge, server_gauges, state_gauges
 from txconsul.agent.server.port import OwnPort
@@ -112,6 +112,8 @@ class ServerDelegate(ReportingMultiService):
             leaders=RoutedLeaders(routing),
             other_datacenters=routing.other_datacenters,
             servers_without=partial(servers_without, (pools.lan, pools.wan)),
+            lan_servers=group.parts,
+            wan_servers=partial(servers_in, pools.wan),
             acl=_acl_context(
                 configuration, tokens, network, environment, stores, lambda: self.server.duties.acl_replication_status()
             ),

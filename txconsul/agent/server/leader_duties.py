@@ -40,6 +40,7 @@ from txconsul.leader.mesh.federation_state_sync import Federation
 from txconsul.leader.new_leader_event import NewLeaderEvent
 from txconsul.leader.raft_membership import RaftMembership
 from txconsul.leader.replication import Replicator
+from txconsul.leader.takeover import PrimaryAgreement, Takeover
 from txconsul.metrics.jobs import Job
 from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.kv.replication import KeyReplicationStatus
@@ -65,6 +66,7 @@ class LeaderDuties(ReportingMultiService):
         mesh: Mesh,
         timers: SessionTTL,
         writers: Iterable[Service],
+        agreement: PrimaryAgreement,
     ) -> None:
         """@param writers: the duties that the leader context has already: coordinate updates and key expiry."""
         super().__init__()
@@ -74,6 +76,15 @@ class LeaderDuties(ReportingMultiService):
         self.timers = timers
         self._acl_replication = ACLReplication(server, self._wall) if settings.access and settings.primary else None
         self._key_replicators = [KeyReplicator(server, row, self._wall) for row in settings.kv_replication]
+        self._acl_initialization = ACLInitialization(
+            store,
+            consensus.propose,
+            initial=settings.initial_token,
+            new_id=environment.new_id,
+            wall=self._wall,
+            clock=clock,
+        )
+        self._takeover = Takeover(agreement, consensus, clock, self._prepare_takeover)
         membership = RaftMembership(autopilot, consensus, group, clock)
         self.reconcile = Reconcile(
             store,
@@ -94,10 +105,13 @@ class LeaderDuties(ReportingMultiService):
             self._first_writes("Autopilot", lambda: autopilot_settings(store, datacenter, settings.autopilot)),
             *self._mesh_duties(),
             # after the features: services that config entries name get virtual addresses
-            self._first_writes("config entries", lambda: config_entries(store, datacenter, settings.config_entries)),
+            self._takeover.after(
+                self._first_writes("config entries", lambda: config_entries(store, datacenter, settings.config_entries))
+            ),
             *self._acl_duties(),
             *([mesh.peers] if mesh.peers is not None else ()),
             *self._replication_duties(),
+            self._takeover,
             membership,
             NewLeaderEvent(server),
             self.reconcile,
@@ -133,6 +147,10 @@ class LeaderDuties(ReportingMultiService):
         """The status of each entry of C{kv_replication}."""
         return [replicator.status for replicator in self._key_replicators]
 
+    async def _prepare_takeover(self) -> None:
+        if self._settings.access:
+            await self._acl_initialization.close_bootstrap()
+
     def _wall(self) -> bytes:
         return pack_time(self._environment.wall_ns())
 
@@ -153,17 +171,14 @@ class LeaderDuties(ReportingMultiService):
             return
         store, propose, clock, wall = server.store, server.consensus.propose, server.clock, self._wall
         if not settings.primary:
-            new_id = self._environment.new_id
-            yield ACLInitialization(
-                store, propose, initial=settings.initial_token, new_id=new_id, wall=wall, clock=clock
-            )
+            yield self._takeover.after(self._acl_initialization)
         yield ACLExpiry(store, propose, with_global=not settings.primary, wall=wall, clock=clock)
         yield PolicyWarnings(server, default=settings.access == "allow")
         if self._acl_replication is not None:
-            yield self._acl_replication
+            yield self._takeover.after(self._acl_replication)
 
     def _replication_duties(self) -> Iterator[Service]:
         if self._settings.primary:
-            yield Replicator(self._server, ReplicatedConfigEntries(self._server))
-            yield Replicator(self._server, FederationStates(self._server))
+            yield self._takeover.after(Replicator(self._server, ReplicatedConfigEntries(self._server)))
+            yield self._takeover.after(Replicator(self._server, FederationStates(self._server)))
         yield from self._key_replicators

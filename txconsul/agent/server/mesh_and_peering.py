@@ -6,6 +6,7 @@ They need the state and the log, not the server's context. So they are complete 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
@@ -17,10 +18,13 @@ from txconsul.door.acl_context import ACLContext
 from txconsul.door.door_context import Ask
 from txconsul.language.go.time import pack_time
 from txconsul.leader.mesh.ca import CertificateAuthority
+from txconsul.leader.mesh.primary_ca import PrimaryAuthority
+from txconsul.leader.mesh.root_distribution import RootDistribution
 from txconsul.leader.mesh.secondary_ca import SecondaryAuthority
 from txconsul.leader.peering.connections import Dial, Peers
 from txconsul.leader.peering.tokens import PeeringTokens
 from txconsul.leader.proposals import Propose
+from txconsul.leader.takeover import PrimaryAgreement
 from txconsul.metrics.metrics import Metrics
 from txconsul.providers.ca_providers import CAPlugins
 from txconsul.records.peering import RemoteInfo
@@ -54,16 +58,24 @@ def make_mesh(
     clock: IReactorTime,
     metrics: Metrics,
     dial_peer: Dial,
+    agreement: PrimaryAgreement,
 ) -> Mesh:
     """
     Create the certificate authority and the parts for cluster peering, as far as they are enabled.
 
     @param signing: makes keys and certificates, which may take seconds.
     """
-    authority = peers = tokens = None
+    authority = tokens = None
+    peers: Peers | None = None
     if settings.authority is not None:
-        kind = partial(SecondaryAuthority, ask, settings.primary, acl.replication_token)
-        authority = (kind if settings.primary else CertificateAuthority)(
+        kind: Callable[..., CertificateAuthority]
+        if settings.primary:
+            token = acl.replication_token
+            kind = partial(SecondaryAuthority, ask, settings.primary, token, check_role=agreement.check_role)
+        else:
+            distribution = RootDistribution(store, ask, agreement, lambda: peers.disconnected() if peers else 0, clock)
+            kind = partial(PrimaryAuthority, agreement, distribution)
+        authority = kind(
             store,
             propose,
             datacenter=settings.datacenter,

@@ -49,6 +49,7 @@ from txconsul.leader.catalog.coordinates import CoordinateUpdates
 from txconsul.leader.kv.expiry import KeyExpiry
 from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.leader.peering.connections import Dial
+from txconsul.leader.takeover import PrimaryAgreement, Servers
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.providers.ca_providers import CAPlugins
@@ -114,6 +115,8 @@ class ServerService(ReportingMultiService, Observer):
         leaders: Leaders | None = None,
         other_datacenters: Callable[[], list[str]] = list,
         servers_without: Callable[[str], list[str]] = lambda feature: [],
+        lan_servers: Servers = tuple,
+        wan_servers: Servers = tuple,
         acl: ACLContext | None = None,
         acl_default_allow: bool = True,
         remote_tokens: Callable[[Ask, Store], TokenResolver] | None = None,
@@ -126,6 +129,7 @@ class ServerService(ReportingMultiService, Observer):
         @param forwarder: the way to other servers and to C{other_datacenters}.
         @param leaders: the way to get read indexes.
         @param servers_without: see L{LeaderContext}.
+        @param lan_servers: the servers of this datacenter; C{wan_servers}: those of all.
         @param acl: what the ACL methods need.
         @param acl_default_allow: whether C{acl.default_policy} is C{allow}, also while ACLs are disabled.
         @param remote_tokens: makes the token resolver if another datacenter has the tokens; C{Ask} calls the door.
@@ -185,6 +189,8 @@ class ServerService(ReportingMultiService, Observer):
         self.autopilot = Autopilot(
             self.store, self.consensus, group, settings.autopilot, clock, wall, settings.timing.silence
         )
+        primary = settings.primary or settings.datacenter
+        agreement = PrimaryAgreement(self.store, self.consensus, settings.datacenter, primary, lan_servers, wan_servers)
         self.mesh = make_mesh(
             settings,
             self.store,
@@ -197,6 +203,7 @@ class ServerService(ReportingMultiService, Observer):
             clock,
             metrics,
             dial_peer,
+            agreement,
         )
         kv_events = None
         if stores.kv_events is not None:
@@ -239,6 +246,8 @@ class ServerService(ReportingMultiService, Observer):
             kv_events=kv_events,
             key_replications=lambda: self.duties.key_replication_status(),
             read_indexes=read_indexes,
+            check_shared_write=lambda: agreement.check_shared_write(self.context.status.is_leader),
+            changes_role=agreement.is_changing,
             risks_promotion=self._risks_promotion,
         )
         self._new_tokens = NewTokens(self.context)
@@ -260,6 +269,7 @@ class ServerService(ReportingMultiService, Observer):
             self.mesh,
             timers,
             (positions, expiry),
+            agreement,
         )
         RaftSamples(self.consensus, self.machine, environment.busy_seconds, clock, metrics).setServiceParent(self)
         self.ready: Deferred[None] = Deferred()

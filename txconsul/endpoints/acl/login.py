@@ -181,6 +181,8 @@ async def logout(server: ServerContext, request: ACLLogoutRequest, authorizer: A
         raise ACLNotFound()
     if not token.auth_method:
         raise PermissionDenied("Permission denied: token wasn't created via login")
+    if not token.local:
+        server.check_shared_write()
     if server.primary and not token.local:
         return bool(await call_in_primary(server, logout, request))
     command = ACLTokenBatchDeleteRequest(token_ids=(token.accessor_id,))

@@ -101,6 +101,8 @@ def bootstrap(
     """Create the first management token: once, and again if an operator allows it after it was lost."""
     if server.primary:
         raise TxconsulError(ACLDisabled.text)  # with the status of any error, as in Consul
+    if server.changes_role():
+        raise InvalidRequest(f"{BOOTSTRAP_REFUSED}: this datacenter was a secondary one")
     require_initial_objects(server.store)  # outside of the coroutine, so that the door holds the request
     return Deferred.fromCoroutine(_bootstrap(server, request))
 
@@ -245,6 +247,7 @@ def _redirect_token_write(request: ACLTokenSetRequest, server: ServerContext) ->
         if not server.acl.has_tokens:
             raise InvalidRequest("Local tokens are disabled")
         return request
+    server.check_shared_write()
     return request if request.datacenter == server.primary else replace(request, datacenter=server.primary)
 
 
@@ -280,6 +283,8 @@ async def clone_token(server: ServerContext, request: ACLTokenSetRequest, author
     """Create a copy of the token whose accessor ID C{request.acl_token} has."""
     authorizer.require("write", "acl")
     original = server.store.acl_tokens.of(request.acl_token.accessor_id)[1]
+    if original is None or not original.local:
+        server.check_shared_write()
     if server.primary and (original is None or not original.local):  # a new global token may not be replicated yet
         return await call_in_primary(server, clone_token, request)
     if original is None:
@@ -320,6 +325,8 @@ async def delete_token(server: ServerContext, request: ACLTokenDeleteRequest, au
     stored = server.store.acl_tokens.of(accessor)[1]
     if stored is not None and same_secret(stored.secret_id, request.token):
         raise InvalidRequest("Deletion of the request's authorization token is not permitted")
+    if stored is None or not stored.local:
+        server.check_shared_write()
     if server.primary and (stored is None or not stored.local):
         return await call_in_primary(server, delete_token, request)
     if stored is None:

@@ -100,10 +100,22 @@ class ACLInitialization(Service):
         if self._initial and self._store.acl_tokens.with_secret(self._initial)[1] is None:
             await self._write_initial()
         if self._store.acl_tokens.with_secret(ANONYMOUS_SECRET)[1] is None:
-            token = self._with_time_and_hash(
-                ACLToken(accessor_id=ANONYMOUS, secret_id=ANONYMOUS_SECRET, description="Anonymous Token")
-            )
-            await self._apply(Command.ACL_TOKEN_SET, ACLTokenBatchSetRequest(tokens=(token,)))
+            await self._apply(Command.ACL_TOKEN_SET, ACLTokenBatchSetRequest(tokens=(self._anonymous_token(),)))
+
+    async def close_bootstrap(self) -> None:
+        """
+        Mark the ACL system as bootstrapped, in a datacenter that becomes the primary. Replication does not copy that
+        mark, and without it any client could get a management token. The command needs a token, so it writes the
+        anonymous one again.
+        """
+        tokens = self._store.acl_tokens
+        if not tokens.bootstrap_index:
+            token = tokens.with_secret(ANONYMOUS_SECRET)[1] or self._anonymous_token()
+            await self._apply(Command.ACL_BOOTSTRAP, ACLTokenBootstrapRequest(token=token))
+
+    def _anonymous_token(self) -> ACLToken:
+        token = ACLToken(accessor_id=ANONYMOUS, secret_id=ANONYMOUS_SECRET, description="Anonymous Token")
+        return self._with_time_and_hash(token)
 
     def _with_time_and_hash(self, token: ACLToken) -> ACLToken:
         return replace(token, create_time=self._wall(), hash=token_hash(token))

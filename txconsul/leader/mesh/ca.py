@@ -10,7 +10,8 @@ Source: Consul's documentation of its certificate authority and of root rotation
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 
 from msgspec.structs import replace
@@ -114,7 +115,7 @@ class CertificateAuthority(Service):
         )
         self.is_configuring = False
         self._timer: IDelayedCall | None = None
-        self._maintenance = ProviderMaintenance(self._state.provider, provider_job)
+        self._maintenance = ProviderMaintenance(self._state.signer, provider_job)
 
     @property
     def jobs(self) -> list[Job]:
@@ -177,7 +178,7 @@ class CertificateAuthority(Service):
             return None
         await self._remove_old_roots()
         try:
-            await self._state.provider(self._state.configuration())
+            await self._state.signer(self._state.configuration())
         except TxconsulError as error:
             return error
         await self._update_intermediate()
@@ -257,7 +258,7 @@ class CertificateAuthority(Service):
         present, active = self._state.configuration(), self._state.active_root()
         if requested.state and requested.state != present.state:
             raise StateReadOnly()
-        if _has_same_settings(requested, present):
+        if self._is_unchanged(requested, present):
             return
         state = present.state if requested.provider == present.provider else None
         requested = replace(requested, cluster_id=present.cluster_id, state=state, create_index=0, modify_index=0)
@@ -269,6 +270,9 @@ class CertificateAuthority(Service):
             if isinstance(provider, VerifiedExternalCA):  # it may have replaced the present intermediate certificate
                 self._check_within(0)
             raise
+
+    def _is_unchanged(self, requested: CAConfiguration, present: CAConfiguration) -> bool:
+        return _has_same_settings(requested, present)
 
     async def _switch_provider(
         self, provider: ICAProvider, requested: CAConfiguration, present: CAConfiguration, active: CARoot | None
@@ -330,12 +334,23 @@ class CertificateAuthority(Service):
         except TxconsulError as error:
             self._log.warn("Cannot delete the data of an unused CA provider: {error}", error=error)
 
+    async def _forget_other_role(self, configuration: CAConfiguration) -> None:
+        """Delete the key with which the built-in CA has signed before C{primary_datacenter} was changed."""
+        if configuration.provider == "consul":
+            with suppress(TxconsulError):  # nothing depends on it
+                await (await self._state.provider(configuration, is_primary=not self._is_primary)).forget()
+
     async def _remove_old_roots(self) -> None:
         """Remove old roots when all of their leaf certificates have expired."""
-        lifetime = AuthoritySettings.read(self._state.configuration().config).leaf_cert_ttl / SECOND
-        remaining = root_records.without_old(self._state.roots(), self._now() - 2 * lifetime)
-        if len(remaining) < len(self._state.roots()):
-            await self._state.change(CARequest(op="set-roots", index=self._state.roots_index(), roots=remaining))
+        await self._store_roots(root_records.without_old(self._state.roots(), self._now() - 2 * self._leaf_seconds()))
+
+    async def _store_roots(self, roots: Sequence[CARoot]) -> None:
+        """Replace the roots, if these differ."""
+        if set(roots) != set(self._state.roots()):
+            await self._state.change(CARequest(op="set-roots", index=self._state.roots_index(), roots=tuple(roots)))
+
+    def _leaf_seconds(self) -> float:
+        return AuthoritySettings.read(self._state.configuration().config).leaf_cert_ttl / SECOND
 
     # ---- the intermediate certificate ----
 
@@ -391,7 +406,10 @@ class CertificateAuthority(Service):
 
     async def sign_intermediate(self, csr: str) -> str:
         await self._state.wait_until_initialized()
-        return await self._sign_intermediate(await self._state.provider(self._state.configuration()), csr)
+        root = None
+        if await self._state.signs_as_secondary() and (root := root_records.announced(self._state.roots())) is None:
+            raise InvalidRequest("this datacenter has not taken over as the primary yet")
+        return await self._sign_intermediate(await self._state.provider(self._state.configuration(), root), csr)
 
     async def _sign_intermediate(self, provider: ICAProvider, csr: str) -> str:
         pem: str = await provider.sign_intermediate(*read_intermediate_request(csr, self._state.trust_domain()))

@@ -7,8 +7,10 @@ from twisted.internet.defer import Deferred, DeferredLock
 from txconsul.connect.spiffe import trust_domain
 from txconsul.endpoints.mesh.ca import NotInitialized
 from txconsul.interfaces import ICAProvider
+from txconsul.leader.mesh.root_records import intermediate_of, is_of_secondary
 from txconsul.leader.proposals import Propose
 from txconsul.providers.ca_providers import CAProviders
+from txconsul.providers.verified_ca import VerifiedExternalCA
 from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration, CALeafRequest, CARequest, CARoot
 from txconsul.state.commands import encode_command
@@ -61,15 +63,39 @@ class CAState:
         """That of this cluster."""
         return trust_domain(self.configuration().cluster_id)
 
-    async def provider(self, configuration: CAConfiguration, root: CARoot | None = None) -> ICAProvider:
+    async def provider(
+        self, configuration: CAConfiguration, root: CARoot | None = None, *, is_primary: bool | None = None
+    ) -> ICAProvider:
         """
         Return the provider for a configuration.
 
         @param root: under which it must issue certificates; by default the active one.
+        @param is_primary: its role; by default the one that this server's configuration gives the datacenter.
         @raise InvalidRequest: there is none, or its settings are invalid.
         """
         root, is_stored = root or self.active_root(), configuration.provider == self.configuration().provider
-        return await self._providers.create(configuration, root.root_cert if root else "", is_stored=is_stored)
+        return await self._providers.create(
+            configuration, root.root_cert if root else "", is_stored=is_stored, is_primary=is_primary
+        )
+
+    async def signer(self, configuration: CAConfiguration) -> ICAProvider:
+        """
+        Return the provider that signs leaf certificates. Its role follows from the active root: after a change of
+        C{primary_datacenter}, the key of the former role signs until the datacenter has another.
+        """
+        return await self.provider(configuration, is_primary=not await self.signs_as_secondary())
+
+    async def signs_as_secondary(self) -> bool:
+        """Whether another datacenter has issued the certificate that signs leaf certificates here."""
+        root, is_primary = self.active_root(), self._providers.is_primary
+        if root is None:
+            return not is_primary
+        if intermediate_of(root) is None:
+            return False
+        if not is_primary or is_of_secondary(root):
+            return True
+        # Only an external provider has an intermediate certificate in the primary datacenter.
+        return not isinstance(await self.provider(self.configuration()), VerifiedExternalCA)
 
     def change(self, request: CARequest) -> Deferred[object]:
         """Write a change to the log."""

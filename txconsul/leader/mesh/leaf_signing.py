@@ -96,7 +96,7 @@ class LeafSigner:
         if root is None:
             raise NotInitialized()
         check_not_expired(root, self._now())
-        provider, pem = await self._state.provider(configuration), ""
+        provider, pem = await self._state.signer(configuration), ""
         try:
             pem = await provider.sign(request, names)
         finally:
@@ -114,9 +114,9 @@ class LeafSigner:
         configuration, root = self._state.configuration(), self._state.active_root()
         if root is None:
             raise NotInitialized()
+        provider = await self._state.signer(configuration)
         key, key_pem = await self._worker.run(signing.new_key, "ec", 256, self._entropy)
         names = x509.SubjectAlternativeName([x509.DNSName(name), x509.UniformResourceIdentifier(str(id))])
-        provider = await self._state.provider(configuration)
         if isinstance(provider, VerifiedExternalCA):
             request = await self._worker.run(signing.new_request, id, key, [name], ())
             pem = await provider.sign(read_request(request), names)

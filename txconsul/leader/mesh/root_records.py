@@ -4,6 +4,9 @@ Changes of the list of root certificates, as pure functions. Times are seconds s
 The record of the active root also has the intermediate certificate that signs leaf certificates in this datacenter, if
 there is one. It is the last of C{intermediate_certs}, and C{signing_key_id} names its key.
 
+An inactive root without C{signing_key_id} is I{announced}: a new primary datacenter will sign under it once it is
+trusted everywhere. An inactive root without C{rotated_out_at} is never removed, also by Consul.
+
 Source: the roots that Consul's leaders write.
 """
 
@@ -14,6 +17,7 @@ from functools import lru_cache
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
+from cryptography.x509.oid import NameOID
 from msgspec.structs import replace
 
 from txconsul.connect.certificate_parsing import UNREADABLE, authority_key_id, read_certificate, signing_key_id, uris_of
@@ -41,6 +45,49 @@ def without_old(roots: Iterable[CARoot], oldest: float) -> tuple[CARoot, ...]:
         for root in roots
         if root.active or root.rotated_out_at == NO_TIME or unpack_time(root.rotated_out_at) > oldest * SECOND
     )
+
+
+def announced(roots: Iterable[CARoot]) -> CARoot | None:
+    """The root that will become the active one; None if there is none."""
+    return next((root for root in roots if not root.active and not root.signing_key_id), None)
+
+
+def with_announced(roots: Iterable[CARoot], root: CARoot, now: float) -> tuple[CARoot, ...]:
+    """The roots with C{root} as the announced one."""
+    others = with_trusted([other for other in roots if other.id != root.id], (), now)
+    return (*others, replace(root, active=False, signing_key_id=""))
+
+
+def with_trusted(roots: Iterable[CARoot], listed: Iterable[CARoot], now: float) -> tuple[CARoot, ...]:
+    """
+    The roots with those of the primary datacenter, which are added as inactive ones. If it no longer lists one of them,
+    that counts as replaced from now on.
+    """
+    theirs, moment = {root.id: root for root in listed}, pack_time(int(now * SECOND))
+    merged = []
+    for root in roots:
+        is_listed = theirs.pop(root.id, None) is not None
+        if not root.active and root.rotated_out_at == NO_TIME:
+            root = replace(_without_signer(root), rotated_out_at=NO_TIME if is_listed else moment)
+        merged.append(root)
+    return (*merged, *map(_without_signer, theirs.values()))
+
+
+def _without_signer(root: CARoot) -> CARoot:
+    key = signing_key_id(_read_certificate(root.root_cert))
+    return replace(root, active=False, intermediate_certs=None, signing_key_id=key)
+
+
+def is_of_secondary(root: CARoot) -> bool:
+    """Whether the intermediate certificate has the name that Consul's providers give it in a secondary datacenter."""
+    certificate = intermediate_of(root)
+    names = () if certificate is None else certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    return any(str(name.value).startswith("sec-") for name in names)
+
+
+def signer_ends(root: CARoot) -> float:
+    """When the certificate ends that signs leaf certificates."""
+    return (intermediate_of(root) or _read_certificate(root.root_cert)).not_valid_after_utc.timestamp()
 
 
 def intermediate_of(root: CARoot) -> x509.Certificate | None:

@@ -5,6 +5,10 @@ All datacenters trust the primary's roots. A secondary one signs with its own ke
 signed an intermediate certificate. It requests a new one in time, and whenever the primary has a new active root. While
 the primary cannot be reached, the certificate in the state is used as long as it is valid.
 
+A new primary datacenter announces its root before that becomes active; see L{txconsul.leader.mesh.primary_ca}. Until
+then a secondary trusts the root, and signs with the key that it has: its intermediate certificate's, or, in the former
+primary, that of the old root.
+
 Source: Consul's documentation of its certificate authority in several datacenters.
 """
 
@@ -27,8 +31,8 @@ from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.following import follow
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND
+from txconsul.leader.mesh import root_records
 from txconsul.leader.mesh.ca import RETRY_SECONDS, CertificateAuthority
-from txconsul.leader.mesh.root_records import is_due
 from txconsul.leader.proposals import Propose
 from txconsul.metrics.jobs import Job
 from txconsul.providers.builtin_ca import provider_state
@@ -55,18 +59,22 @@ class SecondaryAuthority(CertificateAuthority):
         replication_token: Callable[[], str],
         store: Store,
         propose: Propose,
+        *,
+        check_role: Callable[[], object] = lambda: None,
         **arguments: Any,
     ) -> None:
         """
         @param ask: sends requests to the C{primary} datacenter.
+        @param check_role: raises an error while this datacenter must not follow another.
         @param arguments: as L{CertificateAuthority}.
         """
         super().__init__(store, propose, **arguments)
         self._ask = ask
         self._primary = primary
         self._replication_token = replication_token
-        #: The active root of the primary datacenter, once it is known.
-        self._primary_root: CARoot | None = None
+        self._check_role = check_role
+        #: The roots of the primary datacenter, once they are known.
+        self._primary_roots: tuple[CARoot, ...] = ()
         self._following: Deferred[None] | None = None
         self._following_job = Job("secondary_ca", self._clock.seconds)
 
@@ -77,7 +85,7 @@ class SecondaryAuthority(CertificateAuthority):
 
     def startService(self) -> None:
         """Leadership was gained."""
-        self._primary_root = None  # may be outdated
+        self._primary_roots = ()  # may be outdated
         super().startService()
         warn = partial(
             self._log.warn, "Cannot get an intermediate certificate from the primary datacenter yet: {error}"
@@ -96,12 +104,40 @@ class SecondaryAuthority(CertificateAuthority):
 
     async def _update_root(self, index: int) -> int:
         """Wait for new roots of the primary, and get an intermediate certificate for the active one."""
+        self._check_role()
         options = QueryOptions(min_query_index=index, max_query_time=ROOTS_SECONDS * SECOND)
         request = DCSpecificRequest(datacenter=self._primary, options=options)
         response = await call_method(self._ask, ca.roots, request, Context())
-        self._primary_root = next((root for root in response.value.roots if root.active), None)
+        self._primary_roots = tuple(response.value.roots)
         await self._state.changing.run(self._update_intermediate)
         return response.index
+
+    def _primary_root(self) -> CARoot | None:
+        """The root under which the primary signs intermediate certificates."""
+        active = next((root for root in self._primary_roots if root.active), None)
+        announced = root_records.announced(self._primary_roots)
+        return active if announced is None else replace(announced, active=True)
+
+    def _waits_for_new_root(self) -> bool:
+        """Whether other datacenters may not trust the primary's root yet, and the present key can go on signing."""
+        active, announced = self._state.active_root(), root_records.announced(self._primary_roots)
+        if active is None or announced is None or active.external_trust_domain != announced.external_trust_domain:
+            return False
+        return active.id != announced.id and root_records.signer_ends(active) > self._now() + self._leaf_seconds()
+
+    async def _trust_primary_roots(self) -> None:
+        """Trust all roots of the primary: other datacenters may sign under any of them."""
+        if (active := self._state.active_root()) is not None:
+            listed = [
+                root for root in self._primary_roots if root.external_trust_domain == active.external_trust_domain
+            ]
+            await self._store_roots(root_records.with_trusted(self._state.roots(), listed, self._now()))
+
+    async def _remove_old_roots(self) -> None:
+        listed, roots = {root.id for root in self._primary_roots}, self._state.roots()
+        recent = root_records.without_old(roots, self._now() - 2 * self._leaf_seconds())
+        if listed:  # otherwise it is not known which are in use
+            await self._store_roots([root for root in roots if root in recent or root.id in listed])
 
     # ---- the intermediate certificate ----
 
@@ -109,16 +145,21 @@ class SecondaryAuthority(CertificateAuthority):
         return self._first  # the cluster id comes from the primary datacenter
 
     async def _ensure_root(self) -> None:
-        if self._state.active_root() is None and self._primary_root is not None:
+        if self._state.active_root() is None and self._primary_roots:
             await self._use(self._state.configuration())
 
     async def _update_intermediate(self) -> None:
         """Get an intermediate certificate for the primary's active root, if there is none or it is due."""
-        if self.running and self._primary_root is not None:
-            await self._ensure_configuration()
-            await self._use(self._state.configuration())
-            if (active := self._state.active_root()) is not None and is_due(active, self._now()):
-                await self._use(self._state.configuration(), renew=True)
+        if not (self.running and self._primary_roots):
+            return
+        await self._ensure_configuration()
+        await self._trust_primary_roots()
+        if self._waits_for_new_root():
+            return
+        await self._use(self._state.configuration())
+        if (active := self._state.active_root()) is not None and root_records.is_due(active, self._now()):
+            await self._use(self._state.configuration(), renew=True)
+        await self._trust_primary_roots()
 
     async def _use(self, requested: CAConfiguration, renew: bool = False) -> None:
         """
@@ -127,7 +168,7 @@ class SecondaryAuthority(CertificateAuthority):
         @param renew: get a new certificate even if the present one is still good.
         @raise TxconsulError: this failed; nothing has changed.
         """
-        primary_root, present = self._primary_root, self._state.configuration()
+        primary_root, present = self._primary_root(), self._state.configuration()
         if primary_root is None:
             raise InvalidRequest("primary datacenter does not have an active root CA for Connect")
         requested = replace(requested, cluster_id=primary_root.external_trust_domain, state=provider_state(requested))
@@ -136,7 +177,10 @@ class SecondaryAuthority(CertificateAuthority):
             root = replace(active, root_cert=primary_root.root_cert)
         provider = await self._state.provider(requested, root)
         root = await self._with_intermediate(provider, root, self._request_signature, renew=renew)
+        was_primary = not await self._state.signs_as_secondary()
         await self._activate(root, requested, present)
+        if was_primary:
+            await self._forget_other_role(present)
 
     async def _request_signature(self, csr: str) -> str:
         request = CASignRequest(csr=csr, datacenter=self._primary)
@@ -147,6 +191,8 @@ class SecondaryAuthority(CertificateAuthority):
     async def _switch_provider(
         self, provider: ICAProvider, requested: CAConfiguration, present: CAConfiguration, active: CARoot | None
     ) -> None:
+        if self._waits_for_new_root():
+            raise InvalidRequest("the primary datacenter is distributing a new root. Try again when that is active")
         renew = isinstance(provider, VerifiedExternalCA) and changes_key(requested.config, present.config)
         try:
             await self._use(requested, renew)

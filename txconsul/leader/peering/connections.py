@@ -165,6 +165,11 @@ class Peers(StateWatcher):
         link = self._links.get(digits(peering.id))
         return link is not None and link.exchange is not None
 
+    def disconnected(self) -> int:
+        """The number of peers that have had a stream, and have none now."""
+        used = [one for one in self._store.peerings.all() if self._store.peerings.trust_bundle(one.name) is not None]
+        return sum(peering.is_active and not self.is_connected(peering) for peering in used)
+
     # ---- outgoing calls ----
 
     def _ensure_calling(self, peering: Peering) -> None:

@@ -1,0 +1,263 @@
+"""A secondary datacenter takes over as the primary. At each step, all proxies accept each other's certificates."""
+
+from __future__ import annotations
+
+from tests.agent.cluster.job_statuses import statuses
+from tests.agent.cluster.mesh_trust import MeshTrust
+from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
+from tests.providers.vault.mock_vault import ROOT_TOKEN, MockVault
+from txconsul.leader.mesh import ca
+from txconsul.testing import MemoryCluster
+from txconsul.testing.memory_agent import BEGAN_UTC
+
+ENTRY = {"Kind": "service-defaults", "Name": "web", "Protocol": "http"}
+
+
+class PromotionTestCase(LoggingTestCase):
+    def begin(self, servers=None, clients=(), connect=None, **keys):
+        """
+        @param servers: their number by datacenter.
+        @param clients: the datacenters with a client agent.
+        @param connect: that section by datacenter.
+        """
+        servers = servers or {"dc1": 1, "dc2": 1}
+        keys = {"primary_datacenter": "dc1", "performance": {"raft_multiplier": 1}, **keys}
+        self.cluster = cluster = MemoryCluster(1, datacenters=[*servers], configuration=keys)
+        self.vault = MockVault(cluster.wire.host("vault", "10.9.0.1"), lambda: BEGAN_UTC + cluster.clock.now)
+        for datacenter, count in servers.items():
+            for _ in range(count - 1):
+                cluster.add(datacenter=datacenter)
+        for datacenter in clients:
+            cluster.add(server=False, datacenter=datacenter)
+        for agent in cluster.servers:
+            datacenter = agent.configuration["datacenter"]
+            agent.configuration["bootstrap_expect"] = servers[datacenter]
+            agent.configuration["retry_join"] = [other.name for other in self.servers(datacenter)]
+            agent.configuration["retry_join_wan"] = [other.name for other in cluster.servers]
+            agent.configuration["connect"] = (connect or {}).get(datacenter, {})
+        self.addCleanup(cluster.stop)
+        cluster.start().advance(12)
+        self.trust = MeshTrust(cluster, ROOT if "acl" in keys else "")
+        self.trust.check(fresh=True)
+        (self.old,) = self.trust.active_roots()
+
+    def servers(self, datacenter):
+        return [agent for agent in self.cluster.servers if agent.configuration["datacenter"] == datacenter]
+
+    def leader(self, datacenter="dc2"):
+        self.cluster.until(lambda: self.cluster.leader(datacenter) is not None)
+        return self.cluster.leader(datacenter)
+
+    def lose(self, datacenter="dc1"):
+        for agent in self.servers(datacenter):
+            agent.kill()
+        self.trust.forget(self.servers(datacenter))
+
+    def restart(self, agent, primary="dc2", seconds=4):
+        """@param primary: empty for a configuration without the key."""
+        self.cluster.result(agent.stop())
+        agent.configuration.pop("primary_datacenter", None)
+        agent.configuration |= {"primary_datacenter": primary} if primary else {}
+        agent.start()
+        self.leader(agent.configuration["datacenter"])
+        self.trust.watch(seconds)
+        self.trust.check(fresh=True)
+
+    def lead(self, agent):
+        self.cluster.result(self.leader().agent.server.consensus.transfer_leadership(agent.node_id))
+        self.cluster.until(lambda: agent.leads)
+
+    def root_ids(self, name="dc2-server1"):
+        return {root["ID"] for root in self.trust.roots[name]["Roots"]}
+
+    def job_error(self, name):
+        job = statuses(self.leader()).get((name, ""))
+        return job.last_error if job else ""
+
+    def assert_old_root(self, seconds=20):
+        self.trust.watch(seconds, step=5)
+        self.trust.check(fresh=True)
+        self.assertEqual(self.trust.active_roots(), {self.old})
+
+    def assert_new_root(self):
+        """All sign under one new root in the same trust domain, and still trust the old one."""
+        domains = {roots["TrustDomain"] for roots in self.trust.roots.values()}
+        for _ in range(6):
+            self.trust.watch(4)
+            self.trust.check(fresh=True)
+        (new,) = self.trust.active_roots()
+        self.assertNotEqual(new, self.old)
+        for name, roots in self.trust.roots.items():
+            self.assertEqual((self.root_ids(name), {roots["TrustDomain"]}), ({self.old, new}, domains))
+
+    def done(self, agent, method, path, body=b""):
+        response = ask(agent, method, path, body)
+        self.assertEqual(response.status, 200, response.text)
+        return response.json() if response.body else None
+
+    def assert_refuses_writes(self, agent, words):
+        for path, body in (("config", ENTRY), ("acl/policy", {"Name": "new"}), ("acl/token", {})):
+            self.assertIn(words, ask(agent, "PUT", path, body).text)
+
+
+class BuiltinTests(PromotionTestCase):
+    def test_lostPrimary(self):
+        """With three voters, a client agent and another secondary, and with changes of the leader at each step."""
+        self.begin({"dc1": 1, "dc2": 3, "dc3": 1}, clients=["dc2"], acl=acl(enable_token_replication=True))
+        first, second, third = self.servers("dc2")
+        client, other = self.cluster["dc2-client1"], self.cluster["dc3-server1"]
+        self.lose()
+        self.restart(first)
+        self.restart(second, primary="")
+        if not first.leads:
+            self.lead(first)
+        self.trust.watch(2)
+        self.trust.check(fresh=True)
+        self.assertIn(": dc2-server2, dc2-server3", self.job_error("takeover"))
+        self.assertTrue(self.lines('do not announce primary_datacenter = "dc2": dc2-server2, dc2-server3'))
+        self.assert_refuses_writes(second, "dc2-server2, dc2-server3")
+        self.assert_refuses_writes(third, "no longer replicates from dc1")
+        self.assertIn("no longer allowed", ask(client, "PUT", "acl/bootstrap", secret="").text)
+        self.done(client, "PUT", "acl/token", {"Local": True})
+        self.assertEqual(self.root_ids(), {self.old})
+
+        self.restart(second)
+        self.restart(third, seconds=6)
+        self.assertEqual((len(self.root_ids()), self.job_error("takeover")), (2, ""))
+        self.assertIn("no longer allowed", ask(client, "PUT", "acl/bootstrap", secret="").text)
+        token = self.done(client, "PUT", "acl/token", {})
+        self.done(client, "PUT", "config", ENTRY)
+        self.done(client, "PUT", "connect/intentions/exact?source=a&destination=b", {"Action": "deny"})
+        self.done(client, "PUT", "config", {"Kind": "exported-services", "Name": "default"})
+        self.done(client, "POST", "peering/token", {"PeerName": "unused"})
+        self.lead(second if first.leads else first)
+        self.assert_old_root()
+        self.assertEqual(self.job_error("new_root"), 'datacenter dc3 needs primary_datacenter = "dc2"')
+
+        self.restart(other)
+        self.assert_new_root()
+        self.done(other, "GET", f"acl/token/{token['AccessorID']}")
+        self.done(other, "GET", "config/service-defaults/web")
+
+    def test_plannedMove(self):
+        """The old primary signs with its root until the new one is trusted, then with an intermediate certificate."""
+        self.patch(ca, "CHECK_SECONDS", 10)
+        self.begin()
+        old, new = self.cluster["server1"], self.cluster["dc2-server1"]
+        self.restart(new)
+        self.assert_old_root()
+        self.restart(old)
+        self.assert_new_root()
+        for agent in (old, new):  # the keys of their former roles are deleted
+            self.assertEqual(len(agent.agent.server.store.tables.ca_builtin.rows), 1)
+        self.done(old, "PUT", "config", ENTRY)
+        self.done(new, "GET", "config/service-defaults/web")
+        for hours in (100, 40, 10):
+            self.assertIn(self.old, self.root_ids("server1"))
+            for agent in (old, new):
+                agent.wall_offset += hours * 3600
+            self.cluster.advance(70)
+            self.trust.check()
+        self.assertNotIn(self.old, self.root_ids() | self.root_ids("server1"))
+
+    def test_oldPrimaryFirst(self):
+        """While each datacenter names the other, both sign, and writes are not forwarded in a circle."""
+        self.begin()
+        old, new = self.cluster["server1"], self.cluster["dc2-server1"]
+        self.restart(old)
+        for agent in (old, new):
+            self.assertIn("name each other", ask(agent, "PUT", "config", ENTRY).text)
+        self.restart(new)
+        self.assert_new_root()
+
+    def test_forgottenSetting(self):
+        """It does not take over, and is a secondary again when it has the setting back."""
+        self.begin(acl=acl(enable_token_replication=True))
+        server = self.cluster["dc2-server1"]
+        self.restart(server, primary="")
+        self.assert_old_root()
+        self.assertEqual(self.root_ids(), {self.old})
+        self.assert_refuses_writes(server, "not the primary datacenter yet")
+        self.restart(server, primary="dc1")
+        self.done(server, "PUT", "config", ENTRY)
+
+    def test_oldSettingReturns(self):
+        """One voter with the old setting does not undo writes when it leads. Then the old primary returns."""
+        self.begin({"dc1": 1, "dc2": 2})
+        old, (first, second) = self.cluster["server1"], self.servers("dc2")
+        self.lose()
+        self.restart(first)
+        self.restart(second)
+        self.assert_new_root()
+        self.done(first, "PUT", "config", ENTRY)
+        old.start()
+        self.restart(second, primary="dc1")
+        if not second.leads:
+            self.lead(second)
+        self.assert_new_root()
+        self.done(first, "GET", "config/service-defaults/web")
+        self.assertIn("dc2 is still the primary", self.job_error("takeover"))
+        self.restart(second)
+        self.restart(old, seconds=8)
+        self.trust.agents.append(old)
+        self.assert_new_root()
+        self.done(old, "GET", "config/service-defaults/web")
+
+    def test_silentSecondary(self):
+        """It may still run, so the new root waits for it, until the operator ends that. The old root stays trusted."""
+        self.begin({"dc1": 1, "dc2": 1, "dc3": 1})
+        server = self.cluster["dc2-server1"]
+        self.lose()
+        self.cluster.part(["dc2-server1"], ["dc3-server1"])
+        self.restart(server)
+        self.assert_old_root(40)
+        self.assertIn("datacenter dc3 does not respond", self.job_error("new_root"))
+        configuration = self.done(server, "GET", "connect/ca/configuration")
+        changed = {**configuration, "Config": {**configuration["Config"], "PrivateKeyBits": 384}}
+        self.assertIn("still signs with", ask(server, "PUT", "connect/ca/configuration", changed).text)
+        self.done(server, "PUT", "connect/ca/configuration", {**configuration, "ForceWithoutCrossSigning": True})
+        self.assertRaises(AssertionError, self.trust.check, fresh=True)  # the check finds what waiting prevents
+        self.cluster.mend()
+        self.trust.forget(self.servers("dc3"))
+        self.assert_new_root()
+
+    def test_intermediateEnds(self):
+        """The new root does not wait longer than the old intermediate certificate can sign."""
+        self.begin()
+        self.restart(self.cluster["dc2-server1"])
+        self.trust.forget(self.servers("dc1"))
+        self.cluster["dc2-server1"].wall_offset += 363 * 86400
+        self.cluster.advance(70)
+        self.assert_new_root()
+
+
+def vault(intermediate, root=None):
+    keys = {"Address": "http://vault:8200", "Token": ROOT_TOKEN, "IntermediatePKIPath": intermediate}
+    return {"ca_provider": "vault", "ca_config": keys | ({"RootPKIPath": root} if root else {})}
+
+
+class VaultTests(PromotionTestCase):
+    def test_ownRoot(self):
+        """A planned move. The settings of the secondary have no root at first."""
+        self.begin(connect={"dc1": vault("dc1", "root1"), "dc2": vault("dc2")})
+        server = self.cluster["dc2-server1"]
+        server.configuration["connect"] = vault("dc2", "root2")
+        self.restart(server)
+        self.assertIn("root PKI", self.job_error("ca_maintenance"))
+        body = {"Provider": "vault", "Config": vault("dc2", "root2")["ca_config"]}
+        self.done(server, "PUT", "connect/ca/configuration", body)
+        self.assert_old_root()
+        self.assertEqual(len(self.root_ids()), 2)
+        self.restart(self.cluster["server1"])
+        self.assert_new_root()
+
+    def test_sharedRoot(self):
+        """The root stays, and the new primary signs intermediate certificates under it."""
+        self.begin({"dc1": 1, "dc2": 1, "dc3": 1}, connect={"dc1": vault("dc1", "root"), "dc2": vault("dc2", "root")})
+        self.lose()
+        self.restart(self.cluster["dc2-server1"])
+        other = self.cluster["dc3-server1"]
+        self.restart(other, seconds=8)
+        self.done(other, "PUT", "connect/ca/configuration", {"Provider": "consul", "Config": {"PrivateKeyBits": 384}})
+        self.assert_old_root(5)
+        self.assertEqual(self.root_ids(), {self.old})

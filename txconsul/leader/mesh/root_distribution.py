@@ -1,0 +1,124 @@
+"""Finds out which datacenters and cluster peers do not trust a root certificate yet, and which still sign under one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import NamedTuple, TypeVar
+
+from twisted.internet.defer import Deferred, gatherResults
+from twisted.internet.interfaces import IReactorTime
+
+from txconsul.connect.spiffe import trust_domain
+from txconsul.door.door_context import Ask
+from txconsul.door.method_registry import Method, call_method
+from txconsul.endpoints.acl.queries import replication_status
+from txconsul.endpoints.mesh import ca
+from txconsul.leader.takeover import PrimaryAgreement
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.mesh.ca import CARoot
+from txconsul.records.mesh.certificate_requests import IndexedCARoots
+from txconsul.records.query import Context, QueryOptions
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.server_members import ServerParts
+from txconsul.state.store import Store
+
+T = TypeVar("T")
+
+#: Seconds after which a datacenter counts as not responding.
+RESPONSE_SECONDS = 5.0
+
+
+class Uninformed(NamedTuple):
+    """
+    A datacenter or peer that may not trust a root.
+
+    @ivar text: its name and the reason, for the operator.
+    @ivar is_certain: whether it is known to lack the root, and gets it as soon as it follows this datacenter.
+    """
+
+    text: str
+    is_certain: bool = False
+
+
+class RootDistribution:
+    """Asks the other datacenters for their roots."""
+
+    def __init__(
+        self,
+        store: Store,
+        ask: Ask,
+        agreement: PrimaryAgreement,
+        disconnected_peers: Callable[[], int],
+        clock: IReactorTime,
+    ) -> None:
+        self._store = store
+        self._ask = ask
+        self._agreement = agreement
+        self._disconnected_peers = disconnected_peers
+        self._clock = clock
+
+    async def uninformed(self, root: CARoot) -> list[Uninformed]:
+        """
+        Those that may not trust a root. One datacenter that does not respond is taken for the lost primary and left
+        out, unless it is known as a secondary.
+        """
+        own, datacenters = self._agreement.datacenter, self._datacenters()
+        found, silent = [], []
+        for name, theirs in (await self._roots_in(datacenters)).items():
+            if theirs is None:
+                silent.append(name)
+            elif theirs.trust_domain != trust_domain(root.external_trust_domain):
+                continue  # another mesh
+            elif any(other.id == root.id for other in theirs.roots):
+                continue
+            elif all(server.primary_datacenter for server in datacenters[name]):
+                found.append(Uninformed(f'datacenter {name} needs primary_datacenter = "{own}"', is_certain=True))
+            elif not await self._replicates_from_here(name):  # then it copies a root when that becomes active
+                found.append(
+                    Uninformed(f"datacenter {name} runs Consul or an earlier release, and may not follow {own}")
+                )
+        maybe_lost = [name for name in silent if all(s.primary_datacenter in ("", name) for s in datacenters[name])]
+        if len(maybe_lost) == 1:
+            silent.remove(maybe_lost[0])
+        found += [Uninformed(f"datacenter {name} does not respond") for name in silent]
+        if peers := self._disconnected_peers():  # their names need a permission
+            found.append(Uninformed(f"{peers} of the cluster peers are not connected"))
+        return found
+
+    async def active_roots(self) -> set[str]:
+        """The IDs of the roots under which other datacenters sign."""
+        return {roots.active_root_id for roots in (await self._roots_in(self._datacenters())).values() if roots}
+
+    def _datacenters(self) -> dict[str, list[ServerParts]]:
+        """
+        The other datacenters with their servers, except those that have left. A restarted server does not learn of
+        failed servers by gossip, so the federation states count, too.
+        """
+        members: dict[str, list[ServerParts]] = {name: [] for name in self._store.tables.federation_states.rows}
+        for server in self._agreement.wan():
+            members.setdefault(server.datacenter, []).append(server)
+        members.pop(self._agreement.datacenter, None)
+        remaining = {
+            name: [s for s in servers if s.status is not MemberStatus.LEFT] for name, servers in members.items()
+        }
+        return {name: servers for name, servers in sorted(remaining.items()) if servers or not members[name]}
+
+    async def _roots_in(self, datacenters: Iterable[str]) -> dict[str, IndexedCARoots | None]:
+        """The roots of each datacenter; None if it does not respond. Those without a mesh have no roots."""
+        calls = {
+            name: self._call(ca.roots, name).addCallbacks(
+                lambda response: response.value,
+                lambda reason: IndexedCARoots() if ca.ConnectDisabled.text in reason.getErrorMessage() else None,
+            )
+            for name in datacenters
+        }
+        return dict(zip(calls, await gatherResults(calls.values()), strict=True))
+
+    def _replicates_from_here(self, datacenter: str) -> Deferred[bool]:
+        return self._call(replication_status, datacenter).addCallbacks(
+            lambda status: status.source_datacenter == self._agreement.datacenter, lambda _: False
+        )
+
+    def _call(self, method: Method[DCSpecificRequest, T], datacenter: str) -> Deferred[T]:
+        request = DCSpecificRequest(datacenter=datacenter, options=QueryOptions(allow_stale=method is ca.roots))
+        return call_method(self._ask, method, request, Context()).addTimeout(RESPONSE_SECONDS, self._clock)

@@ -1,0 +1,239 @@
+"""
+A secondary datacenter becomes the primary one when all its voters name it in C{primary_datacenter}.
+
+The servers are restarted one by one, so for a while they differ, and any of them can lead. The system metadata has the
+primary datacenter on which they last agreed. A leader that differs from it neither acts as the primary nor gives that
+role up. Otherwise one leader would accept writes, and the next would undo them by replication.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.door.server_context import RaftAccess
+from txconsul.driver import Alarm
+from txconsul.errors import InvalidRequest
+from txconsul.leader.mesh.root_records import is_of_secondary
+from txconsul.metrics.jobs import Job
+from txconsul.records.command import Command
+from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.server_members import ServerParts
+from txconsul.state.commands import encode_command
+from txconsul.state.store import Store
+
+#: The key in the system metadata. A datacenter that was always the primary does not have it.
+PRIMARY_KEY = "txconsul-primary-datacenter"
+#: Seconds between two checks while the voters differ.
+CHECK_SECONDS = 1.0
+
+#: Returns the servers of a gossip pool.
+Servers = Callable[[], Iterable[ServerParts]]
+
+
+class PrimaryAgreement:
+    """
+    Compares this server's C{primary_datacenter} with that of the other servers, and with the stored one.
+
+    @ivar primary: this server's, also if it is its own datacenter.
+    @ivar wan: the servers of all datacenters.
+    """
+
+    def __init__(
+        self, store: Store, consensus: RaftAccess, datacenter: str, primary: str, lan: Servers, wan: Servers
+    ) -> None:
+        self._store = store
+        self._consensus = consensus
+        self._lan = lan
+        self.datacenter = datacenter
+        self.primary = primary
+        self.wan = wan
+
+    def stored(self) -> str:
+        """The primary datacenter in the state; empty if there is none."""
+        entry = self._store.tables.metadata.rows.get(PRIMARY_KEY)
+        return "" if entry is None else entry.value
+
+    def is_changing(self) -> bool:
+        """Whether this server gives its datacenter another role than the state does."""
+        stored, own = self.stored(), self.datacenter
+        if self.primary != own:
+            return stored == own
+        if stored:
+            return stored != own
+        # Consul and earlier releases store no name.
+        return any(root.active and is_of_secondary(root) for root in self._store.tables.ca_roots.rows.values())
+
+    def disagreement(self) -> str:
+        """Which voters keep the role of this datacenter from changing; empty if none does."""
+        own = self.datacenter
+        if self.primary != own:
+            names = self._voters(lambda server: server is None or server.primary_datacenter == own)
+            return names and f"datacenter {own} is still the primary, since these voters may treat it as that: {names}"
+        names = self._voters(lambda server: not (server and server.names_primary and server.primary_datacenter == own))
+        return names and (
+            f"datacenter {own} was a secondary and is not the primary datacenter yet,"
+            f' since these voters do not announce primary_datacenter = "{own}": {names}'
+        )
+
+    def _voters(self, matches: Callable[[ServerParts | None], bool]) -> str:
+        """The names of the voters that match. A voter that gossip does not have is None, and named by its address."""
+        servers = {server.id: server for server in self._lan()}
+        voters = [
+            (servers.get(voter.id), voter) for voter in self._consensus.configuration.servers if not voter.suffrage
+        ]
+        return ", ".join(
+            sorted(server.name if server else voter.address for server, voter in voters if matches(server))
+        )
+
+    def check_role(self) -> None:
+        """@raise InvalidRequest: the voters do not agree on the role that this server gives its datacenter."""
+        if self.is_changing() and (problem := self.disagreement()):
+            raise InvalidRequest(problem)
+
+    def check_shared_write(self, is_leader: bool) -> None:
+        """
+        Check a write that belongs to the primary datacenter, before it is committed or forwarded.
+
+        @raise InvalidRequest: it could be lost, or would be forwarded in a circle.
+        """
+        own, primary = self.datacenter, self.primary
+        if is_leader and self.is_changing():
+            problem = self.disagreement()
+        elif primary != own:
+            problem = self._forwarding_problem()
+        elif is_leader:
+            names = self._voters(lambda server: server is not None and server.primary_datacenter not in ("", own))
+            problem = names and f"these voters of datacenter {own} have another primary_datacenter: {names}"
+        else:
+            return
+        if problem:
+            raise InvalidRequest(f"Global ACL objects and config entries cannot be changed now: {problem}")
+
+    def _forwarding_problem(self) -> str:
+        own, primary, leader = self.datacenter, self.primary, self._consensus.leader_id
+        if any(server.id == leader and server.primary_datacenter == own for server in self._lan()):
+            return (
+                f"the leader of datacenter {own} no longer replicates from {primary},"
+                f' and this server still has primary_datacenter = "{primary}"'
+            )
+        for server in self.wan():
+            if (server.datacenter, server.primary_datacenter, server.status) == (primary, own, MemberStatus.ALIVE):
+                return f"servers of the datacenters {own} and {primary} name each other's as primary_datacenter"
+        return ""
+
+
+class Takeover(Service):
+    """While leading: store the primary datacenter, once the voters agree on it."""
+
+    name = "takeover"
+    _log = Logger("txconsul.leader")
+
+    def __init__(
+        self,
+        agreement: PrimaryAgreement,
+        consensus: RaftAccess,
+        clock: IReactorTime,
+        prepare: Callable[[], Awaitable[None]],
+    ) -> None:
+        """@param prepare: writes what must be in the state before this datacenter acts as the primary."""
+        self._agreement = agreement
+        self._consensus = consensus
+        self._clock = clock
+        self._prepare = prepare
+        self._alarm = Alarm(clock, self._check)
+        self._job = Job("takeover", clock.seconds)
+        self._problem = ""
+        self._duties: list[_WaitingDuty] = []
+
+    @property
+    def jobs(self) -> list[Job]:
+        """Its job, while something keeps it waiting."""
+        return [self._job] if self._problem else []
+
+    def after(self, duty: Service) -> Service:
+        """Wrap a duty that depends on the role of this datacenter, so that it starts only when that is agreed."""
+        self._duties.append(_WaitingDuty(duty, self._agreement))
+        return self._duties[-1]
+
+    def startService(self) -> None:
+        """Leadership was gained."""
+        super().startService()
+        self._problem = ""
+        self._job.reset()
+        self._check()
+
+    def stopService(self) -> None:
+        """Leadership was lost."""
+        super().stopService()
+        self._alarm.cancel()
+
+    def _check(self) -> None:
+        agreement = self._agreement
+        if agreement.is_changing():
+            if problem := agreement.disagreement():
+                self._wait(problem)
+                return
+        elif agreement.primary in (agreement.datacenter, agreement.stored()):
+            self._start_duties()
+            return
+        Deferred.fromCoroutine(self._store_primary()).addErrback(self._on_failure)
+
+    async def _store_primary(self) -> None:
+        agreement = self._agreement
+        takes_over = agreement.primary == agreement.datacenter
+        if takes_over:
+            await self._prepare()
+        entry = SystemMetadataEntry(key=PRIMARY_KEY, value=agreement.primary)
+        request = SystemMetadataRequest(datacenter=agreement.datacenter, op="upsert", entry=entry)
+        await self._consensus.propose(encode_command(Command.SYSTEM_METADATA, request), request)
+        if takes_over:
+            self._log.info("This datacenter has taken over as the primary: datacenter={name}", name=agreement.primary)
+        self._start_duties()
+
+    def _start_duties(self) -> None:
+        self._problem = ""
+        for duty in self._duties:
+            duty.start_if_agreed()
+
+    def _on_failure(self, reason: Failure) -> None:
+        if self.running:
+            self._wait(f"cannot store the name of the primary datacenter: {reason.getErrorMessage()}")
+
+    def _wait(self, problem: str) -> None:
+        if problem != self._problem:
+            self._log.warn("The change of primary_datacenter is not complete: {problem}", problem=problem)
+        self._problem = problem
+        self._job.failed(problem, lasting=True)
+        self._alarm.set(self._clock.seconds() + CHECK_SECONDS)
+
+
+class _WaitingDuty(Service):
+    """Runs a duty while the leader's role for its datacenter is the stored one."""
+
+    def __init__(self, duty: Service, agreement: PrimaryAgreement) -> None:
+        self._duty = duty
+        self._agreement = agreement
+
+    @property
+    def jobs(self) -> Iterator[Job]:
+        if not self._agreement.is_changing():
+            yield from self._duty.jobs  # type: ignore[attr-defined]
+
+    def startService(self) -> None:
+        super().startService()
+        self.start_if_agreed()
+
+    def start_if_agreed(self) -> None:
+        if self.running and not self._duty.running and not self._agreement.is_changing():
+            self._duty.startService()
+
+    def stopService(self) -> object:
+        super().stopService()
+        return self._duty.stopService() if self._duty.running else None
