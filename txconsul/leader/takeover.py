@@ -16,10 +16,10 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.connect.root_records import is_of_secondary
 from txconsul.door.server_context import RaftAccess
 from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest
-from txconsul.leader.mesh.root_records import is_of_secondary
 from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest

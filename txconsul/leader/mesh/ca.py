@@ -21,6 +21,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.connect import root_records
 from txconsul.connect.ca_settings import INTERMEDIATE_TTL, AuthoritySettings, changes_key, with_api_names
 from txconsul.connect.certificate_parsing import read_certificate, root_record
 from txconsul.connect.intermediate_certificates import read_intermediate_request
@@ -30,7 +31,6 @@ from txconsul.endpoints.mesh.ca import StateReadOnly
 from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND, format_duration
-from txconsul.leader.mesh import root_records
 from txconsul.leader.mesh.ca_state import CAState, propose_change
 from txconsul.leader.mesh.leaf_signing import LeafSigner
 from txconsul.leader.mesh.provider_maintenance import ProviderMaintenance

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from twisted.internet.defer import Deferred, DeferredLock
 
+from txconsul.connect.root_records import intermediate_of, is_of_secondary
 from txconsul.connect.spiffe import trust_domain
 from txconsul.endpoints.mesh.ca import NotInitialized
 from txconsul.interfaces import ICAProvider
-from txconsul.leader.mesh.root_records import intermediate_of, is_of_secondary
 from txconsul.leader.proposals import Propose
 from txconsul.providers.ca_providers import CAProviders
 from txconsul.providers.verified_ca import VerifiedExternalCA

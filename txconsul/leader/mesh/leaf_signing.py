@@ -17,6 +17,7 @@ from txconsul.connect import signing
 from txconsul.connect.ca_settings import AuthoritySettings
 from txconsul.connect.certificate_parsing import authority_key_id, hex_text, nanoseconds, read_certificate, read_request
 from txconsul.connect.leaf_signing_requests import LeafSubject, read_leaf_subject
+from txconsul.connect.root_records import intermediate_of
 from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, SpiffeID
 from txconsul.endpoints.mesh.ca import NotInitialized, SigningTooOften
 from txconsul.errors import InvalidRequest
@@ -24,7 +25,6 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.time import format_time, pack_time, unpack_time
 from txconsul.leader.mesh.ca_state import CAState
 from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
-from txconsul.leader.mesh.root_records import intermediate_of
 from txconsul.providers.verified_ca import VerifiedExternalCA
 from txconsul.records.mesh.ca import CARoot
 from txconsul.records.mesh.certificate_requests import IssuedCert

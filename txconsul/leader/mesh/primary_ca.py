@@ -13,11 +13,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from txconsul.connect import root_records
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
-from txconsul.leader.mesh import root_records
 from txconsul.leader.mesh.ca import CertificateAuthority
 from txconsul.leader.mesh.root_distribution import RootDistribution
 from txconsul.leader.proposals import Propose

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
 from txconsul.backoff import Backoff
+from txconsul.connect import root_records
 from txconsul.connect.ca_settings import changes_key
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
@@ -31,7 +32,6 @@ from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.following import follow
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND
-from txconsul.leader.mesh import root_records
 from txconsul.leader.mesh.ca import RETRY_SECONDS, CertificateAuthority
 from txconsul.leader.proposals import Propose
 from txconsul.metrics.jobs import Job
