@@ -74,6 +74,10 @@ class Links:
         asked.addBoth(answered)
         return answer
 
+    def watch_during(self, peer, framed, operation):
+        """See L{txconsul.rpc.pool.ConnectionPool}."""
+        return operation
+
     def cut(self, address: str) -> None:
         """Break the connection to a server."""
         broken = [answer for there, answer in self._under_way if there == address and not answer.called]

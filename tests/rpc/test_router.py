@@ -12,7 +12,6 @@ from txconsul.errors import DatacenterUnreachable, NoKnownServers, NoPathToDatac
 from txconsul.rpc.router import (
     REBALANCE_JITTER_SECONDS,
     REBALANCE_SECONDS,
-    RETRY_SECONDS,
     SECONDS_PER_NODE,
     SKIP,
     Router,
@@ -92,31 +91,27 @@ class DistantTests(SynchronousTestCase):
         self.assertRaises(NoPathToDatacenter, router.remote_server, "dc2")
         self.assertEqual(router.datacenters(), ["dc1"])
 
-    def test_unreachable(self) -> None:
-        """If all known servers have failed, the error differs, until one responds."""
+    def test_suspected(self) -> None:
+        """Suspected servers are skipped. If all are, the error names the datacenter, until one responds."""
         router = knowing()
         for one in (FAR, FARTHER):
             router.wan_changed(one, True, 0.0)
-        router.wake(REBALANCE_SECONDS)
-        for _ in range(2):
-            (ping,) = router.take_output()
-            router.pinged(ping.number, False, REBALANCE_SECONDS)
-        self.assertRaises(DatacenterUnreachable, router.remote_server, "dc2")
-        self.assertEqual(router.next_deadline(), REBALANCE_SECONDS + RETRY_SECONDS)
-        router.wake(REBALANCE_SECONDS + RETRY_SECONDS)
-        (ping,) = router.take_output()
-        router.pinged(ping.number, True, 122.0)
-        self.assertEqual(router.remote_server("dc2"), ping.server)
+        router.suspect(FAR)
+        self.assertIs(router.remote_server("dc2"), FARTHER)
+        router.suspect(FARTHER)
+        self.assertIn('"dc2"', str(self.assertRaises(DatacenterUnreachable, router.remote_server, "dc2")))
+        router.clear_suspicion(FARTHER)
+        self.assertIs(router.remote_server("dc2"), FARTHER)
 
-    def test_reachableByGossip(self) -> None:
-        """Gossip, too, can say that a server of such a datacenter is back."""
+    def test_suspectedAndGossip(self) -> None:
+        """Gossip ends a suspicion only with a new address."""
         router = knowing()
         router.wan_changed(FAR, True, 0.0)
-        router.wake(REBALANCE_SECONDS)
-        router.pinged(router.take_output()[0].number, False, REBALANCE_SECONDS)
-        self.assertRaises(DatacenterUnreachable, router.remote_server, "dc2")
-        router.wan_changed(FAR, True, 200.0)
-        self.assertIs(router.remote_server("dc2"), FAR)
+        router.suspect(FAR)
+        router.wan_changed(FAR, True, 1.0)
+        self.assertTrue(router.is_unreachable("dc2"))
+        router.wan_changed(FAR._replace(address="10.2.0.9:8300"), True, 2.0)
+        self.assertEqual((router.is_unreachable("dc2"), router.suspected), (False, {}))
 
     def test_distance(self) -> None:
         """The nearest datacenter is first, by the median of its servers; those without a distance are last, by name."""

@@ -17,7 +17,6 @@ from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import (
     BadRequest,
     CallLost,
-    DatacenterUnreachable,
     InvalidRequest,
     LeaderNotTracked,
     NoKnownServers,
@@ -359,22 +358,30 @@ class DatacenterTests(SynchronousTestCase):
         error = self.assertRaises(NoPathToDatacenter, self.here[0].call, "KVS.Get", get(datacenter="dc9"))
         self.assertEqual(str(error), "No path to datacenter")
 
-    def test_unreachable(self) -> None:
-        """A datacenter whose servers have all failed is known, but unreachable."""
-        router = self.here[0].router
-        router.wake(1000.0)
-        while pings := router.take_output():
-            for ping in pings:
-                router.pinged(ping.number, ping.server.datacenter == "dc1", 1000.0)
-        self.assertRaises(DatacenterUnreachable, self.here[0].call, "KVS.Get", get(datacenter="dc2"))
-
     def test_gone(self) -> None:
-        """A failure is returned immediately, and the next request goes to another server."""
+        """After a refused connection, even a write goes to another server, and so does the next request."""
         first = self.here[0].router.remote_server("dc2")
+        self.there[0 if first.address != self.there[0].address else 1].lead()
         self.agents[first.address].gone(self.agents)
-        self.failureResultOf(self.here[0].call("KVS.Get", get(datacenter="dc2")), ServerUnreachable)
+        self.successResultOf(self.here[0].call("KVS.Apply", put(datacenter="dc2")))
         self.assertNotEqual(self.here[0].router.remote_server("dc2"), first)
-        self.assertEqual(len(self.here[0].calls.made), 1)
+        self.assertEqual(len(self.here[0].calls.made), 2)
+
+    def test_allGone(self) -> None:
+        """Each server is tried once, without a pause."""
+        for one in self.there:
+            one.gone(self.agents)
+        self.failureResultOf(self.here[0].call("KVS.Get", get(datacenter="dc2")), ServerUnreachable)
+        self.assertEqual(sorted(call[0] for call in self.here[0].calls.made), [one.address for one in self.there])
+
+    def test_lost(self) -> None:
+        """After a lost connection, a read is repeated a limited number of times, and a write is not."""
+        calls = self.here[0].calls
+        calls.lost = True
+        error = self.failureResultOf(self.here[0].call("KVS.Apply", put(datacenter="dc2")), CallLost).value
+        self.assertEqual((str(error), len(calls.made)), ('rpc error making call: datacenter "dc2": EOF', 1))
+        self.failureResultOf(self.here[0].call("KVS.Get", get(datacenter="dc2")), CallLost)
+        self.assertEqual(len(calls.made), 1 + 2 * len(self.there))
 
     def test_fromClient(self) -> None:
         """A client agent uses a server of its own datacenter."""

@@ -69,12 +69,12 @@ class RequestForwarder(Protocol):
 
     def send(self, where: NextHop, method: str, request: Record, context: Context) -> Deferred[Any]:
         """
-        Forward a request, once.
+        Forward a request: once within this datacenter, and to another one until a server there responds.
 
         @param where: the leader, any server, or another datacenter.
         @return: a Deferred of what the door there returned. It fails as the door there did, or with
             L{ServerUnreachable}, L{CallLost} or C{CallTimedOut}. Cancelling it cancels the request there, too.
-        @raise Unavailable: no such server is known.
+        @raise Unavailable: no such server is known, or it is suspected.
         """
 
 

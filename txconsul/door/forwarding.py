@@ -7,9 +7,9 @@ from twisted.internet.defer import CancelledError
 from twisted.python.failure import Failure
 
 from txconsul.door.door_context import DoorContext, NextHop
-from txconsul.door.method_registry import Endpoint, Write, as_server
-from txconsul.door.retries import Hold, Retry, blocking_seconds, may_repeat
-from txconsul.errors import NoKnownServers, NoPathToDatacenter, TxconsulError
+from txconsul.door.method_registry import Endpoint, as_server
+from txconsul.door.retries import Hold, Retry, blocking_seconds, is_read, may_repeat
+from txconsul.errors import CallLost, NoKnownServers, NoPathToDatacenter, TxconsulError
 from txconsul.records.base import Record
 from txconsul.records.query import Context
 
@@ -78,12 +78,14 @@ class Forwarding:
             return self._hold(endpoint, request, context, retry, failure)
         options = getattr(request, "options", None)
         if not isinstance(failure.value, TxconsulError) or not may_repeat(
-            failure.value, where, options is not None and not isinstance(endpoint, Write)
+            failure.value, where, is_read(endpoint, request)
         ):
             failure.raiseException()
         if retry is None:
             longest = blocking_seconds(options, server.default_query_time, server.max_query_time)
-            retry = Retry(started + server.hold_timeout + longest, server.hold_timeout)
+            # It takes seconds to notice a silent server, and an election may only begin then.
+            since = max(started + longest, self._seconds() if isinstance(failure.value, CallLost) else 0.0)
+            retry = Retry(since + server.hold_timeout, server.hold_timeout)
         if context.source == CACHE_SOURCE and options is not None:  # it may have missed a restore, so it must not wait
             request = replace(request, options=replace(options, min_query_index=0))
         return self._hold(endpoint, request, context, retry, failure)

@@ -18,7 +18,7 @@ from twisted.python.failure import Failure
 from txconsul.backoff import Backoff
 from txconsul.door.blocking_query import JITTER_SHARE, bounded_seconds
 from txconsul.door.door_context import NextHop
-from txconsul.door.method_registry import Endpoint
+from txconsul.door.method_registry import Endpoint, Read, ServerMethod
 from txconsul.errors import (
     CallLost,
     LeaderNotTracked,
@@ -36,6 +36,8 @@ FIRST_PAUSE_SHARE = 1 / 48
 
 #: Errors of requests that were certainly not carried out.
 _NOT_CARRIED_OUT = (NoLeader, ServerUnreachable, LeaderNotTracked)
+#: Methods that count as writes, but that are repeated like reads.
+_IDEMPOTENT = frozenset({"Session.Renew"})
 
 #: Routes a request again. Returns the response, or a Deferred of it.
 RouteAgain = Callable[["Endpoint", Record, "Context", "Retry | None"], object]
@@ -63,10 +65,16 @@ class Retry:
         return self._backoff.pause(self._failures, rng)
 
 
+def is_read(endpoint: Endpoint, request: Record) -> bool:
+    """Whether it does no harm if a request is carried out twice."""
+    if isinstance(endpoint, ServerMethod):
+        return endpoint.name in _IDEMPOTENT or (hasattr(request, "options") and not endpoint.writes)
+    return isinstance(endpoint, Read)
+
+
 def may_repeat(error: Exception, where: NextHop, reads: bool) -> bool:
     """
-    Whether a failed request may be sent again. To another datacenter it is sent once, as by Consul, so that the client
-    learns at once that the datacenter cannot be reached.
+    Whether a failed request may be sent again. The servers of another datacenter were already tried by the forwarder.
 
     @param where: where it was sent.
     @param reads: it changes nothing.

@@ -257,6 +257,7 @@ _TABLE = """
     rpc.request | counter | | RPC requests received by the server port
     rpc.request_error | counter | | RPC requests that cannot be decoded, or of an unknown method
     rpc.server.call | sample | method errored request_type rpc_type leader | All RPC calls; see C{prefix_filter}
+    rpc.suspected_servers | gauge | datacenter | Servers that get no new calls because they do not respond to pings
     runtime.alloc_bytes | gauge | | Resident memory of the process, in bytes
     runtime.gc_pause_ns | sample | | Pauses of the cycle collector, in nanoseconds
     runtime.heap_objects | gauge | | Memory blocks allocated by Python

@@ -80,12 +80,19 @@ class Dialer:
         self._secure = secure
         self._bind_address = bind_address
 
-    def dial(self, peer: Peer, kind: FirstByte, protocol: IProtocol) -> Deferred[None]:
+    def dial(
+        self,
+        peer: Peer,
+        kind: FirstByte,
+        protocol: IProtocol,
+        on_progress: Callable[[bool], object] = lambda is_handshake: None,
+    ) -> Deferred[None]:
         """
         Open a connection, send the first byte, and connect C{protocol} to it.
 
         @param kind: L{FirstByte.TLS_INSECURE} is for agents that have no certificate yet. It needs TLS, and no other
             byte is sent inside.
+        @param on_progress: called with False when TCP is connected, and with True after the TLS handshake.
         @return: a Deferred firing when the protocol is connected, or failing with L{ServerUnreachable}. With TLS, it
             fires when this side has verified the other's certificate. The other side may still refuse this one later.
         """
@@ -94,6 +101,7 @@ class Dialer:
             connected: Deferred[object] = network.connect_to_server(
                 peer.name, peer.datacenter, ALPN_NAMES[kind], factory_for(lambda: protocol)
             )
+            connected.addCallback(lambda _: on_progress(True))
             return connected.addCallbacks(lambda _: None, _raise_unreachable, errbackArgs=(peer.name, ""))
         host, separator, port = peer.address.rpartition(":")
         host = host.removeprefix("[").removesuffix("]")
@@ -113,9 +121,11 @@ class Dialer:
         if self._bind_address:
             description += f":bindAddress={escape_argument(self._bind_address)}"
         connecting: Deferred[object] = network.connect(description, factory_for(lambda: first))
+        connecting.addCallback(lambda _: on_progress(False))
         if secured is not None:
             ready = secured.ready
             connecting.addErrback(secured.on_connect_failed).addCallback(lambda _: ready)
+            connecting.addCallback(lambda _: on_progress(True))
         return connecting.addCallbacks(lambda _: None, _raise_unreachable, errbackArgs=(f"tcp {peer.address}", host))
 
 

@@ -27,7 +27,7 @@ class FrameLink(Link):
 
     def __init__(self, pool: LinkPool, key: LinkKey) -> None:
         super().__init__(pool, key)
-        self._connection = _ClientConnection(pool.clock, self._on_frame, self._on_closed)
+        self._receiver = self._connection = _ClientConnection(pool.clock, self._on_frame, self._on_closed)
         self._calls: dict[int, PendingCall] = {}
         #: What was received of long replies.
         self._pieces: dict[int, bytearray] = {}
@@ -40,6 +40,12 @@ class FrameLink(Link):
         pending_call.holder = self
         self._calls[pending_call.sequence] = pending_call
         self._connection.send(CALL, pending_call.sequence, b"%b %b" % (pending_call.method.encode(), pending_call.body))
+
+    def _sent_calls(self) -> Iterable[PendingCall]:
+        return self._calls.values()
+
+    def _send_ping(self) -> None:
+        self._connection.send(frames.PING, 0)
 
     def _disconnect(self) -> None:
         self._connection.close()

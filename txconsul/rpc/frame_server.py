@@ -91,6 +91,7 @@ class _ServerConnection(FrameConnection):
 
     def connectionMade(self) -> None:
         super().connectionMade()
+        self.received_at = self._seconds()
         self._server.active.add(self)
         self._silence = self._clock.callLater(SILENT_SECONDS_MAX, self._check_silence)
         self.send(frames.READY, 0)

@@ -10,6 +10,8 @@ Source: docs/internals/wire/rpc.md, section 10.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
+from math import inf
 from struct import Struct
 
 from twisted.internet.interfaces import IDelayedCall, IPushProducer, IReactorTime
@@ -72,6 +74,7 @@ class FrameConnection(TimeoutMixin, Protocol):
     @ivar is_congested: the transport has unsent data. Callers that can wait should not send more now.
     @ivar unsent_bytes: the size of the frames that wait for that.
     @ivar received_at: when data was last received.
+    @ivar on_next_data: called once, before the next data is handled.
     """
 
     transport: IStreamTransport
@@ -80,7 +83,8 @@ class FrameConnection(TimeoutMixin, Protocol):
         self.is_congested = False
         self.is_closed = False
         self.unsent_bytes = 0
-        self.received_at = 0.0
+        self.received_at = -inf
+        self.on_next_data: Callable[[], object] | None = None
         self._clock = clock
         self._seconds = clock.seconds
         self._buffer = b""
@@ -146,10 +150,12 @@ class FrameConnection(TimeoutMixin, Protocol):
     # ---- the transport ----
 
     def connectionMade(self) -> None:
-        self.received_at = self._seconds()
         self.transport.registerProducer(self, True)
 
     def dataReceived(self, data: bytes) -> None:
+        if self.on_next_data is not None:
+            callback, self.on_next_data = self.on_next_data, None
+            callback()
         if self._buffer:
             data = self._buffer + data
         if self._next_turn is not None:  # TLS may still pass on what it has read before the pause

@@ -6,22 +6,39 @@ calls.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from typing import Protocol
+from collections.abc import Callable, Iterable
+from math import inf
+from typing import Any, Protocol
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IProtocol, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.driver import Alarm
+from txconsul.driver import Alarm, TimeSlicer
 from txconsul.errors import CallLost, CallTimedOut, ServerUnreachable, TxconsulError
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.rpc.silence import SilenceTimer, Stage
 
 #: The server, whether the connection has frames, and whether it is the second one.
 LinkKey = tuple[Peer, bool, bool]
 
+_NOT_CONNECTED = "failed to get conn: i/o timeout"
+
 _log = Logger("txconsul.rpc.pool")
+
+
+class CallStalled(Exception):
+    """
+    The call was sent, and its connection has been silent for too long. The call goes on.
+
+    @ivar response: its further result. It must be used or cancelled.
+    """
+
+    def __init__(self, response: Deferred[Any]) -> None:
+        super().__init__()
+        self.response = response
 
 
 class CallHolder(Protocol):
@@ -65,9 +82,15 @@ class PendingCall:
         """The call failed."""
         self.end(Failure(error))
 
+    def interrupt(self) -> None:
+        """Fail the caller's Deferred with L{CallStalled}, unless the call is over."""
+        if not self.over:
+            response, self.response = self.response, Deferred(self._on_cancelled)
+            response.errback(Failure(CallStalled(self.response)))
+
     def on_timeout(self) -> None:
         sent = self._give_up()
-        self.fail(CallTimedOut() if sent else ServerUnreachable("failed to get conn: i/o timeout"))
+        self.fail(CallTimedOut() if sent else ServerUnreachable(_NOT_CONNECTED))
 
     def _on_cancelled(self, _: Deferred[bytes]) -> None:
         self._give_up()
@@ -83,6 +106,36 @@ def lost_error(why: str) -> CallLost:
     return CallLost("EOF" if why == "connection lost" else f"{why}: EOF")
 
 
+class LinkMonitor(Protocol):
+    """Acts on the silence of links. L{ServerMonitor<txconsul.rpc.suspicion.ServerMonitor>} implements it."""
+
+    pings_while_waiting: bool
+
+    def round_trip(self, peer: Peer) -> float:
+        """The seconds of a round trip to a server; 0 if they are not known or do not matter."""
+
+    def on_response(self, peer: Peer, round_trip: float | None) -> None:
+        """Data has arrived after a ping: after this many seconds, or too late for a measurement."""
+
+    def on_slow(self, link: Link) -> None:
+        """The response to a ping is late, and calls wait."""
+
+    def on_stalled(self, link: Link) -> None:
+        """A ping has got no response in time."""
+
+
+class Receiver(Protocol):
+    """
+    The protocol of a link.
+
+    @ivar received_at: when data was last received.
+    @ivar on_next_data: called once, before the next data is handled.
+    """
+
+    received_at: float
+    on_next_data: Callable[[], object] | None
+
+
 class LinkPool(Protocol):
     """What a link needs of L{ConnectionPool<txconsul.rpc.pool.ConnectionPool>}."""
 
@@ -91,6 +144,7 @@ class LinkPool(Protocol):
     idle_seconds: float
     idle_streams_max: int
     reply_bytes_max: int
+    monitor: LinkMonitor | None
 
     def send(self, peer: Peer, framed: bool, pending_call: PendingCall) -> None:
         """Send a call, on a connection that accepts new ones."""
@@ -111,6 +165,8 @@ class Link(ABC):
     @ivar active: the number of calls that were sent and have not ended.
     """
 
+    _receiver: Receiver
+
     def __init__(self, pool: LinkPool, key: LinkKey) -> None:
         self.key = key
         self.peer = key[0]
@@ -124,6 +180,13 @@ class Link(ABC):
         self._connecting: Deferred[None] | None = None
         #: Why there is no connection. An exception would refer to this link through its traceback.
         self._problem = ""
+        self._silence = SilenceTimer(pool.clock, self)
+        #: Whether a new call need not start the timer.
+        self._is_watched = pool.monitor is None
+        self._last_call: PendingCall | None = None
+        #: When TCP was connected, and when the server completed the TLS handshake.
+        self._connected_at = self._handshake_at = -inf
+        self._operations = _Operations()
 
     @abstractmethod
     def connect(self) -> None:
@@ -132,6 +195,14 @@ class Link(ABC):
     @abstractmethod
     def _transmit(self, pending_call: PendingCall) -> None:
         """Send a call, and count it as active."""
+
+    @abstractmethod
+    def _sent_calls(self) -> Iterable[PendingCall]:
+        """The calls that are counted as active."""
+
+    @abstractmethod
+    def _send_ping(self) -> None:
+        """Send a ping on a connection that is ready."""
 
     @abstractmethod
     def _disconnect(self) -> None:
@@ -143,6 +214,9 @@ class Link(ABC):
 
     def send(self, pending_call: PendingCall) -> None:
         """Send a call as soon as there is a connection."""
+        self._last_call = pending_call
+        if not self._is_watched:
+            self._watch()
         if self._is_ready:
             self._transmit(pending_call)
         elif self._over:
@@ -156,7 +230,7 @@ class Link(ABC):
             return
         self._retired = True
         self._pool.mark_retired(self)
-        if not self.active and not self._waiting.calls:
+        if not self._has_calls():
             self.close()
 
     def close(self) -> None:
@@ -168,9 +242,110 @@ class Link(ABC):
         else:
             self._disconnect()
 
+    # ---- silence ----
+
+    def watch_during(self, operation: Deferred[Any]) -> Deferred[Any]:
+        """See L{ConnectionPool.watch_during<txconsul.rpc.pool.ConnectionPool.watch_during>}."""
+        if self._over:
+            return operation
+        if not self._is_watched:
+            self._watch()
+        return self._operations.add(operation)
+
+    def probe(self) -> None:
+        """Send a ping now, unless one is on its way."""
+        if not self._over:
+            self._is_watched = True
+            self._silence.probe()
+
+    def is_behind(self, other: Link) -> bool:
+        """Whether another link to the server has got further since this one's ping."""
+        since = self._silence.pinged_at
+        return other is not self and (
+            other.received_at > since or (self._connected_at == -inf and other._connected_at > since)
+        )
+
+    def replace(self, resends: bool) -> None:
+        """
+        Retire a stalled link.
+
+        @param resends: its calls that were not sent go to a new link to the same server. Otherwise they fail.
+        """
+        waiting = self._waiting.take()
+        self.retire()
+        for pending_call in waiting:
+            if resends and not pending_call.over:
+                self._pool.send(self.peer, self.key[1], pending_call)
+            else:
+                pending_call.fail(ServerUnreachable(_NOT_CONNECTED))
+
+    def interrupt_calls(self) -> None:
+        """Calls that were not sent fail. The others get L{CallStalled}, in slices, since there may be thousands."""
+        sent = [*(self._sent_calls() if self._is_ready else ()), *self._operations.calls]
+        for pending_call in self._waiting.take():
+            pending_call.fail(ServerUnreachable(_NOT_CONNECTED))
+        TimeSlicer(self._pool.clock).run(map(PendingCall.interrupt, sent))
+
+    # These are for the timer; see L{WatchedConnection<txconsul.rpc.silence.WatchedConnection>}.
+
+    @property
+    def received_at(self) -> float:
+        return max(self._receiver.received_at, self._handshake_at)
+
+    def needs_watching(self) -> bool:
+        if self._monitor.pings_while_waiting:
+            return self._has_calls()
+        return self._last_call is not None and not self._last_call.over
+
+    def round_trip(self) -> float:
+        return self._monitor.round_trip(self.peer)
+
+    def ping(self) -> None:
+        self._last_call = None
+        self._receiver.on_next_data = self._on_ping_response
+        if self._is_ready:
+            self._send_ping()
+
+    def on_stage(self, stage: Stage) -> None:
+        if stage is Stage.STALLED:
+            self._monitor.on_stalled(self)
+        elif stage is Stage.IDLE:
+            self._is_watched, self._last_call = False, None
+            if self._retired and not self._has_calls():
+                self.close()
+        elif not self._silence.is_probe:
+            self._monitor.on_slow(self)
+
+    @property
+    def _monitor(self) -> LinkMonitor:
+        monitor = self._pool.monitor
+        assert monitor is not None, "only the links of a pool with a monitor are watched"
+        return monitor
+
+    def _has_calls(self) -> bool:
+        return bool(self.active or self._waiting.calls or self._operations.calls)
+
+    def _watch(self) -> None:
+        self._is_watched = True
+        self._silence.watch()
+
+    def _on_ping_response(self) -> None:
+        silence, monitor = self._silence, self._monitor
+        seconds = None if silence.stage is Stage.STALLED else self._pool.clock.seconds() - silence.pinged_at
+        silence.on_data(keeps_watching=monitor.pings_while_waiting)
+        monitor.on_response(self.peer, seconds)
+
+    def _on_progress(self, is_handshake: bool) -> None:
+        self._connected_at = self._pool.clock.seconds()
+        if is_handshake:
+            self._handshake_at = self._connected_at
+        self._silence.on_progress()
+
+    # ---- the connection ----
+
     def _dial(self, kind: FirstByte, protocol: IProtocol) -> Deferred[None]:
         """@return: a Deferred firing after the attempt, also if it failed."""
-        connecting = self._connecting = self._pool.dialer.dial(self.peer, kind, protocol)
+        connecting = self._connecting = self._pool.dialer.dial(self.peer, kind, protocol, self._on_progress)
         return connecting.addCallbacks(self._on_connected, self._on_connect_failed)
 
     def _on_connected(self, _: None) -> None:
@@ -188,6 +363,8 @@ class Link(ABC):
         if self._over:
             return
         self._is_ready = True
+        if self._receiver.on_next_data is not None:
+            self._send_ping()
         for pending_call in self._waiting.take():
             if not pending_call.over:
                 self.send(pending_call)
@@ -201,12 +378,15 @@ class Link(ABC):
 
     def _on_idle(self) -> None:
         if self._retired:
-            self.close()
+            if not self._operations.calls:
+                self.close()
         elif not self._over:
             self._idle_alarm.start(self._pool.idle_seconds)
 
     def _check_idle(self) -> None:
-        if not self.active:
+        if self._operations.calls:
+            self._on_idle()
+        elif not self.active:
             self.retire()
 
     def _on_closed(self, why: str) -> None:
@@ -215,13 +395,48 @@ class Link(ABC):
         self._end(f"failed to get conn: {why or 'the connection is closed'}")
 
     def _end(self, problem: str) -> None:
-        self._over = True
+        was_stalled = self._silence.stage is Stage.STALLED
+        if not self._over:
+            self._silence.close()
+        self._over = self._is_watched = True
+        self._last_call = self._receiver.on_next_data = None
         self._problem = problem
         self._is_ready = False
         self._idle_alarm.close()
         self._pool.remove(self)
         for pending_call in self._waiting.take():
             pending_call.fail(ServerUnreachable(problem))
+        if was_stalled:
+            self._operations.abort()
+
+
+class _Operations:
+    """Operations on connections of their own, which are interrupted together with the calls of a link."""
+
+    def __init__(self) -> None:
+        self.calls: dict[PendingCall, Deferred[Any]] = {}
+
+    def add(self, operation: Deferred[Any]) -> Deferred[Any]:
+        pending_call = PendingCall("", b"", 0)
+        pending_call.holder = self
+        self.calls[pending_call] = operation
+        operation.addBoth(self._on_result, pending_call)
+        return pending_call.response
+
+    def abandon(self, pending_call: PendingCall) -> bool:
+        self.calls.pop(pending_call).cancel()
+        return True
+
+    def abort(self) -> None:
+        """The server has stayed silent."""
+        for pending_call in [*self.calls]:
+            if pending_call in self.calls:
+                self.abandon(pending_call)
+                pending_call.fail(lost_error("the server does not respond"))
+
+    def _on_result(self, result: Any, pending_call: PendingCall) -> None:
+        if self.calls.pop(pending_call, None) is not None:
+            pending_call.end(result)
 
 
 class _WaitingCalls:

@@ -8,7 +8,8 @@ A call fails with
 
   - L{ServerUnreachable}: it was not sent, and may be sent to another server;
   - L{CallLost} or L{CallTimedOut}: it is not known whether it was executed; a read may be repeated, but not a write;
-  - L{RemoteError}: the other server returned this error.
+  - L{RemoteError}: the other server returned this error;
+  - L{CallStalled<txconsul.rpc.link.CallStalled>}, in a pool with a monitor: the server is silent, and the call goes on.
 
 Source: docs/internals/wire/rpc.md, section 2 and 4; Consul's connection pool for the numbers.
 """
@@ -17,6 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Container
 from itertools import count
+from typing import TypeVar
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IReactorTime
@@ -27,7 +29,7 @@ from txconsul.errors import ServerUnreachable
 from txconsul.rpc.deadlines import CallDeadlines
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.frame_link import FrameLink
-from txconsul.rpc.link import Link, LinkKey, PendingCall
+from txconsul.rpc.link import Link, LinkKey, LinkMonitor, PendingCall
 from txconsul.rpc.stream_link import StreamLink
 
 #: Timeout in seconds for calls that are not blocking queries (Consul's C{rpc_client_timeout}).
@@ -39,9 +41,15 @@ CROWDED_CALLS = 32
 #: Seconds after which a connection without calls is closed.
 IDLE_SECONDS = 120.0
 
+T = TypeVar("T")
+
 
 class ConnectionPool:
-    """Connections to other servers."""
+    """
+    Connections to other servers.
+
+    @ivar monitor: with one, connections get pings while their calls wait.
+    """
 
     def __init__(
         self,
@@ -66,11 +74,12 @@ class ConnectionPool:
         self.idle_seconds = idle_seconds
         self.reply_bytes_max = reply_bytes_max
         self.deadlines = CallDeadlines(clock)
+        self.monitor: LinkMonitor | None = None
         #: Sequence numbers are unique for all connections of an agent.
         self._sequence = count(1)
         self._links: dict[LinkKey, Link] = {}
         #: Connections that accept no new calls, and close after the last pending one.
-        self._retired: set[Link] = set()
+        self._retired: dict[Link, None] = {}
         self._stopping: Deferred[None] | None = None
         self._grace_over = Alarm(clock, self._abort_retired)
 
@@ -94,6 +103,25 @@ class ConnectionPool:
         self.send(peer, framed, pending_call)
         return pending_call.response
 
+    def watch_during(self, peer: Peer, framed: bool, operation: Deferred[T]) -> Deferred[T]:
+        """
+        Ping a server while an operation runs on a connection of its own, such as a snapshot.
+
+        @return: the result of the operation. If the server is silent, it fails as a call would.
+        """
+        if self._stopping is not None:
+            return operation
+        return self._link((peer, framed, False)).watch_during(operation)
+
+    def probe(self, key: LinkKey) -> None:
+        """Send a ping on a connection, which is opened if necessary. The monitor gets the result."""
+        if self._stopping is None:
+            self._link(key).probe()
+
+    def links_to(self, peer: Peer) -> list[Link]:
+        """All connections to a server."""
+        return [link for link in (*self._links.values(), *self._retired) if link.peer == peer]
+
     @property
     def peers(self) -> list[Peer]:
         """The servers with an open or pending connection."""
@@ -107,9 +135,8 @@ class ConnectionPool:
 
     def give_up(self, peer: Peer) -> None:
         """A server has failed: its pending calls fail now, without waiting for the timeout."""
-        for link in [*self._links.values(), *self._retired]:
-            if link.peer == peer:
-                link.close()
+        for link in self.links_to(peer):
+            link.close()
 
     def stop(self, grace: float = 0.0) -> Deferred[None]:
         """
@@ -138,22 +165,26 @@ class ConnectionPool:
         if link is not None and link.active >= CROWDED_CALLS and pending_call.method in self._urgent_methods:
             key = (peer, framed, True)
             link = self._links.get(key)
+        (link or self._link(key)).send(pending_call)
+
+    def _link(self, key: LinkKey) -> Link:
+        link = self._links.get(key)
         if link is None:
-            link = self._links[key] = (FrameLink if framed else StreamLink)(self, key)
+            link = self._links[key] = (FrameLink if key[1] else StreamLink)(self, key)
             link.connect()
-        link.send(pending_call)
+        return link
 
     def mark_retired(self, link: Link) -> None:
         """Send no new calls on a connection, but keep it until it is closed."""
         if self._links.get(link.key) is link:
             del self._links[link.key]
-        self._retired.add(link)
+        self._retired[link] = None
 
     def remove(self, link: Link) -> None:
         """Remove a closed connection from the pool."""
         if self._links.get(link.key) is link:
             del self._links[link.key]
-        self._retired.discard(link)
+        self._retired.pop(link, None)
         if not self._links and not self._retired:
             self.deadlines.stop()
             if self._stopping is not None:

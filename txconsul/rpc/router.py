@@ -6,7 +6,7 @@ few minutes the servers are shuffled, so that new ones get their share of the lo
 ping. In larger clusters this happens less often, since all agents send these pings.
 
 Writes go to a voter, so that a slow read replica does not delay them. Reads go to the first server that can serve them
-from its own state.
+from its own state. L{Suspected<txconsul.rpc.suspicion>} servers are skipped.
 
 Source: Consul's documentation of its architecture; its numbers for the time between two shuffles.
 """
@@ -24,8 +24,6 @@ from txconsul.serf.server_members import FOLLOWER_READS
 #: Minimum seconds between two shuffles; a random part of the same size is added.
 REBALANCE_SECONDS = 120.0
 REBALANCE_JITTER_SECONDS = 60.0
-#: Seconds until the servers of a datacenter are tried again of which none responded.
-RETRY_SECONDS = 1.0
 #: In large clusters: seconds for each node, divided by the number of servers, so that at most 64 agents a second move
 #: to one server.
 SECONDS_PER_NODE = 1 / 64
@@ -73,13 +71,11 @@ class Area:
     The servers of one datacenter, from one gossip pool.
 
     @ivar servers: in order of preference.
-    @ivar reachable: whether one of them responded to the last pings, or was added since.
     """
 
     def __init__(self, datacenter: str) -> None:
         self.datacenter = datacenter
         self.servers: list[RoutableServer] = []
-        self.reachable = False
         self.deadline = 0.0
         #: The new order while its servers are being pinged, and the number of those that did not respond; empty at
         #: other times.
@@ -89,7 +85,6 @@ class Area:
 
     def add(self, server: RoutableServer, random: Random) -> None:
         """Add or update a server."""
-        self.reachable = True
         for place, known in enumerate(self.servers):
             if known.name == server.name:
                 self.servers[place] = server
@@ -124,16 +119,19 @@ class Router:
     All known servers.
 
     @ivar own: this agent's name in each pool, if it is a server. It needs no ping.
+    @ivar suspected: the servers that do not respond, by datacenter and address.
+    @ivar seconds: the clock.
     """
 
     def __init__(
         self, datacenter: str, random: Random, own: Iterable[str] = (), seconds: Callable[[], float] = lambda: 0.0
     ) -> None:
         """@param seconds: the clock of the arguments C{now}."""
-        self._seconds = seconds
+        self.seconds = seconds
+        self.suspected: dict[tuple[str, str], RoutableServer] = {}
         #: The servers of this datacenter that have failed: until when they get no reads, and for how long.
         self._skipped: dict[str, tuple[float, int]] = {}
-        self._datacenter = datacenter
+        self.datacenter = datacenter
         self._random = random
         self.own = frozenset(own)
         self._local = Area(datacenter)
@@ -150,6 +148,8 @@ class Router:
         known = next((present for present in self._local.servers if present.name == server.name), None)
         if known is not None and self._by_address.get(known.address) is known:
             del self._by_address[known.address]
+        if known is not None:
+            self.clear_suspicion(known)
         self._skipped.pop(server.name, None)
         if is_present:
             self._schedule_first_rebalance(self._local, now)
@@ -170,6 +170,8 @@ class Router:
             area.remove(server.name)
             if not area.servers:
                 del self._wide[server.datacenter]
+        # Gossip may come through a third datacenter, so only a new address ends a suspicion.
+        self.suspected = {key: known for key in self.suspected if (known := self.find(*key)) is not None}
 
     def resized(self, pool: str, nodes: int) -> None:
         """The size of a pool, C{lan} or C{wan}, has changed."""
@@ -184,8 +186,26 @@ class Router:
         if area is not None:
             area.failed(server.name)
 
+    def suspect(self, server: RoutableServer) -> None:
+        """A server is silent. It is skipped until L{clear_suspicion}."""
+        self.suspected[server.datacenter, server.address] = server
+        self.failed(server)
+
+    def clear_suspicion(self, server: RoutableServer) -> None:
+        """A server has responded."""
+        self.suspected.pop((server.datacenter, server.address), None)
+
+    def is_suspected(self, server: RoutableServer) -> bool:
+        """Whether a server is silent."""
+        return (server.datacenter, server.address) in self.suspected
+
+    def is_unreachable(self, datacenter: str) -> bool:
+        """Whether a datacenter has servers, and all of them are suspected."""
+        servers = self.servers_of(datacenter)
+        return bool(servers) and all(map(self.is_suspected, servers))
+
     def _skip(self, name: str) -> None:
-        now = self._seconds()
+        now = self.seconds()
         until, failures = self._skipped.get(name, (now, 0))
         if now >= until:  # the failures of concurrent calls count once
             failures = failures + 1 if now < until + SKIP.longest else 1
@@ -195,13 +215,13 @@ class Router:
 
     def local(self) -> RoutableServer:
         """
-        Return a server of this datacenter, a voter if there is one.
+        Return a server of this datacenter, a voter if there is one. It is a suspected one only if all are.
 
         @raise NoKnownServers: there is none.
         """
         if not self._local.servers:
             raise NoKnownServers()
-        return self._local.voter()
+        return (self.suspected and self._first_unsuspected(self._local)) or self._local.voter()
 
     def reader(self, stale: bool) -> RoutableServer:
         """
@@ -212,7 +232,8 @@ class Router:
         skipped = self._skipped
         for server in self._local.servers:
             if (stale or FOLLOWER_READS in server.flags) and (
-                server.name not in skipped or skipped[server.name][0] <= self._seconds()
+                server.name not in skipped
+                or (skipped[server.name][0] <= self.seconds() and not self.is_suspected(server))
             ):
                 return server
         return self.local()
@@ -226,14 +247,28 @@ class Router:
         Return a server of another datacenter.
 
         @raise NoPathToDatacenter: there is none.
-        @raise DatacenterUnreachable: none of the known servers responded.
+        @raise DatacenterUnreachable: all its servers are suspected.
         """
         area = self._wide.get(datacenter)
         if area is None:
             raise NoPathToDatacenter()
-        if not area.reachable:
-            raise DatacenterUnreachable()
-        return area.voter()
+        server = self._first_unsuspected(area) if self.suspected else area.voter()
+        if server is None:
+            raise unreachable_error(datacenter)
+        return server
+
+    def _first_unsuspected(self, area: Area) -> RoutableServer | None:
+        servers = (server for server in area.servers if not self.is_suspected(server))
+        return min(servers, key=lambda server: server.read_replica, default=None)
+
+    def servers_of(self, datacenter: str) -> list[RoutableServer]:
+        """All servers of this or another datacenter, in order of preference."""
+        area = self._local if datacenter == self.datacenter else self._wide.get(datacenter)
+        return [] if area is None else [*area.servers]
+
+    def find(self, datacenter: str, address: str) -> RoutableServer | None:
+        """Return the server of a datacenter that has this address; None if there is none."""
+        return next((server for server in self.servers_of(datacenter) if server.address == address), None)
 
     def locals(self) -> list[RoutableServer]:
         """All servers of this datacenter, in order of preference."""
@@ -241,7 +276,7 @@ class Router:
 
     def datacenters(self) -> list[str]:
         """The sorted names of all known datacenters, including this one."""
-        return sorted({self._datacenter, *self._wide})
+        return sorted({self.datacenter, *self._wide})
 
     # ---- shuffling ----
 
@@ -294,16 +329,17 @@ class Router:
 
     def _end_rebalance(self, area: Area, responded: bool, now: float) -> None:
         """End the search for a new order. If no server responded, the old order stays."""
-        area.reachable = responded
         if responded and area.trying[0].name in {server.name for server in area.servers}:
             area.use_new_order()
         area.trying = []
-        if not responded and area is not self._local:
-            area.deadline = now + RETRY_SECONDS
-            return
         nodes = self._nodes["lan" if area is self._local else "wan"]
         least = REBALANCE_SECONDS + self._random.random() * REBALANCE_JITTER_SECONDS
         area.deadline = now + max(least, nodes * SECONDS_PER_NODE / max(1, len(area.servers)))
+
+
+def unreachable_error(datacenter: str) -> DatacenterUnreachable:
+    """The error for a datacenter whose servers are suspected."""
+    return DatacenterUnreachable(f'{DatacenterUnreachable.text}: datacenter "{datacenter}": no server responds')
 
 
 def by_distance(

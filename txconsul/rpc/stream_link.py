@@ -6,6 +6,8 @@ Source: docs/internals/wire/rpc.md, section 2 and 4.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.errors import CallLost, PeerMisbehaved, RemoteError, TxconsulError
 from txconsul.rpc import call
@@ -21,7 +23,7 @@ class StreamLink(Link):
 
     def __init__(self, pool: LinkPool, key: LinkKey) -> None:
         super().__init__(pool, key)
-        self._multiplex = Multiplex(pool.clock, True, gone_away=self.retire, closed=self._on_closed)
+        self._receiver = self._multiplex = Multiplex(pool.clock, True, gone_away=self.retire, closed=self._on_closed)
         #: Idle streams, the most recently used at the end.
         self._idle: list[_CallStream] = []
 
@@ -38,6 +40,13 @@ class StreamLink(Link):
             return
         self.active += 1
         stream.send(pending_call)
+
+    def _sent_calls(self) -> Iterable[PendingCall]:
+        receivers = [stream.receiver for stream in self._multiplex.session.streams.values()]
+        return [one.call for one in receivers if isinstance(one, _CallStream) and one.call is not None]
+
+    def _send_ping(self) -> None:
+        self._multiplex.ping()
 
     def _disconnect(self) -> None:
         self._multiplex.close()
@@ -80,6 +89,11 @@ class _CallStream:
         self._reader = call.ReplyReader(reply_bytes_max)
         self._call: PendingCall | None = None
         self._stream: YamuxStream = multiplex.open(self)
+
+    @property
+    def call(self) -> PendingCall | None:
+        """The call that waits for its response."""
+        return self._call
 
     def send(self, pending_call: PendingCall) -> None:
         """Send a call."""

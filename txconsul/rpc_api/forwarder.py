@@ -7,8 +7,9 @@ Source: docs/internals/wire/rpc.md, section 4.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from ipaddress import ip_address
-from typing import Any, Protocol
+from typing import Any, BinaryIO, Protocol
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -16,28 +17,33 @@ from twisted.python.failure import Failure
 
 from txconsul import errors
 from txconsul.codec.gomsgpack import BadMessage
+from txconsul.door.blocking_query import bounded_seconds
 from txconsul.door.door_context import NextHop
 from txconsul.door.read_responses import ReadResponse
-from txconsul.door.retries import blocking_seconds
+from txconsul.door.retries import blocking_seconds, is_read
 from txconsul.endpoints import peering
 from txconsul.endpoints.mesh.config_entries import exported_services
 from txconsul.endpoints.methods import METHODS
-from txconsul.endpoints.operator import snapshot
+from txconsul.endpoints.operator import snapshot, status
 from txconsul.endpoints.operator.cluster import transfer_leader
+from txconsul.language.duration import SECOND
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.base import Record
+from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.records.query import Context, Relayed
 from txconsul.rpc.dialer import Peer
 from txconsul.rpc.frames import BODY_BYTES_MAX, FEATURE
+from txconsul.rpc.link import CallStalled
 from txconsul.rpc.router import RoutableServer, Router
 from txconsul.rpc.snapshot.client import RemoteArchive
 from txconsul.rpc.snapshot.messages import SIZED_SNAPSHOTS
 from txconsul.rpc_api.bodies import TYPED_MARK, LongReplyForm, RawReply, RequestForm
 from txconsul.rpc_api.body_cache import BodyCache
 from txconsul.rpc_api.methods import CALLED, SERVED, RPCMethod
-from txconsul.rpc_api.remote_errors import HOP, error_from_message
+from txconsul.rpc_api.remote_errors import HOP, NO_CONNECTION, error_from_message
+from txconsul.rpc_api.remote_requests import RemoteRequest
 from txconsul.rpc_api.result_cache import PendingRead, ResultCache
 from txconsul.rpc_api.result_chunks import CHUNKS_MARK
 from txconsul.sized_cache import Budget
@@ -49,9 +55,8 @@ CALL_TIMEOUT = 60.0
 #: A longer reply is decoded in steps.
 LONG_BYTES = 1 << 16
 
-_NO_CONNECTION = "rpc error getting client: "
 #: Looking up an enum member in its class is slow.
-_SERVER = NextHop.SERVER
+_SERVER, _DATACENTER = NextHop.SERVER, NextHop.DATACENTER
 #: Consul's servers have these methods only in their gRPC services.
 _BY_GRPC = frozenset(
     method.name
@@ -66,6 +71,9 @@ class Calls(Protocol):
     """Sends calls. L{txconsul.rpc.pool.ConnectionPool} implements it."""
 
     def call(self, peer: Peer, method: str, body: bytes, timeout: float, framed: bool) -> Deferred[bytes]:
+        """See L{ConnectionPool<txconsul.rpc.pool.ConnectionPool>}."""
+
+    def watch_during(self, peer: Peer, framed: bool, operation: Deferred[Any]) -> Deferred[Any]:
         """See L{ConnectionPool<txconsul.rpc.pool.ConnectionPool>}."""
 
 
@@ -132,6 +140,8 @@ class Forwarder:
         budget = budget or Budget()
         self.results = ResultCache(budget)
         self._bodies = BodyCache(budget)
+        #: Reads for other datacenters that wait until one of their servers is available.
+        self._waiting: dict[RemoteRequest, None] = {}
         metrics = metrics or Metrics()
         self._failures = metrics.counter("client.rpc.failed")
         self._cross_dc_calls = metrics.counters("rpc.cross-dc", "datacenter")
@@ -142,6 +152,49 @@ class Forwarder:
         unchanged if the server can read it, and its reply is returned as an L{RawReply}.
         """
         server = self._choose_server(where, method, request, context)
+        response = self._send_to(server, method, request, context)
+        if where is _DATACENTER:
+            response.addErrback(self._try_others, server, method, request, context, self._router.seconds())
+        if context.token in ("", ANONYMOUS_SECRET):
+            response.addCallback(_without_filtered_flag)
+        return response
+
+    def resume_waiting(self) -> Steps[None]:
+        """A server of another datacenter has become available: send it the reads that wait for a silent one."""
+        for remote_request in [*self._waiting]:
+            remote_request.resume()
+            yield
+
+    def _try_others(
+        self, failure: Failure, server: RoutableServer, method: str, request: Any, context: Context, started: float
+    ) -> object:
+        """The first server of another datacenter has failed, or is silent."""
+        if not isinstance(failure.value, errors.TxconsulError | CallStalled):
+            return failure
+        options = getattr(request, "options", None)
+        blocks = options is not None and options.min_query_index > 0
+
+        def send(other: RoutableServer) -> Deferred[Any]:
+            if not blocks:
+                return self._send_to(other, method, request, context)
+            wait = bounded_seconds(request.options.max_query_time, self._default_query_time, self._max_query_time)
+            left = max(1, round((started + wait - self._router.seconds()) * SECOND))
+            shorter = replace(request, options=replace(request.options, max_query_time=left))
+            return self._send_to(other, method, shorter, Context(token=context.token, source=context.source))
+
+        remote_request = RemoteRequest(
+            self._router,
+            send,
+            self._waiting,
+            reads=is_read(METHODS[method], request),
+            blocks=blocks,
+            hold_timeout=self._hold_timeout,
+        )
+        remote_request.on_failure(failure, server)
+        return remote_request.response
+
+    def _send_to(self, server: RoutableServer, method: str, request: Any, context: Context) -> Deferred[Any]:
+        """Make one attempt. For a server of another datacenter, it may fail with L{CallStalled}."""
         _, peer, framed = self._look_up(server)
         row = CALLED.get(method)
         if row is None:
@@ -149,7 +202,12 @@ class Forwarder:
             if snapshot_call is None:
                 raise errors.NoLeader()  # only the leader itself can serve it
             sized = SIZED_SNAPSHOTS in server.flags
-            return snapshot_call(peer, request, context.token, sized).addErrback(self._on_failure, server)
+            archive = request.archive
+            position = 0 if archive is None else archive.tell()
+            sent = self._send_apart(
+                server, method, request, partial(snapshot_call, peer, request, context.token, sized)
+            )
+            return sent if archive is None else sent.addErrback(_rewind, archive, position)
         if not framed and self._call_by_grpc is not None and method in _BY_GRPC:
             return self._send_by_grpc(server, method, request, context)
         read = None
@@ -163,23 +221,62 @@ class Forwarder:
             validator = b"" if read is None else read.validator
             name, body = row.wire_name, _encode_request(row.request, request, context.token, framed, validator)
         timeout = self._timeout(request)
-        response: Deferred[Any] = self._calls.call(peer, name, body, timeout, framed and len(body) <= BODY_BYTES_MAX)
-        response.addCallbacks(
-            _raw_reply if type(context) is Relayed else self._decode_reply,
-            self._on_failure,
-            callbackArgs=(row, request, read),
-            errbackArgs=(server,),
-        )
+        response = self._calls.call(peer, name, body, timeout, framed and len(body) <= BODY_BYTES_MAX)
+        decode, arguments = _raw_reply if type(context) is Relayed else self._decode_reply, (row, request, read)
+        response.addCallbacks(decode, self._on_call_failed, arguments, None, (server, decode, arguments))
         if not framed and method == transfer_leader.name:
             response.addErrback(self._transfer_by_grpc, server, request, context)
-        if context.token in ("", ANONYMOUS_SECRET):
-            response.addCallback(_without_filtered_flag)
         return response
+
+    def _on_call_failed(
+        self, failure: Failure, server: RoutableServer, decode: Callable[..., object], arguments: tuple[Any, ...]
+    ) -> object:
+        """
+        Handle the error of a call. If a server of this datacenter is silent, a write goes on waiting. A read fails, so
+        that the door repeats it: only the door knows whether this server has become the leader.
+        """
+        error = failure.value
+        if not isinstance(error, CallStalled):
+            return self._on_failure(failure, server)
+        rest = error.response
+        is_remote = server.datacenter != self._router.datacenter
+        if not is_remote and is_read(METHODS[arguments[0].name], arguments[1]):
+            _discard(rest)
+            return self._on_failure(Failure(errors.CallLost("the server does not respond: EOF")), server)
+        rest.addCallbacks(decode, self._on_call_failed, arguments, None, (server, decode, arguments))
+        return failure if is_remote else rest
+
+    def _send_apart(
+        self, server: RoutableServer, method: str, request: Record, start: Callable[[], Deferred[Any]]
+    ) -> Deferred[Any]:
+        """
+        Run an operation that has a connection of its own. A server of another datacenter is pinged meanwhile. A write
+        begins only after it has responded, so that another server can get the write if it does not.
+        """
+        if server.datacenter == self._router.datacenter:
+            return start().addErrback(self._on_failure, server)
+        _, peer, framed = self._look_up(server)
+
+        def run(_: object = None) -> Deferred[Any]:
+            return self._calls.watch_during(peer, framed, start())
+
+        def on_failure(failure: Failure) -> Failure:
+            if isinstance(failure.value, CallStalled):
+                failure.value.response.addErrback(on_failure)
+                return failure
+            return self._on_failure(failure, server)
+
+        if is_read(METHODS[method], request):
+            return run().addErrback(on_failure)
+        ping = self._call_once(server, CALLED[status.ping.name], DCSpecificRequest(), "")
+        return ping.addCallbacks(run, _raise_not_sent).addErrback(on_failure)
 
     def _send_by_grpc(self, server: RoutableServer, method: str, request: Record, context: Context) -> Deferred[object]:
         assert self._call_by_grpc is not None
-        result = self._call_by_grpc(self._peer_of(server), method, request, context.token, self._timeout(request))
-        return result.addErrback(self._on_failure, server)
+        start = partial(
+            self._call_by_grpc, self._peer_of(server), method, request, context.token, self._timeout(request)
+        )
+        return self._send_apart(server, method, request, start)
 
     def _transfer_by_grpc(self, failure: Failure, server: RoutableServer, request: Record, context: Context) -> object:
         """Consul transfers its leadership only by gRPC. txconsul 0.1.0 may look the same, but has only RPC."""
@@ -195,12 +292,13 @@ class Forwarder:
         @return: as L{send}, but errors do not name the server.
         """
         row = CALLED[method]
+        response = self._call_once(server, row, request, token).addErrback(_keep_waiting)
+        return response.addCallback(self._decode_reply, row, request)
+
+    def _call_once(self, server: RoutableServer, row: RPCMethod, request: Record, token: str) -> Deferred[bytes]:
         _, peer, framed = self._look_up(server)
         body = _encode_request(row.request, request, token, framed)
-        response = self._calls.call(
-            peer, row.wire_name, body, self.call_timeout, framed and len(body) <= BODY_BYTES_MAX
-        )
-        return response.addCallback(self._decode_reply, row, request)
+        return self._calls.call(peer, row.wire_name, body, self.call_timeout, framed and len(body) <= BODY_BYTES_MAX)
 
     def _look_up(self, server: RoutableServer) -> tuple[RoutableServer, Peer, bool]:
         last = self._last
@@ -225,7 +323,7 @@ class Forwarder:
         router = self._router
         if where is _SERVER:
             return router.reader(request.options.allow_stale) if METHODS[method].reads_state else router.local()
-        if where is NextHop.DATACENTER:
+        if where is _DATACENTER:
             server = router.remote_server(request.datacenter)
             self._cross_dc_calls.add(request.datacenter)
             return server
@@ -237,6 +335,8 @@ class Forwarder:
             raise errors.LeaderNotTracked()
         if context.source and _comes_from(context.source, leader, router):
             raise errors.SenderLeads()
+        if router.suspected and router.is_suspected(leader):
+            raise errors.ServerUnreachable(f"{errors.ServerUnreachable.text}: the leader {address} does not respond")
         return leader
 
     def _timeout(self, request: Record) -> float:
@@ -256,9 +356,36 @@ class Forwarder:
         if isinstance(error, errors.ServerUnreachable | errors.CallLost | errors.CallTimedOut):
             self._router.failed(server)
             message = str(error)
-            prefix = _NO_CONNECTION if isinstance(error, errors.ServerUnreachable) else HOP
+            prefix = NO_CONNECTION if isinstance(error, errors.ServerUnreachable) else HOP
             raise type(error)(message if message.startswith(prefix) else prefix + message) from None
         return failure  # raising it again would make a reference cycle
+
+
+def _keep_waiting(failure: Failure) -> Deferred[bytes] | Failure:
+    """Wait for the response of a stalled call."""
+    return failure.value.response.addErrback(_keep_waiting) if isinstance(failure.value, CallStalled) else failure
+
+
+def _discard(call: Deferred[Any]) -> None:
+    call.addErrback(lambda _: None).cancel()
+
+
+def _raise_not_sent(failure: Failure) -> Failure:
+    """The ping before an operation has failed, so the operation has not begun."""
+    if isinstance(failure.value, CallStalled):
+        _discard(failure.value.response)
+    elif not isinstance(failure.value, errors.CallLost | errors.CallTimedOut):
+        return failure
+    raise errors.ServerUnreachable(f"{errors.ServerUnreachable.text}: the server does not respond") from None
+
+
+def _rewind(failure: Failure, archive: BinaryIO, position: int) -> Failure:
+    """Let another attempt send an archive again, once this one has ended."""
+    if isinstance(failure.value, CallStalled):
+        failure.value.response.addErrback(_rewind, archive, position)
+    elif not archive.closed:
+        archive.seek(position)
+    return failure
 
 
 def _encode_request(form: RequestForm, request: Record, token: str, framed: bool, validator: bytes = b"") -> bytes:

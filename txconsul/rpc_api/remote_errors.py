@@ -14,6 +14,8 @@ from txconsul.endpoints.mesh.intentions import IntentionNotFound
 
 #: The prefix that every forwarding server adds.
 HOP = "rpc error making call: "
+#: The prefix that a server adds if it could not send a call.
+NO_CONNECTION = "rpc error getting client: "
 
 #: Parts of error texts, and their class. The first match counts.
 _ERROR_CLASSES: tuple[tuple[str, type[errors.TxconsulError]], ...] = (
@@ -40,6 +42,13 @@ _ERROR_CLASSES: tuple[tuple[str, type[errors.TxconsulError]], ...] = (
 
 #: The errors of a lost connection between two other servers.
 _LOST = ("stream closed", "session shutdown")
+
+
+def is_not_carried_out(message: str) -> bool:
+    """Whether a server reports that it has found no leader for a request, or no connection to it."""
+    while message.startswith(HOP):
+        message = message.removeprefix(HOP)
+    return message.startswith((errors.NoLeader.text, errors.LeaderNotTracked.text, NO_CONNECTION))
 
 
 def error_from_message(message: str) -> errors.TxconsulError:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from math import inf
 
 from twisted.internet.interfaces import IDelayedCall, IPushProducer, IReactorTime
 from twisted.internet.protocol import Protocol as BaseProtocol
@@ -61,6 +62,8 @@ class Multiplex(TimeoutMixin, BaseProtocol):
 
     @ivar session: the core. After direct calls to it, L{schedule_drain} must be called.
     @ivar is_congested: the connection has unsent data. Callers that can wait should not write more now.
+    @ivar received_at: when data was last received.
+    @ivar on_next_data: called once, before the next data is handled.
     """
 
     transport: IStreamTransport
@@ -82,6 +85,8 @@ class Multiplex(TimeoutMixin, BaseProtocol):
         @param closed: called once with the reason when the session has ended.
         """
         self.is_congested = False
+        self.received_at = -inf
+        self.on_next_data: Callable[[], object] | None = None
         self._clock = clock
         self._client = client
         self._accept = accept
@@ -134,6 +139,11 @@ class Multiplex(TimeoutMixin, BaseProtocol):
         self.session.reset(stream, self._clock.seconds())
         self.schedule_drain()
 
+    def ping(self) -> None:
+        """Make the other side send something."""
+        self.session.ping()
+        self.schedule_drain()
+
     def close(self, why: str = "") -> None:
         """Close the session."""
         self.session.close(why)
@@ -160,7 +170,10 @@ class Multiplex(TimeoutMixin, BaseProtocol):
         if self._postponed:  # TLS may still pass on what it has read before the pause
             self._postponed += data
             return
-        started = self._clock.seconds()
+        started = self.received_at = self._clock.seconds()
+        if self.on_next_data is not None:
+            callback, self.on_next_data = self.on_next_data, None
+            callback()
         while len(data) > _STEP_BYTES and not self._client:
             self.session.receive(data[:_STEP_BYTES], started)
             self._drain()

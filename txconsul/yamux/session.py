@@ -220,6 +220,11 @@ class YamuxSession:
         stream.receive_window += delta
         self._frames.append(_HEADER.pack(0, _WINDOW_UPDATE, 0, stream.id, delta))
 
+    def ping(self) -> None:
+        """Send a ping in addition to those of the keepalive. Its response is ignored."""
+        if not self.over:
+            self._frames.append(_HEADER.pack(0, _PING, _SYN, 0, 0))
+
     def go_away(self) -> None:
         """Refuse new streams. Open ones continue."""
         if not self._leaving and not self.over:

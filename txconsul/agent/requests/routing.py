@@ -16,7 +16,7 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.requests.long_replies import LongReplies
 from txconsul.door.method_registry import Read
-from txconsul.driver import Driver
+from txconsul.driver import Driver, TimeSlicer
 from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.operator import status
 from txconsul.errors import CallLost
@@ -33,6 +33,7 @@ from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.pool import IDLE_SECONDS, IDLE_STREAMS_MAX, ConnectionPool
 from txconsul.rpc.router import PingServer, RoutableServer, Router, by_distance
 from txconsul.rpc.snapshot.client import SnapshotClient
+from txconsul.rpc.suspicion import ServerMonitor
 from txconsul.rpc_api.forwarder import Forwarder
 from txconsul.rpc_api.methods import CALLED
 from txconsul.serf.coordinate import distance, have_same_dimensions
@@ -117,6 +118,16 @@ class Routing(Service):
             metrics=metrics,
             budget=budget,
         )
+        self._slices = TimeSlicer(network.clock)
+        self._monitor = ServerMonitor(
+            self.calls,
+            self.router,
+            _peer_of,
+            is_server=configuration.server,
+            distance_to=self._distance_to,
+            on_response=self._resume_waiting,
+        )
+        metrics.gauges(self._monitor.gauges)
         self._driver = Driver(self.router, network.clock, {PingServer: self._ping})
         pools.listen(self._on_event)
 
@@ -124,6 +135,7 @@ class Routing(Service):
         """Close the connections."""
         super().stopService()
         self._driver.stop()
+        self._monitor.stop()
         self._long_replies.stop()
         if self._grpc_calls is not None:
             self._grpc_calls.close()
@@ -173,18 +185,26 @@ class Routing(Service):
         node = None if self._pools.wan is None else self._pools.wan.node
         if node is None:
             return []
-        here = None if node.vivaldi is None else node.vivaldi.position
 
         def seconds_to(server: RoutableServer) -> float:
-            there = node.positions.get(server.name)
-            if here is None or there is None or not have_same_dimensions(here, there):
-                return float("inf")
-            return distance(here, there) / SECOND
+            seconds = self._distance_to(server)
+            return float("inf") if seconds is None else seconds
 
         servers = [server_of(member) for member in node.members if member.status is not MemberStatus.LEFT]
         own = self._configuration.datacenter
         nearest = by_distance([server for server in servers if server is not None], own, seconds_to)
         return [name for name in nearest if name != own]
+
+    def _distance_to(self, server: RoutableServer) -> float | None:
+        """The seconds of a round trip to a server of the WAN pool, by the coordinates; None if one is not known."""
+        node = None if self._pools.wan is None else self._pools.wan.node
+        if node is None or node.vivaldi is None:
+            return None
+        here, there = node.vivaldi.position, node.positions.get(server.name)
+        return None if there is None or not have_same_dimensions(here, there) else distance(here, there) / SECOND
+
+    def _resume_waiting(self) -> None:
+        self._slices.run(self.forwarder.resume_waiting())
 
     def _on_event(self, pool: GossipPool, event: Event) -> None:
         """Update the router when a gossip member joins, changes or leaves."""
@@ -211,11 +231,16 @@ class Routing(Service):
                 self.calls.give_up(_peer_of(server))
 
     def _on_wan_server(self, server: ServerParts, kind: EventKind) -> None:
-        """A member of another datacenter that is reported as failed may still be reachable from here, so it is kept."""
+        """A server of another datacenter that is reported as failed may be reachable from here, so it is pinged."""
+        is_remote = server.datacenter != self._configuration.datacenter
         if kind is EventKind.FAILED:
             self.router.failed(server)
+            if is_remote and self.router.find(server.datacenter, server.address) is not None:
+                self._monitor.probe(server)
         else:
             self.router.wan_changed(server, kind not in _GONE, self._clock.seconds())
+            if is_remote and kind not in _GONE:
+                self._resume_waiting()
 
 
 def _peer_of(server: ServerParts) -> Peer:

@@ -1,0 +1,219 @@
+"""Requests while servers are silent, restart or move, in clusters in memory."""
+
+from __future__ import annotations
+
+from tests.agent.cluster.secured import LoggingTestCase
+from txconsul.net.memory import Conditions
+from txconsul.rpc.frames import FEATURE
+
+UNREACHABLE = b'Remote DC has no server currently reachable: datacenter "dc2": no server responds'
+READ = "/v1/kv/key?dc=dc2"
+
+
+class SilenceTestCase(LoggingTestCase):
+    """@ivar here: a server of dc1; C{there}: the servers of dc2."""
+
+    def federate(self, servers=3, clients=0):
+        cluster = self.start(servers, clients, ("dc1", "dc2"))
+        self.here = cluster["server1"]
+        self.there = [one for one in cluster.servers if one.name.startswith("dc2")]
+        self.assertEqual(self.here.ask("PUT", READ, "old").status, 200)
+
+    def timed(self, agent, method, path, body=b""):
+        """The response to a request, and its virtual seconds."""
+        started = self.cluster.clock.now
+        response = agent.ask(method, path, body)
+        return response, self.cluster.clock.now - started
+
+    def assertServed(self, seconds, agent, method, path, body=b""):
+        response, took = self.timed(agent, method, path, body)
+        self.assertEqual(response.status, 200, response.body)
+        self.assertLess(took, seconds)
+        return response
+
+    def prefer(self, server, agent=None):
+        """Make a server the one that an agent calls next."""
+        router = (agent or self.here).agent.routing.router
+        datacenter = server.configuration["datacenter"]
+        while (first := router.servers_of(datacenter)[0]).address != f"{server.address}:8300":
+            router.failed(first)
+        return server
+
+    def follower(self):
+        return next(one for one in self.there if not one.leads)
+
+    def cut(self):
+        names = [*self.cluster.agents]
+        self.cluster.part([one for one in names if "dc2" in one], [one for one in names if "dc2" not in one])
+
+    def suspected(self):
+        return {dict(one.labels)["datacenter"]: one.value for one in self.here.agent.routing.calls.monitor.gauges()}
+
+
+class OtherDatacenterTests(SilenceTestCase):
+    """Calls to txconsul's servers."""
+
+    def test_oneSilentServer(self):
+        """Reads and blocking queries also go to another server. A write stays where it is, and is carried out once."""
+        self.federate()
+        silent = self.prefer(self.follower())
+        index = self.here.ask("GET", READ).headers["x-consul-index"]
+        blocking = self.here.request("GET", f"{READ}&index={index}&raw")
+        timing_out = self.here.request("GET", "/v1/kv/other?dc=dc2&index=99&wait=8s")
+        self.cluster.advance(2)
+        silent.pause(7)
+        write = self.here.request("PUT", "/v1/session/create?dc=dc2", {"Node": self.cluster.leader("dc2").name})
+        self.assertServed(3.1, self.here, "GET", READ)
+        self.assertServed(0.1, self.here, "PUT", READ, "new")
+        self.assertEqual(self.cluster.result(blocking, 0.1).body, b"new")
+        self.assertEqual(self.suspected(), {"dc1": 0, "dc2": 1})
+        self.assertEqual(self.cluster.result(timing_out, 4.5).status, 404)
+        self.assertEqual(self.cluster.result(write, 2).status, 200)
+        self.assertEqual(len(self.here.ask("GET", "/v1/session/list?dc=dc2").json()), 1)
+        self.cluster.advance(1)
+        self.assertEqual(self.here.agent.routing.router.suspected, {})
+        for text in ("does not respond", "responds again"):
+            self.assertTrue(self.lines(f"{text}: server={silent.name} address={silent.address}:8300 datacenter=dc2"))
+
+    def test_silentDatacenter(self):
+        """All servers are noticed together, then calls fail at once, and work soon after the link has returned."""
+        self.federate(clients=1)
+        client = self.cluster["client1"]
+        self.prefer(self.here, client)
+        self.cut()
+        response, took = self.timed(client, "GET", READ)
+        self.assertEqual((response.status, response.body), (500, b"rpc error making call: " + UNREACHABLE))
+        self.assertLess(took, 3.6)
+        for method, path in (("PUT", READ), ("GET", "/v1/snapshot?dc=dc2"), ("GET", f"{READ}&index=99")):
+            response, took = self.timed(self.here, method, path)
+            self.assertEqual((response.body, took < 0.01), (UNREACHABLE, True))
+        self.cluster.advance(100)
+        self.cluster.mend()
+        self.cluster.advance(1.5)
+        self.assertServed(0.1, client, "PUT", READ)
+
+    def test_shortCut(self):
+        """A blocking query outlasts a cut, and does not wait for the retransmission on its old connection."""
+        self.federate(1)
+        index = self.here.ask("GET", READ).headers["x-consul-index"]
+        blocking = self.here.request("GET", f"{READ}&index={index}&raw")
+        self.cluster.advance(1)
+        self.cut()
+        self.assertServed(0.1, self.there[0], "PUT", READ, "new")
+        self.cluster.advance(8)
+        self.cluster.mend()
+        self.assertEqual(self.cluster.result(blocking, 1.5).body, b"new")
+
+    def test_lostWrite(self):
+        """A write that was sent is not repeated. Its error names the datacenter."""
+        self.federate(1)
+        self.cut()
+        response, took = self.timed(self.here, "PUT", READ)
+        self.assertIn(b'datacenter "dc2": no response to a keepalive ping: EOF', response.body)
+        self.assertTrue(10 <= took <= 40.1, took)
+
+    def test_cancelled(self):
+        """The ping is sent even if the client has given up before."""
+        self.federate(1)
+        self.cut()
+        self.assertRaises(TimeoutError, self.cluster.result, self.here.request("GET", READ), 0.4)
+        self.cluster.advance(2.7)
+        self.assertTrue(self.here.agent.routing.router.is_unreachable("dc2"))
+
+    def test_restarts(self):
+        """No read fails while each server restarts, whether it stops, is killed or falls silent."""
+        self.federate()
+        for end in (lambda one: one.stop(), lambda one: one.kill(), lambda one: one.kill(silent=True)):
+            for is_called in (True, False):
+                leader = self.cluster.leader("dc2")
+                self.prefer(leader if is_called else self.follower())
+                end(leader)
+                for _ in range(3):
+                    self.assertServed(15, self.here, "GET", READ)
+                self.cluster.until(lambda leader=leader: not leader.is_up)
+                leader.start()
+                self.cluster.advance(15)
+
+    def test_snapshots(self):
+        """A snapshot is saved and restored by another server."""
+        self.federate()
+        for method in ("GET", "PUT"):
+            archive = self.here.ask("GET", "/v1/snapshot?dc=dc2").body
+            self.prefer(self.follower()).pause(6)
+            response = self.assertServed(3.5, self.here, method, "/v1/snapshot?dc=dc2", archive * (method == "PUT"))
+            self.assertEqual(response.body[:2], b"\x1f\x8b" if method == "GET" else b"")
+            self.cluster.advance(6)
+
+    def test_lossyLink(self):
+        """No request fails with 300 ms each way and 2 % loss, even if there is only one server."""
+        self.federate(1)
+        self.cluster.wire.between(self.here.name, self.there[0].name, Conditions(delay=0.3, loss=0.02))
+        routing = self.here.agent.routing
+        for number in range(150):
+            self.assertServed(15, self.here, "PUT" if number % 2 else "GET", READ)
+            if number % 5 == 0:
+                routing.calls.disconnect(routing.calls.peers[0])
+        self.assertEqual(self.lines("does not respond"), [])
+
+    def test_ownPause(self):
+        """A pause of this process, at any stage of a ping, does not count against the other side."""
+        self.federate(1)
+        self.cluster.wire.between(self.here.name, self.there[0].name, Conditions(delay=0.2))
+        self.here.request("GET", f"{READ}&index=99").addErrback(lambda _: None)
+        for tenths in range(1, 16):
+            self.cluster.advance(tenths / 10)
+            self.here.pause(4)
+            self.cluster.advance(4)
+        router = self.here.agent.routing.router
+        self.assertEqual((router.suspected, self.lines("does not respond: server=dc2")), ({}, []))
+
+    def test_stuckConnection(self):
+        """If only one connection is stuck, as behind an upload, the server is not suspected, and a new one is used."""
+        self.federate(1)
+        for stream in self.cluster.wire.hosts[self.there[0].name].streams:
+            stream.pauseProducing()
+        self.assertServed(3.1, self.here, "GET", READ)
+        self.assertServed(0.1, self.here, "PUT", READ)
+        self.assertEqual(self.lines("does not respond"), [])
+
+
+class YamuxTests(SilenceTestCase):
+    """The same with Consul's protocol."""
+
+    def setUp(self):
+        super().setUp()
+        for module in ("rpc_api.forwarder", "rpc.suspicion"):
+            self.patch(__import__(f"txconsul.{module}", fromlist=["FEATURE"]), "FEATURE", f"not {FEATURE}")
+
+    test_oneSilentServer = OtherDatacenterTests.test_oneSilentServer
+    test_shortCut = OtherDatacenterTests.test_shortCut
+    test_lossyLink = OtherDatacenterTests.test_lossyLink
+
+
+class OwnDatacenterTests(SilenceTestCase):
+    """A client agent and its servers."""
+
+    def test_silentServer(self):
+        """A read goes to another server, and so do later writes."""
+        cluster = self.start(3, 1)
+        client = cluster["client1"]
+        silent = self.prefer(next(one for one in cluster.servers if not one.leads), client)
+        self.assertServed(0.1, client, "PUT", "/v1/kv/key")
+        silent.pause(4)
+        self.assertServed(3.4, client, "GET", "/v1/kv/key")
+        self.assertServed(0.1, client, "PUT", "/v1/kv/key")
+
+    def test_onlyServer(self):
+        """Without another server, calls wait."""
+        cluster = self.start(1, 1)
+        cluster["server1"].pause(3.8)
+        self.assertServed(3.9, cluster["client1"], "PUT", "/v1/kv/key")
+
+    def test_idle(self):
+        """A blocking query gets one ping, and not one each second."""
+        cluster = self.start(1, 1)
+        client = cluster["client1"]
+        monitor, pings = client.agent.routing.calls.monitor, []
+        self.patch(monitor, "on_response", lambda peer, seconds: pings.append(peer))
+        self.assertEqual(client.ask("GET", "/v1/kv/key?index=99&wait=60s").status, 404)
+        self.assertEqual(len(pings), 1)

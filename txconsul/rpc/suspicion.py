@@ -1,0 +1,152 @@
+"""
+Decide which servers are suspected, from the L{silence<txconsul.rpc.silence>} of the connections to them.
+
+A server is suspected when one of its connections is stalled and no other has received anything meanwhile. It is then
+pinged until it responds.
+
+Links between datacenters get more care than those within one, where gossip also reports a failure within seconds:
+
+  - When a connection is slow, all servers of its datacenter are pinged, so that a silent datacenter is noticed at once
+    and not server by server. Its own server is pinged on a second connection, where the ping waits neither behind an
+    upload nor for a retransmission.
+  - A stalled connection gets no new calls. After a long cut, TCP waits for up to two minutes before it retransmits.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable
+from typing import Any
+
+from txconsul.driver import Alarm
+from txconsul.metrics.metrics import Gauge
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.rpc.dialer import Peer
+from txconsul.rpc.frames import FEATURE
+from txconsul.rpc.link import Link
+from txconsul.rpc.pool import ConnectionPool
+from txconsul.rpc.router import RoutableServer, Router
+
+#: Seconds between two checks that each suspected server has a ping on its way.
+PROBE_SECONDS = 1.0
+#: A longer round trip counts as this many seconds.
+ROUND_TRIP_MAX = 3.0
+#: The shortest of this many round trips counts. The longer ones include retransmissions and long turns.
+_SAMPLES = 3
+
+
+class ServerMonitor:
+    """
+    Watches the connections of a pool, and marks servers in a router; a L{LinkMonitor<txconsul.rpc.link.LinkMonitor>}.
+
+    @ivar pings_while_waiting: whether pings are repeated while a call waits. A client agent sends at most one for a
+        call, since servers would otherwise get one each second from every agent that has a blocking query.
+    """
+
+    def __init__(
+        self,
+        pool: ConnectionPool,
+        router: Router,
+        peer_of: Callable[[Any], Peer],
+        *,
+        is_server: bool,
+        distance_to: Callable[[RoutableServer], float | None] = lambda server: None,
+        on_response: Callable[[], object] = lambda: None,
+    ) -> None:
+        """
+        @param peer_of: converts a server of the router for the pool.
+        @param distance_to: the round trip to a server of another datacenter by gossip's coordinates, if it is known.
+        @param on_response: called when a suspected server has responded.
+        """
+        self.pings_while_waiting = is_server
+        self._pool = pool
+        self._router = router
+        self._peer_of = peer_of
+        self._distance_to = distance_to
+        self._on_response = on_response
+        self._seconds = pool.clock.seconds
+        self._log = ThrottledLog(pool.clock)
+        self._alarm = Alarm(pool.clock, self._probe_suspected)
+        #: The last round trips to each other datacenter.
+        self._round_trips: dict[str, deque[float]] = {}
+        pool.monitor = self
+
+    def stop(self) -> None:
+        """Send no more pings to suspected servers."""
+        self._alarm.close()
+
+    def probe(self, server: RoutableServer) -> None:
+        """Ping a server now, so that it is suspected if it does not respond."""
+        self._pool.probe((self._peer_of(server), FEATURE in server.flags, False))
+
+    def gauges(self) -> list[Gauge]:
+        """The number of suspected servers in each datacenter."""
+        counts = Counter(server.datacenter for server in self._router.suspected.values())
+        return [
+            Gauge("rpc.suspected_servers", counts[name], (("datacenter", name),)) for name in self._router.datacenters()
+        ]
+
+    # ---- LinkMonitor ----
+
+    def round_trip(self, peer: Peer) -> float:
+        """The measured round trip. Gossip's estimate is used before that, and in case the link has become slower."""
+        if not self._is_remote(peer):
+            return 0.0
+        samples, server = self._round_trips.get(peer.datacenter), self._router.find(peer.datacenter, peer.address)
+        seconds = min(samples or (0.0,))
+        if server is not None and (not samples or self._router.is_suspected(server)):
+            seconds = max(seconds, self._distance_to(server) or 0.0)
+        return min(seconds, ROUND_TRIP_MAX)
+
+    def on_response(self, peer: Peer, round_trip: float | None) -> None:
+        if round_trip is not None and self._is_remote(peer):
+            self._round_trips.setdefault(peer.datacenter, deque(maxlen=_SAMPLES)).append(round_trip)
+        server = self._router.find(peer.datacenter, peer.address)
+        if server is not None and self._router.is_suspected(server):
+            self._router.clear_suspicion(server)
+            self._log.info(
+                peer,
+                "A server responds again: server={peer.name} address={peer.address} datacenter={peer.datacenter}",
+                peer=peer,
+            )
+            self._on_response()
+
+    def on_slow(self, link: Link) -> None:
+        peer, framed, is_second = link.key
+        if self._is_remote(peer):
+            self._pool.probe((peer, framed, not is_second))
+            for server in self._router.servers_of(peer.datacenter):
+                self.probe(server)
+
+    def on_stalled(self, link: Link) -> None:
+        peer = link.peer
+        server = self._router.find(peer.datacenter, peer.address)
+        is_silent = not any(link.is_behind(other) for other in self._pool.links_to(peer))
+        if is_silent and server is not None and not self._router.is_suspected(server):
+            self._suspect(server, peer)
+        if self._is_remote(peer):
+            link.replace(resends=not is_silent)
+            link.interrupt_calls()
+        elif is_silent and (self.pings_while_waiting or not self._router.is_unreachable(peer.datacenter)):
+            link.interrupt_calls()  # a client agent without another server can only wait
+
+    # ---- suspected servers ----
+
+    def _is_remote(self, peer: Peer) -> bool:
+        return peer.datacenter != self._router.datacenter
+
+    def _suspect(self, server: RoutableServer, peer: Peer) -> None:
+        self._router.suspect(server)
+        self._log.warn(
+            peer,
+            "A server does not respond: server={peer.name} address={peer.address} datacenter={peer.datacenter}",
+            peer=peer,
+        )
+        if len(self._router.suspected) == 1:
+            self._alarm.start(PROBE_SECONDS)
+
+    def _probe_suspected(self) -> None:
+        for server in [*self._router.suspected.values()]:
+            self.probe(server)
+        if self._router.suspected:
+            self._alarm.start(PROBE_SECONDS)
