@@ -139,9 +139,16 @@ def fetch(
         raise ConnectionError(f"{host}:{port} broke off: {error!r}") from error
 
 
-def fetch_from_socket(socket_path: str, method: str, path: str, body: bytes | str | None = None) -> Answer:
+def fetch_from_socket(
+    socket_path: str,
+    method: str,
+    path: str,
+    body: bytes | str | None = None,
+    timeout: float = DEADLINE_SECONDS,
+    headers: Mapping[str, str] = {},
+) -> Answer:
     """Send one request to a Unix socket, on its own connection."""
-    return _asked(_UnixConnection(socket_path, DEADLINE_SECONDS), method, path, body, {})
+    return _asked(_UnixConnection(socket_path, timeout), method, path, body, dict(headers))
 
 
 def _asked(

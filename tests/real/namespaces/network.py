@@ -12,12 +12,13 @@ import os
 import shutil
 import subprocess
 import tempfile
+from collections.abc import Sequence
 from contextlib import ExitStack
 from functools import cache
 from pathlib import Path
 
 from tests.real.encrypted import VERIFIED
-from tests.real.process import AGENT, COMMAND, Answer, Process, environment, fetch_from_socket
+from tests.real.process import COMMAND, Answer, Process, environment, fetch_from_socket
 from tests.waiting import DEADLINE_SECONDS
 
 _ENDS_WITH_PARENT = ("setpriv", "--pdeathsig", "KILL")
@@ -105,19 +106,30 @@ class Agent:
     """A started agent that verifies all certificates. Its HTTP API is on a Unix socket, which works from outside."""
 
     def __init__(
-        self, namespace: Namespace, name: str, address: str, *, server: bool, datacenter: str = "dc1", **keys: object
+        self,
+        namespace: Namespace,
+        name: str,
+        address: str,
+        *,
+        server: bool,
+        datacenter: str = "dc1",
+        program: Sequence[str] = COMMAND,
+        **keys: object,
     ) -> None:
         """@param keys: more of its configuration."""
         site = namespace.site
         self.name = name
-        self._socket = str(site.directory / f"{name}.sock")
-        configuration = {
+        self.namespace = namespace
+        self.address = address
+        self.socket = str(site.directory / f"{name}.sock")
+        self._program = program
+        self._configuration = {
             "node_name": name,
             "datacenter": datacenter,
             "server": server,
             "data_dir": name,
             "bind_addr": address,
-            "addresses": {"http": f"unix://{self._socket}"},
+            "addresses": {"http": f"unix://{self.socket}"},
             "ports": {"dns": -1, "grpc": -1, "grpc_tls": -1},
             "retry_interval": "1s",
             "retry_interval_wan": "1s",
@@ -125,12 +137,17 @@ class Agent:
             "tls": {"defaults": {**site.tls_files("server" if server else "client", datacenter), **VERIFIED}},
             **keys,
         }
-        (site.directory / f"{name}.json").write_text(json.dumps(configuration))
-        self.process = namespace.start(*AGENT, "-config-file", f"{name}.json")
+        self.start()
+
+    def start(self, **changes: object) -> None:
+        """Start a new process. @param changes: of the configuration."""
+        self._configuration |= changes
+        (self.namespace.site.directory / f"{self.name}.json").write_text(json.dumps(self._configuration))
+        self.process = self.namespace.start(*self._program, "agent", "-config-file", f"{self.name}.json")
 
     def request(self, method: str, path: str, body: str | None = None) -> Answer:
         """Send a request to C{/v1/PATH}."""
-        return fetch_from_socket(self._socket, method, f"/v1/{path}", body)
+        return fetch_from_socket(self.socket, method, f"/v1/{path}", body)
 
     def members(self, query: str = "") -> dict[str, int]:
         """The status of each member: 1 for alive, 4 for failed."""

@@ -5,7 +5,9 @@ from __future__ import annotations
 import ctypes
 import os
 import socket
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
 
 from tests.real.namespaces.network import Namespace
 from tests.waiting import DEADLINE_SECONDS
@@ -13,23 +15,31 @@ from tests.waiting import DEADLINE_SECONDS
 _CLONE_NEWNET = 0x40000000
 
 
-def socket_in(namespace: Namespace, kind: int = socket.SOCK_STREAM, uid: int = 0) -> socket.socket:
+T = TypeVar("T")
+
+
+def open_in(namespace: Namespace, make: Callable[[], T], uid: int = 0) -> T:
     """
-    A new IPv4 socket. It stays in the namespace of the thread that made it.
+    Call a function that opens a socket or a device. That stays in the namespace of the thread that opened it.
 
     @param uid: the user that firewall rules see as its owner.
     """
 
-    def make() -> socket.socket:
+    def enter_and_make() -> T:
         libc = ctypes.CDLL(None, use_errno=True)
         with open(namespace.path, "rb") as file:
             if libc.setns(file.fileno(), _CLONE_NEWNET):
                 raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
         libc.setfsuid(uid)  # like setns, only for this thread
-        return socket.socket(socket.AF_INET, kind)
+        return make()
 
     with ThreadPoolExecutor(1) as thread:
-        made = thread.submit(make).result()
+        return thread.submit(enter_and_make).result()
+
+
+def socket_in(namespace: Namespace, kind: int = socket.SOCK_STREAM, uid: int = 0) -> socket.socket:
+    """A new IPv4 socket. See L{open_in}."""
+    made = open_in(namespace, lambda: socket.socket(socket.AF_INET, kind), uid)
     made.settimeout(DEADLINE_SECONDS)
     return made
 
