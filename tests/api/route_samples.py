@@ -331,6 +331,7 @@ SAMPLES = [
         scope=Scope.AGENT,
     ),
     _local("GET", "internal/ui/metrics-proxy/a", status=404),
+    Sample("GET", "txconsul/promotion", status=500, scope=Scope.DATACENTER),  # this is the primary datacenter
     *[_local("GET", target, status=None) for target in ("agent/monitor", "agent/metrics/stream")],
     *[_local("PUT", target, status=None) for target in ("agent/leave", "agent/reload", "agent/join/10.0.0.1")],
     _local("PUT", "agent/force-leave/none", status=500),

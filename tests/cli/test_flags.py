@@ -95,6 +95,8 @@ class FlagTests(SynchronousTestCase):
         settings = {"acl": acl, "encrypt": "A" * 43 + "=", "ports": {"grpc": 8502}}
         self.cluster = self.enterContext(MemoryCluster(configuration=settings))
         self.responses, self.effects = {}, []
+        # Only a secondary datacenter has this response.
+        self.responses["/v1/txconsul/promotion"] = SimpleNamespace(status=200, headers={}, body=b'{"Ready": true}')
         self.write_files()
         self.ids = self.write_state()
         self.patch(remote_exec, "time", SimpleNamespace(sleep=self.effects.append, monotonic=time.monotonic))

@@ -138,6 +138,9 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
         "Show the health of each server", ".commands.operator.autopilot:state"
     ),
     ("operator", "datacenter"): CommandRow("Replace the primary datacenter"),
+    ("operator", "datacenter", "check-promotion"): CommandRow(
+        "Show what a promotion would lose, and its steps", ".commands.operator.check_promotion:run"
+    ),
     ("operator", "doctor"): CommandRow("Find the cause of trouble in a datacenter", ".commands.operator.doctor:run"),
     ("operator", "raft"): CommandRow("Show and change the Raft configuration"),
     ("operator", "raft", "list-peers"): CommandRow("List the servers", ".commands.operator.raft:list_peers"),

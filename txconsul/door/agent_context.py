@@ -23,6 +23,7 @@ from txconsul.records.event import UserEvent
 from txconsul.records.health import HealthCheck
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.operator.doctor import AgentReport, Diagnosis, RequestCounts
+from txconsul.records.operator.promotion import PromotionCheck, PromotionCheckRequest
 from txconsul.serf.keyring_queries import KeyResults
 
 
@@ -324,6 +325,7 @@ class AgentContext:
     @ivar synced: a Deferred that fires when its last changes are in the catalog, or cannot be written soon; None where
         they are there already.
     @ivar examiner: examines the datacenter for a diagnosis.
+    @ivar check_promotion: finds what would be lost if this datacenter became the primary.
     @ivar count_requests: counts the HTTP requests of so many seconds.
     @ivar parse_in_thread: for long texts of users.
     @ivar leave: leaves the pools, then stops the agent; a Deferred that fires when it has left.
@@ -341,6 +343,7 @@ class AgentContext:
     intention_policy: str = ""
     synced: Callable[[], Deferred[None] | None] = lambda: None
     examiner: AgentExaminer | None = None
+    check_promotion: Callable[[PromotionCheckRequest], Awaitable[PromotionCheck]] | None = None
     count_requests: Callable[[int], Deferred[RequestCounts]] | None = None
     parse_in_thread: Parser = maybeDeferred
     leave: Callable[[], Deferred[None]] = lambda: succeed(None)

@@ -5,11 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from copy import deepcopy
 
+from twisted.internet.interfaces import IReactorTime
+
 from txconsul.connect.ca_settings import PROVIDERS, AuthoritySettings, BadCASettings, settings_for
-from txconsul.errors import Unavailable
+from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.interfaces import ICAProviderFactory
 from txconsul.language.go.quote import quote
+from txconsul.plugins import CA_PROVIDERS
 from txconsul.providers.plugin_calls import PluginCaller
+from txconsul.providers.plugin_lookup import PluginLookup
+from txconsul.records.mesh.ca import CAConfiguration
+from txconsul.storage.disk_thread import Worker
 
 
 def caller_of(factory: ICAProviderFactory) -> PluginCaller:
@@ -31,6 +37,25 @@ def validate_settings(factory: ICAProviderFactory, config: Mapping[str, object],
     except ValueError as error:
         raise BadCASettings(str(error)) from None
     return settings
+
+
+async def validate_as_primary(
+    configuration: CAConfiguration, given: tuple[object, ...], worker: Worker, clock: IReactorTime
+) -> None:
+    """
+    Validate the configuration of a secondary datacenter as if that were the primary. The provider is not contacted.
+
+    @param given: the plugins that the program gave to the agent; C{worker} is their thread.
+    @raise TxconsulError: the plugin is missing, or refuses the settings.
+    """
+    name, config = configuration.provider, configuration.config or {}
+    factory = await PluginLookup(CA_PROVIDERS.including(given), worker, clock).find(name)
+    try:
+        if factory is None:
+            raise InvalidRequest(describe_missing(name, config, True, is_stored=True))
+        validate_settings(factory, config, True)
+    except BadCASettings as error:
+        raise InvalidRequest(str(error)) from None
 
 
 def describe_missing(name: str, config: Mapping[str, object], is_primary: bool, *, is_stored: bool) -> str:

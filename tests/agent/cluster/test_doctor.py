@@ -10,30 +10,14 @@ from typing import Any
 from twisted.internet.defer import CancelledError
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.cli.invoking import Outcome, answer, invoke
+from tests.agent.cluster.connected import Connected
+from tests.cli.invoking import Outcome, invoke
 from tests.net.tls.issued import CA, SERVER, authority, certificate_pem, key_pem
 from txconsul.agent.doctor.examiner import SHARED_SECONDS
-from txconsul.cli.api_client import APIClient, APIRequest
-from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.testing import MemoryAgent, MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
 
 ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
-
-
-class Connected:
-    """Lets commands ask an agent in memory."""
-
-    def __init__(self, agent: MemoryAgent) -> None:
-        self.agent = agent
-
-    def connect(self, settings: ClientSettings) -> APIClient:
-        """Return a client of the agent."""
-        return APIClient(settings, self._exchange)
-
-    def _exchange(self, request: APIRequest) -> Any:
-        response = self.agent.ask(request.method, request.target, b"", request.headers)
-        return answer(response.text, response.status)
 
 
 class DoctorTests(SynchronousTestCase):

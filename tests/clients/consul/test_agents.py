@@ -82,6 +82,7 @@ _OURS = frozenset(
         "KVS.Replications",
         "KVS.Search",
         "Operator.AgentReport",
+        "Operator.CheckPromotion",
         "Operator.Diagnose",
         "Operator.DismissServer",
         "Operator.Members",

@@ -257,6 +257,7 @@ FREE = {
     "ConnectCA.Roots": "the public root certificates",
     "Coordinate.ListDatacenters": "every server has it from gossip",
     "Event.Fire": "it asks Internal.EventFire with the asker's token",
+    "Operator.CheckPromotion": "it checks the token itself, without waiting for the primary; see test_check_promotion",
     "Operator.Diagnose": "it checks the token itself, without waiting for a failed server; see test_doctor_outages",
     "Operator.Usage": "it asks Operator.UsageHere with the asker's token",
     "Peering.ExchangeSecret": "the secret of a token is all the right that it takes",

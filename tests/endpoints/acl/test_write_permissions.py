@@ -41,6 +41,7 @@ NOT_SAMPLED = {
         *("Agent.Monitor", "Agent.Profile", "Agent.Self", "Agent.Service", "Agent.ServiceHealth", "Agent.Services"),
         *("Agent.ServicesHealth", "Agent.Version", "Event.List", "Operator.Diagnose", "Operator.RequestCounts"),
         *("ACL.Explain", "Agent.AuthorizeLarge", "UI.MayReadMetrics", "UI.Versions"),
+        "Operator.CheckPromotion",
     ),
     "they change the agent, gossip or Raft itself, with one permission that test_rights checks": (
         *("Agent.ForceLeave", "Agent.Join", "Agent.Leave", "Agent.Reload", "Agent.Token", "Event.Fire"),

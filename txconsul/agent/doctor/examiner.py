@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, NoReturn
+from typing import Any
 
 from twisted.internet.defer import Deferred, DeferredList
 from twisted.python.failure import Failure
@@ -20,6 +20,7 @@ from txconsul.agent.doctor.waiting import (
     SharedResults,
     error_message,
     first_result,
+    raise_own_class,
     within,
 )
 from txconsul.agent.pools.pools import Pools
@@ -30,8 +31,7 @@ from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server
 from txconsul.endpoints.operator.cluster import diagnose_datacenter, dismiss_server
 from txconsul.endpoints.operator.diagnosis_rules.diagnosis import diagnose, diagnose_unreachable, diagnose_without_token
-from txconsul.endpoints.operator.diagnosis_rules.wording import plain_error
-from txconsul.errors import InvalidRequest, NoPathToDatacenter, RemoteError, TxconsulError, Unavailable
+from txconsul.errors import InvalidRequest, NoPathToDatacenter, TxconsulError, Unavailable
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.doctor import (
@@ -42,7 +42,6 @@ from txconsul.records.operator.doctor import (
     Examination,
     SilentServer,
 )
-from txconsul.rpc_api.remote_errors import error_from_message
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of, without_replica_support
 
@@ -114,7 +113,7 @@ class Examiner:
         return _alive_first([server for server in self._reporter.servers() if server.name != self._context.own_name])
 
     def _ask(self, server: ServerParts, method: str, request: Record, token: str) -> Deferred[Any]:
-        return self._routing.forwarder.ask(server, method, request, token).addErrback(_raise_own_class)
+        return self._routing.forwarder.ask(server, method, request, token).addErrback(raise_own_class)
 
     def _server_calls(self, method: str, request: Record, token: str) -> list[Callable[[], Deferred[Any]]]:
         return [partial(self._ask, server, method, request, token) for server in self._other_servers()]
@@ -211,12 +210,6 @@ class Examiner:
 
 def _alive_first(servers: Sequence[ServerParts]) -> list[ServerParts]:
     return sorted(servers, key=lambda server: server.status is not MemberStatus.ALIVE)
-
-
-def _raise_own_class(reason: Failure) -> NoReturn:
-    """Raise the error of another server as if it were this one's."""
-    reason.trap(RemoteError)
-    raise error_from_message(plain_error(str(reason.value)))
 
 
 def _to_message(reason: Failure) -> str:

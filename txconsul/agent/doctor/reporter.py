@@ -26,6 +26,7 @@ from txconsul.records.operator.doctor import (
     CertificateLife,
     FailedClient,
     GroupMember,
+    PrimaryChoice,
 )
 from txconsul.records.operator.jobs import CATALOG, PEERS, JobStatus
 from txconsul.records.raft.log import Server, Suffrage
@@ -66,6 +67,7 @@ class Reporter:
         syncs: Callable[[float], Sequence[float]],
         disk_usage: DiskUsage,
         unencrypted_wan: Callable[[], tuple[str, ...]],
+        primaries: Callable[[], tuple[PrimaryChoice, ...]],
         jobs: Callable[[], Sequence[JobStatus]],
         directory: str,
         writer: FileWriter,
@@ -73,7 +75,7 @@ class Reporter:
         """
         @param listener_certificates: returns those that nothing renews by itself.
         @param directory, writer: for the file of L{MemberHistory}.
-        @param refused, unencrypted_wan: see L{AgentReport}.
+        @param refused, unencrypted_wan, primaries: see L{AgentReport}.
         @param syncs: for a maximum age in seconds, returns the durations of the Raft log's recent syncs.
         """
         self._configuration = configuration
@@ -87,6 +89,7 @@ class Reporter:
         self._syncs = syncs
         self._disk_usage = disk_usage
         self._unencrypted_wan = unencrypted_wan
+        self._primaries = primaries
         self._jobs = jobs
         self.history = MemberHistory(pools.lan, wall_ns, self._group, directory, writer)
         pools.listen(self.history.on_event)
@@ -161,6 +164,7 @@ class Reporter:
             voters=tuple([member.address for member in group if member.voter]),
             group=tuple(group),
             failed_datacenters=self._failed_datacenters(),
+            primaries=self._primaries(),
             last_index=consensus.last_index,
             last_contact=None if contact is None else int(contact * SECOND),
             syncs=len(syncs),

@@ -12,8 +12,9 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from txconsul.endpoints.operator.diagnosis_rules.wording import plain_error
-from txconsul.errors import CallTimedOut, PermissionDenied, TxconsulError, Unavailable
+from txconsul.errors import CallTimedOut, PermissionDenied, RemoteError, TxconsulError, Unavailable
 from txconsul.net.dial_errors import dial_error
+from txconsul.rpc_api.remote_errors import error_from_message
 
 T = TypeVar("T")
 
@@ -40,6 +41,12 @@ def error_message(reason: Failure, address: str = "") -> str:
     """The cause of an error, without the address that was dialed."""
     text = dial_error(reason, f"tcp {address}") or reason.getErrorMessage()
     return plain_error(text.rpartition(f"dial tcp {address}: ")[2])
+
+
+def raise_own_class(reason: Failure) -> NoReturn:
+    """Raise the error of another server as if it were this one's."""
+    reason.trap(RemoteError)
+    raise error_from_message(plain_error(str(reason.value)))
 
 
 class AllFailed(Unavailable):

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from txconsul.agent.certificates.expiry import CertificateExpiry
 from txconsul.agent.certificates.internal_tls import InternalTLS
+from txconsul.agent.doctor.primary_comparison import PrimaryComparison
 from txconsul.agent.links import Links, make_links
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.parts.basic import BasicParts
@@ -78,6 +79,9 @@ class ClusterParts:
             configuration, basic.network, self.dialer, pools, rng, basic.metrics, stores.configuration, basic.budget
         )
         self.routing.setServiceParent(basic.parent)
+        self.primaries = PrimaryComparison(pools, self.routing, basic.clock)
+        if pools.wan is not None:
+            self.primaries.setServiceParent(basic.parent)
 
     def federate_by_gateways(self, store: Store, start: Start) -> None:
         """Reach other datacenters through the mesh gateways in a server's catalog. @param start: starts programs."""

@@ -27,6 +27,7 @@ from txconsul.agent.requests.default_token import with_token
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.dns.server import DNSServer
 from txconsul.door.agent_context import AgentContext
+from txconsul.records.operator.promotion import PromotionCheck, PromotionCheckRequest
 from txconsul.storage.limited_worker import LimitedWorker
 
 if TYPE_CHECKING:
@@ -83,6 +84,7 @@ class ServingParts:
             intention_policy=configuration.default_intention_policy,
             synced=local.catalog.when_synced,
             examiner=self._make_examiner(self.listeners),
+            check_promotion=self._check_promotion,
             count_requests=lambda seconds: Deferred.fromCoroutine(
                 requests.delegate.rate_limiters.add_limited(self.listeners.count_requests(seconds))
             ),
@@ -181,11 +183,29 @@ class ServingParts:
             syncs=(lambda seconds: ()) if server is None else server.consensus.recent_syncs,
             disk_usage=basic.disk_usage,
             unencrypted_wan=cluster.wan_encryption.unencrypted,
+            primaries=cluster.primaries.choices,
             jobs=basic.job_registry.statuses,
             directory=basic.stores.serf,
             writer=basic.file_writer,
         )
         return Examiner(reporter, cluster.pools, cluster.routing, context, basic.environment.wall_ns)
+
+    async def _check_promotion(self, request: PromotionCheckRequest) -> PromotionCheck:
+        """This is rarely needed, so its code is loaded only now."""
+        from txconsul.agent.doctor.promotion_check import PromotionChecker
+        from txconsul.providers.ca_validation import validate_as_primary
+
+        basic, cluster = self._basic, self._cluster
+        plugins = basic.configuration.plugins, basic.stores.plugins, basic.clock
+        checker = PromotionChecker(
+            basic.configuration,
+            cluster.pools,
+            cluster.routing,
+            self._requests.context,
+            jobs=basic.job_registry.statuses,
+            validate_as_primary=lambda authority: Deferred.fromCoroutine(validate_as_primary(authority, *plugins)),
+        )
+        return await checker.check(request)
 
     def _on_tokens_changed(self) -> None:
         """Use the agent's new tokens: repeat what was refused, and drop what was cached."""

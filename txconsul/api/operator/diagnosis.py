@@ -9,10 +9,15 @@ from txconsul.endpoints.operator import cluster
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX, DiagnosisRequest, RequestCountsRequest
+from txconsul.records.operator.promotion import PromotionCheckRequest
 
 
 def _diagnosis_request(api: API, call: RouteCall, request: Request) -> DiagnosisRequest:
     return DiagnosisRequest(datacenter=datacenter(api, call.target), token=call.context.token)
+
+
+def _promotion_request(api: API, call: RouteCall, request: Request) -> PromotionCheckRequest:
+    return PromotionCheckRequest(datacenter=datacenter(api, call.target), token=call.context.token)
 
 
 def _counts_request(api: API, target: RequestTarget, rest: bytes) -> RequestCountsRequest:
@@ -27,6 +32,7 @@ ROUTES = [
         b"/v1/txconsul/diagnosis",
         {"GET": calls(cluster.diagnose_datacenter, _diagnosis_request, tenancy=IGNORED)},
     ),
+    Route(b"/v1/txconsul/promotion", {"GET": calls(cluster.check_promotion, _promotion_request, tenancy=IGNORED)}),
     Route(
         b"/v1/txconsul/requests",
         {"GET": reads(cluster.request_counts, _counts_request, tenancy=IGNORED, uses_cache_control=False)},

@@ -32,6 +32,7 @@ from txconsul.records.operator.doctor import (
     RequestCounts,
     RequestCountsRequest,
 )
+from txconsul.records.operator.promotion import PromotionCheck, PromotionCheckRequest
 from txconsul.records.operator.raft import (
     AutopilotHealthReply,
     AutopilotState,
@@ -245,6 +246,14 @@ def agent_report(server: ServerContext, request: DCSpecificRequest, authorizer: 
 async def diagnose_datacenter(server: DoorContext, request: DiagnosisRequest, authorizer: Authorizer) -> Diagnosis:
     """What is wrong in a datacenter. The examiner checks the token, since the door would wait for a failed server."""
     return await require_part(server.agent.examiner, _STARTING).diagnose(request.datacenter, request.token)
+
+
+@server("Operator.CheckPromotion", PromotionCheckRequest, Rule.AGENT, checks_token=False, reply=PromotionCheck)
+async def check_promotion(
+    server: DoorContext, request: PromotionCheckRequest, authorizer: Authorizer
+) -> PromotionCheck:
+    """What a promotion of this datacenter would lose. A server checks the token without waiting for the primary."""
+    return await require_part(server.agent.check_promotion, _STARTING)(request)
 
 
 @server("Operator.DismissServer", DismissServerRequest, reply=str)

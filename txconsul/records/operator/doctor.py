@@ -114,6 +114,20 @@ class LostServer(KnownServer, frozen=True):
     dismissed: bool = False
 
 
+class PrimaryChoice(Record, frozen=True):
+    """
+    The living servers of one datacenter that have the same primary datacenter.
+
+    @ivar explicit: one of them announces that its configuration has C{primary_datacenter}.
+    """
+
+    datacenter: str = ""
+    primary: str = ""
+    servers: tuple[str, ...] = ()
+    explicit: bool = False
+    has_acls: bool = False
+
+
 class AgentReport(Record, frozen=True):
     """
     What one agent knows of itself and of its connections.
@@ -139,6 +153,7 @@ class AgentReport(Record, frozen=True):
     @ivar last_contact: nanoseconds since it heard from a leader; None if it never did.
     @ivar failed_clients: some that the token may read, of C{failed_client_count}.
     @ivar failed_datacenters: those of which this server sees failed servers in the WAN pool, and no living one.
+    @ivar primaries: those of the servers in the WAN pool, if they are not all the same.
     """
 
     node: str = ""
@@ -168,6 +183,7 @@ class AgentReport(Record, frozen=True):
     failed_client_count: int = 0
     lost_servers: tuple[LostServer, ...] = ()
     failed_datacenters: Annotated[tuple[str, ...], OMIT_JSON] = ()
+    primaries: Annotated[tuple[PrimaryChoice, ...], OMIT_JSON, OMIT_WIRE] = ()
 
 
 class SilentServer(Record, frozen=True):

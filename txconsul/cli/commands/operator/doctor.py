@@ -52,19 +52,19 @@ def run(call: Call) -> int:
     findings: list[dict[str, Any]] = diagnosis.get("Findings") or []
     if not findings:
         reports = diagnosis.get("Examination", {}).get("Reports") or []
-        call.print(_paragraph("", f"Nothing is wrong. Examined: {_node_names(reports)}"))
+        call.print(paragraph("", f"Nothing is wrong. Examined: {_node_names(reports)}"))
         if any(report.get("Jobs") is None for report in reports):
             call.print("Some of them could be examined only in part, so problems may be missed.")
         _print_list(call, "Checked:", diagnosis.get("Checked") or [])
     for number, finding in enumerate(findings, 1):
         indent = " " * len(f"{number}. ")
         severity = "CRITICAL: " if finding.get("Severity") == "critical" else ""
-        call.print(_paragraph(f"{number}. ", f"{severity}{finding.get('Cause')}"))
+        call.print(paragraph(f"{number}. ", f"{severity}{finding.get('Cause')}"))
         if since := finding.get("Since"):
             call.print(indent + _since(since, diagnosis["Time"]))
-        call.print(_paragraph(indent, str(finding.get("Action")), finding.get("Commands") or ()))
+        call.print(paragraph(indent, str(finding.get("Action")), finding.get("Commands") or ()))
     if datacenter and any(finding.get("Commands") for finding in findings):
-        call.print(_paragraph("", f"Run these commands with an agent of {datacenter}."))
+        call.print(paragraph("", f"Run these commands with an agent of {datacenter}."))
     _print_list(call, "Not checked:", diagnosis.get("NotChecked", [_OLDER_AGENT]) or [])
     return TROUBLE if findings else 0
 
@@ -83,17 +83,17 @@ def _since(since: str, now: str) -> str:
 
 def _print_refusal(call: Call, error: str) -> None:
     if "ACL not found" in error:
-        call.print(_paragraph("1. ", f"The token of this command does not exist, or has expired: {error}"))
+        call.print(paragraph("1. ", f"The token of this command does not exist, or has expired: {error}"))
     else:
-        call.print(_paragraph("1. ", f"The token of this command lacks the permission operator:read: {error}"))
-    call.print(_paragraph("   ", "Use a token that has operator:read: -token, or CONSUL_HTTP_TOKEN."))
+        call.print(paragraph("1. ", f"The token of this command lacks the permission operator:read: {error}"))
+    call.print(paragraph("   ", "Use a token that has operator:read: -token, or CONSUL_HTTP_TOKEN."))
 
 
 def _print_list(call: Call, heading: str, items: list[str]) -> None:
     if items:
         call.print(heading)
     for item in items:
-        call.print(_paragraph("- ", item))
+        call.print(paragraph("- ", item))
 
 
 def _node_names(reports: list[dict[str, object]]) -> str:
@@ -102,7 +102,7 @@ def _node_names(reports: list[dict[str, object]]) -> str:
     )
 
 
-def _paragraph(prefix: str, text: str, commands: Iterable[str] = ()) -> str:
+def paragraph(prefix: str, text: str, commands: Iterable[str] = ()) -> str:
     """
     Wrap a string to a terminal's width, after a prefix. Addresses and commands are not broken. Names and errors come
     from other agents, so their control characters are replaced.

@@ -9,6 +9,7 @@ from txconsul.endpoints.operator.diagnosis_rules.certificates import check_certi
 from txconsul.endpoints.operator.diagnosis_rules.coverage import checked, not_checked
 from txconsul.endpoints.operator.diagnosis_rules.jobs import check_jobs, summarize_jobs
 from txconsul.endpoints.operator.diagnosis_rules.network import check_datacenters, check_network
+from txconsul.endpoints.operator.diagnosis_rules.primaries import check_primaries
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import failure_tolerance, summarize_servers
 from txconsul.endpoints.operator.diagnosis_rules.servers import START_MISSING_SERVERS, START_SERVERS, check_servers
 from txconsul.language.go.time import pack_time
@@ -28,6 +29,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     findings = [
         *check_servers(examination, servers),
         *check_datacenters(examination),
+        *check_primaries(examination),
         *check_agents(examination, datacenter),
         *check_certificates(summary.certificates, own.time),
         *check_jobs(examination, summary.jobs),

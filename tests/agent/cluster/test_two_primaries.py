@@ -1,0 +1,88 @@
+"""Servers of one federation that have different primary datacenters."""
+
+from __future__ import annotations
+
+from unittest.mock import patch
+
+from tests.agent.cluster.secured import LoggingTestCase, acl, ask
+from txconsul.agent.pools import tags
+from txconsul.testing import MemoryCluster
+
+PROBLEMS = ("two-primaries", "different-primaries", "no-common-primary")
+
+
+def without_primary_tag(configuration, node_id, *, wan=False, own=tags.server_tags):
+    """The tags of a server that announces no primary, as Consul's."""
+    found = own(configuration, node_id, wan=wan)
+    return {name: value.replace("+pd", "") for name, value in found.items() if name != "primary_dc"}
+
+
+class PrimaryTests(LoggingTestCase):
+    """The log and the doctor."""
+
+    def federate(self, primaries, *, older=(), servers=1, **keys):
+        """
+        @param primaries: the C{primary_datacenter} of each datacenter.
+        @param older: the datacenters that do not announce it.
+        """
+        cluster = self.cluster = MemoryCluster(servers, datacenters=[*primaries], configuration=keys)
+        for agent in cluster.servers:
+            agent.configuration["primary_datacenter"] = primaries[agent.configuration["datacenter"]]
+            if agent.configuration["datacenter"] in older:
+                with patch("txconsul.agent.pools.pools.server_tags", without_primary_tag):
+                    agent.start()
+        self.addCleanup(cluster.start().stop)
+        cluster.advance(20)
+
+    def finding(self, agent):
+        findings = ask(self.cluster[agent], "GET", "txconsul/diagnosis").json()["Findings"]
+        return next((one for one in findings if one["Problem"] in PROBLEMS), None)
+
+    def change(self, agent, primary):
+        self.cluster[agent].kill()
+        self.cluster[agent].configuration["primary_datacenter"] = primary
+        self.cluster[agent].start()
+        self.cluster.advance(30)
+
+    def test_twoPrimaries(self):
+        """The servers of both log it once. The doctor names it until the advice is followed."""
+        self.federate({"dc1": "dc1", "dc2": "dc2"}, acl=acl())
+        self.cluster.advance(70)
+        for agent in self.cluster.agents:
+            finding = self.finding(agent)
+            self.assertEqual((finding["Problem"], finding["Severity"]), ("two-primaries", "critical"))
+            self.assertIn("dc1 is the primary for dc1; dc2 is the primary for dc2", finding["Cause"])
+        self.assertEqual(self.lines("primary datacenters"), 2 * [f"{finding['Cause']} {finding['Action']}"])
+        self.change("dc2-server1", "dc1")
+        self.assertEqual([self.finding(agent) for agent in self.cluster.agents], [None, None])
+
+    def test_default(self):
+        """Datacenters without ACLs and without the setting only get a warning. A client agent shows it too."""
+        self.federate({"dc1": "", "dc2": ""})
+        self.cluster.add(server=False).start()
+        self.cluster.advance(5)
+        finding = self.finding("client1")
+        self.assertEqual((finding["Problem"], finding["Severity"]), ("no-common-primary", "warning"))
+        self.assertEqual(len(self.lines("nothing has to change")), 2)
+
+    def test_disagreement(self):
+        """A secondary follows another secondary. Servers are named where a datacenter disagrees in itself."""
+        self.federate({"dc1": "dc1", "dc2": "dc1", "dc3": "dc2"}, servers=2)
+        finding = self.finding("server1")
+        self.assertEqual(finding["Problem"], "different-primaries")
+        self.assertIn("dc1 is the primary for dc1, dc2; dc2 is the primary for dc3.", finding["Cause"])
+        self.assertIn('Set primary_datacenter = "dc1"', finding["Action"])
+        self.change("dc3-server1", "dc1")
+        self.assertIn("dc2 is the primary for dc3 (dc3-server2).", self.finding("server1")["Cause"])
+
+    def test_withoutTag(self):
+        """A datacenter that does not announce its primary is asked for it."""
+        for primary, keys, problem in (
+            ("dc2", {"acl": acl()}, "two-primaries"),
+            ("dc9", {"acl": acl()}, "different-primaries"),
+            ("dc1", {"acl": acl()}, None),
+            ("dc2", {}, "two-primaries"),
+            ("dc1", {}, None),
+        ):
+            self.federate({"dc1": "dc1", "dc2": primary}, older=["dc2"], **keys)
+            self.assertEqual((self.finding("server1") or {}).get("Problem"), problem, (primary, keys))

@@ -1,0 +1,262 @@
+"""Collects the facts for C{txconsul operator datacenter check-promotion}. It waits for no server for long."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.doctor.member_history import known_server
+from txconsul.agent.doctor.reporter import servers_in
+from txconsul.agent.doctor.token_check import permissions_of
+from txconsul.agent.doctor.waiting import AllFailed, first_result, raise_own_class, within
+from txconsul.agent.pools.pools import Pools
+from txconsul.agent.requests.routing import Routing
+from txconsul.door.door_context import DoorContext
+from txconsul.door.long_reads import in_steps
+from txconsul.door.method_registry import as_server
+from txconsul.door.server_context import ServerContext
+from txconsul.endpoints.acl.token_preparation import has_expired
+from txconsul.endpoints.operator.cluster import check_promotion
+from txconsul.endpoints.operator.promotion_rules import (
+    PrimaryACLs,
+    PromotionFacts,
+    SecondaryACLs,
+    assess_promotion,
+    assess_without_token,
+)
+from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
+from txconsul.language.duration import SECOND
+from txconsul.records.acl.builtin_policies import MANAGEMENT
+from txconsul.records.acl.objects import ACLToken
+from txconsul.records.acl.requests import ACLAuthMethodListRequest, ACLBindingRuleListRequest, ACLTokenListRequest
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.mesh.ca import CAConfiguration
+from txconsul.records.operator.jobs import JobStatus
+from txconsul.records.operator.promotion import PromotionCheck, PromotionCheckRequest
+from txconsul.records.query import Context, QueryOptions
+from txconsul.records.raft.log import Suffrage
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.server_members import ANNOUNCES_PRIMARY, ServerParts, server_of
+from txconsul.state.db.uuid_keys import digits
+from txconsul.steps import Steps
+
+#: Seconds for the primary's first response, for its lists after that, and for the plugin of the CA.
+PRIMARY_SECONDS, LISTS_SECONDS, PLUGIN_SECONDS = 1.5, 3.0, 1.5
+#: Seconds for which a follower waits for the leader's result, and a client agent for a server's.
+LEADER_SECONDS, SERVER_SECONDS = 5.0, 12.0
+#: Seconds after which a client agent also asks the other servers.
+_HEAD_START_SECONDS = 2.0
+_STALE = QueryOptions(allow_stale=True)
+
+
+class PromotionChecker:
+    """The leader responds if it can, since only it knows the state of replication. Otherwise another server does."""
+
+    def __init__(
+        self,
+        configuration: AgentConfiguration,
+        pools: Pools,
+        routing: Routing,
+        context: DoorContext,
+        *,
+        jobs: Callable[[], Sequence[JobStatus]],
+        validate_as_primary: Callable[[CAConfiguration], Deferred[None]],
+    ) -> None:
+        """@param validate_as_primary: fails if a CA with this configuration cannot work in a primary datacenter."""
+        self._configuration = configuration
+        self._datacenter = configuration.datacenter
+        self._pools = pools
+        self._routing = routing
+        self._context = context
+        self._clock = context.clock
+        self._jobs = jobs
+        self._validate_as_primary = validate_as_primary
+
+    async def check(self, request: PromotionCheckRequest) -> PromotionCheck:
+        """
+        @raise PermissionDenied: the token lacks C{operator:read} or C{acl:read}.
+        @raise InvalidRequest: the request is for another datacenter, or this one is the primary.
+        """
+        if request.datacenter not in ("", self._datacenter):
+            raise InvalidRequest("Only an agent of the datacenter that should become the primary can check that")
+        server = as_server(self._context)
+        if server is None:
+            return await self._ask_servers(request)
+        leader = next((one for one in self._servers() if one.address == server.consensus.leader_address), None)
+        if leader is not None and _can_promote(leader) and not server.status.is_leader and not request.forwarded:
+            with suppress(Unavailable):
+                check = await within(LEADER_SECONDS, self._clock, self._ask(leader, replace(request, forwarded=True)))
+                if not check.limited:  # otherwise this server may have the token in its cache
+                    return check
+        return await self._check_here(server, request.token)
+
+    # ---- other servers of this datacenter ----
+
+    def _servers(self) -> list[ServerParts]:
+        return servers_in(self._pools.lan.core.members, self._datacenter)
+
+    def _ask(self, server: ServerParts, request: PromotionCheckRequest) -> Deferred[PromotionCheck]:
+        asking = self._routing.forwarder.ask(server, check_promotion.name, request, request.token)
+        return asking.addErrback(raise_own_class)
+
+    async def _ask_servers(self, request: PromotionCheckRequest) -> PromotionCheck:
+        servers = [server for server in self._servers() if server.status is MemberStatus.ALIVE]
+        attempts = [partial(self._ask, server, request) for server in servers if _can_promote(server)]
+        if servers and not attempts:
+            raise InvalidRequest(
+                f"The servers of {self._datacenter} run Consul or an older txconsul, which cannot take part in a "
+                "promotion. Upgrade them first"
+            )
+        try:
+            return await first_result(attempts, SERVER_SECONDS, self._clock, _HEAD_START_SECONDS)
+        except AllFailed as failure:
+            raise next((error for error in failure.errors if isinstance(error, InvalidRequest)), failure) from None
+
+    # ---- this server ----
+
+    async def _check_here(self, server: ServerContext, token: str) -> PromotionCheck:
+        configuration, primary = self._configuration, self._configuration.primary_datacenter
+        authorizer = await permissions_of(token, server, lambda method, request, token: ())
+        if authorizer is not None:
+            authorizer.require("read", "operator")
+            authorizer.require("read", "acl")
+        if primary == self._datacenter:
+            raise InvalidRequest(
+                f"{primary} is the primary datacenter of its servers already. Ask an agent of a secondary. During a "
+                "promotion, txconsul operator doctor shows what it waits for"
+            )
+        if authorizer is None:
+            return assess_without_token(self._datacenter, primary, server.acl.replicates_tokens)
+        responds = await self._primary_responds(server)
+        acls = await self._acls(server, responds) if configuration.acl.enabled else None
+        tables, federation = server.store.tables, self._federation()
+        authority = tables.ca_config.rows.get("") if configuration.connect.enabled else None
+        known = {one.id: one for one in self._servers()}
+        voters = [one for one in server.consensus.configuration.servers if one.suffrage == Suffrage.VOTER]
+        return assess_promotion(
+            PromotionFacts(
+                datacenter=self._datacenter,
+                primary=primary,
+                now=server.leader.wall() // SECOND,
+                primary_responds=responds,
+                servers={name: [one.short_name for one in servers] for name, servers in federation.items()},
+                has_leader=server.status.leader_known,
+                older_voters=[
+                    f"{one.name} ({known_server(one).version})"
+                    for voter in voters
+                    if (one := known.get(voter.id)) is not None and not _can_promote(one)
+                ],
+                failed_voters=[
+                    voter.address if one is None else one.name
+                    for voter in voters
+                    if (one := known.get(voter.id)) is None or one.status is not MemberStatus.ALIVE
+                ],
+                older_datacenters=[
+                    name
+                    for name, servers in federation.items()
+                    if name not in (primary, self._datacenter) and not all(map(_can_promote, servers))
+                ],
+                replication=[job for job in self._jobs() if _copies_from(job, primary)],
+                acls=acls,
+                has_mesh=configuration.connect.enabled,
+                lacks_root=configuration.connect.enabled and not tables.ca_roots.rows,
+                provider="" if authority is None else authority.provider,
+                provider_error="" if authority is None else await self._provider_error(authority),
+                uses_gateways=bool(configuration.primary_gateways),
+            )
+        )
+
+    def _federation(self) -> dict[str, list[ServerParts]]:
+        """The servers of each datacenter, without those that have left."""
+        wan = self._pools.wan
+        members = [] if wan is None or wan.node is None else [*wan.node.members]
+        names = sorted({server.datacenter for server in map(server_of, members) if server is not None})
+        found = {name: servers for name in names if (servers := servers_in(members, name))}
+        return found | {self._datacenter: self._servers()}
+
+    async def _provider_error(self, authority: CAConfiguration) -> str:
+        try:
+            await within(PLUGIN_SECONDS, self._clock, self._validate_as_primary(authority))
+        except TxconsulError as error:
+            return str(error)
+        return ""
+
+    # ---- the primary datacenter ----
+
+    async def _primary_responds(self, server: ServerContext) -> bool:
+        request = DCSpecificRequest(datacenter=server.primary)
+        attempts = [
+            partial(self._routing.forwarder.ask, one, "Status.Leader", request)
+            for one in self._federation().get(server.primary, ())
+        ]
+        try:
+            await first_result(attempts, PRIMARY_SECONDS, self._clock)
+        except TxconsulError:
+            return False
+        return True
+
+    async def _acls(self, server: ServerContext, primary_responds: bool) -> SecondaryACLs:
+        in_primary = None
+        if primary_responds:
+            with suppress(TxconsulError):
+                in_primary = await within(LISTS_SECONDS, self._clock, Deferred.fromCoroutine(_only_in_primary(server)))
+        return SecondaryACLs(
+            replicates_tokens=server.acl.replicates_tokens,
+            has_management_token=_has_management_token(server),
+            has_initial_token=bool(self._configuration.acl.tokens.get("initial_management")),
+            in_primary=in_primary,
+        )
+
+
+def _can_promote(server: ServerParts) -> bool:
+    return ANNOUNCES_PRIMARY in server.flags
+
+
+def _copies_from(job: JobStatus, primary: str) -> bool:
+    """Whether a job is part of the replication of ACLs and config entries. Gateways announce themselves again."""
+    if job.name == "replication_source":
+        return job.subject == primary and job.is_failing
+    return job.name == "replication" and job.subject != "federation states"
+
+
+def _has_management_token(server: ServerContext) -> bool:
+    acl = server.store.tables.acl
+    secrets = acl.tokens_by_policy.unsorted_keys(digits(MANAGEMENT))
+    for role in acl.roles_by_policy.unsorted_keys(digits(MANAGEMENT)):
+        secrets += acl.tokens_by_role.unsorted_keys(role)
+    return any(not has_expired(acl.tokens.rows[secret], server.leader) for secret in secrets)
+
+
+async def _only_in_primary(server: ServerContext) -> PrimaryACLs:
+    """Compare with the primary's lists. The token of the request may be a local one, so the replication token asks."""
+    context = Context(token=server.acl.replication_token())
+
+    async def listed(method: str, request: Any) -> Any:
+        return (await server.ask(method, replace(request, datacenter=server.primary, options=_STALE), context)).value
+
+    methods = await listed("ACL.AuthMethodList", ACLAuthMethodListRequest())
+    here = server.store.tables.acl.auth_methods.rows
+    names = [method.name for method in methods if method.token_locality == "global" or method.name.lower() not in here]
+    lost = {name.lower() for name in names}
+    rules = await listed("ACL.BindingRuleList", ACLBindingRuleListRequest()) if names else ()
+    tokens = await listed("ACL.TokenList", ACLTokenListRequest(include_global=True))
+    return PrimaryACLs(
+        missing_tokens=await server.slices.run(_count_missing(server, tokens)),
+        auth_methods=names,
+        binding_rules=sum(rule.auth_method.lower() in lost for rule in rules),
+    )
+
+
+def _count_missing(server: ServerContext, tokens: Sequence[ACLToken]) -> Steps[int]:
+    count = 0
+    for some in in_steps(tokens):
+        stored = server.store.tables.acl.tokens_by_accessor
+        count += sum(not stored.unsorted_keys(digits(token.accessor_id)) for token in some)
+        yield
+    return count
