@@ -1,4 +1,4 @@
-"""C{python -m txconsul.simulation raft|agents|nodes --seeds N}: runs many simulations, or repeats a failed one."""
+"""C{python -m txconsul.simulation KIND --seeds N}: runs many simulations, or repeats a failed one."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from random import SystemRandom
 from twisted.logger import globalLogBeginner, textFileLogObserver
 
 from txconsul.simulation.agents import AgentsWorld
+from txconsul.simulation.datacenters import DatacentersWorld
 from txconsul.simulation.gossip_experiments import EXPERIMENTS
 from txconsul.simulation.nodes import NodesWorld
 from txconsul.simulation.raft_cluster import RaftWorld
@@ -27,7 +28,8 @@ def _parser() -> argparse.ArgumentParser:
     raft = kinds.add_parser(RaftWorld.kind, help="groups of Raft servers with their drivers")
     agents = kinds.add_parser(AgentsWorld.kind, help="whole agents with their HTTP APIs, and what clients see of them")
     nodes = kinds.add_parser(NodesWorld.kind, help="agents that are rebuilt and renamed, and the catalog")
-    for kind in (raft, agents, nodes):
+    federation = kinds.add_parser(DatacentersWorld.kind, help="three datacenters whose links fail, and their promises")
+    for kind in (raft, agents, nodes, federation):
         _add_world_options(kind)
     gossip = kinds.add_parser("gossip", help="pools of gossip nodes: what they do, measured in virtual time")
     gossip.add_argument("experiments", nargs="*", metavar="EXPERIMENT", help=f"{', '.join(EXPERIMENTS)}; else all")
@@ -84,7 +86,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
             reported_at = now
             print(f"{done} of {count} seeds, {failed} failed, {now - started_at:.0f} s", flush=True)
     seconds = time.monotonic() - started_at
-    print(f"{count} seeds from {first}: {failed} failed, {checked} histories are linearizable, {seconds:.0f} s")
+    histories = f"{checked} histories are linearizable, " if checked else ""
+    print(f"{count} seeds from {first}: {failed} failed, {histories}{seconds:.0f} s")
     return 1 if failed else 0
 
 

@@ -22,7 +22,7 @@ from txconsul.simulation.agents_kv_expiry import ExpiringKeysClient
 from txconsul.simulation.agents_kv_replication import COPYING, REPLICATION, Replicated
 from txconsul.simulation.agents_tls import tls_configuration
 from txconsul.simulation.agents_workloads import WORKLOADS, Running, StaleReading
-from txconsul.simulation.failure_report import Transcript, logged_failures
+from txconsul.simulation.failure_report import Transcript, as_violation, logged_failures
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.testing.linearizability import History, Undecided, check
 from txconsul.testing.memory_agent import MemoryAgent
@@ -160,10 +160,7 @@ class AgentsWorld:
 
     def failed(self, reason: Failure) -> None:
         """Record a client's failure as a violation; the first one ends the run."""
-        if isinstance(reason.value, InvariantViolated):
-            self._violation = self._violation or reason.value
-        else:
-            self._violation = self._violation or InvariantViolated("nothing_fails_unforeseen", reason.getTraceback())
+        self._violation = self._violation or as_violation(reason)
 
     def next_value(self) -> str:
         """A value that was never written."""

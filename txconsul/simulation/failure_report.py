@@ -70,6 +70,13 @@ def logged_failures(failed: Callable[[Failure], object]) -> Iterator[None]:
         globalLogPublisher.removeObserver(observe)
 
 
+def as_violation(reason: Failure) -> InvariantViolated:
+    """The violation in a failure. Any other failure is one too."""
+    if isinstance(reason.value, InvariantViolated):
+        return reason.value
+    return InvariantViolated("nothing_fails_unforeseen", reason.getTraceback())
+
+
 def git_commit() -> str:
     """The short id of the present commit, or C{unknown} outside a checkout."""
     try:

@@ -75,8 +75,7 @@ class FaultInjection(Generic[S], ABC):
         @return: the chosen faults.
         """
         rng = self._rng
-        self._kinds = [kind for kind in faults if rng.random() < 0.5] or faults[:1]
-        self._pause = rng.uniform(*pauses)
+        self._choose(faults, pauses)
         self._base = self._network.conditions = Conditions(
             delay=rng.choice(delays),
             late=rng.choice((0.0, 0.0, 0.05, 0.2)),
@@ -85,6 +84,10 @@ class FaultInjection(Generic[S], ABC):
         )
         self._schedule_next()
         return self._kinds
+
+    def _choose(self, faults: Sequence[Callable[[], None]], pauses: tuple[float, float]) -> None:
+        self._kinds = [kind for kind in faults if self._rng.random() < 0.5] or faults[:1]
+        self._pause = self._rng.uniform(*pauses)
 
     def stop(self) -> None:
         """End all faults, and start no new ones."""
