@@ -219,7 +219,7 @@ class RemoteClient(FederationClient):
 
     def _can_succeed(self, since: float, agent: MemoryAgent, target: str) -> bool:
         troubles = self._troubles
-        if troubles.had(since, Trouble.CUT, self._dc, target) or not troubles.can_send(since, agent):
+        if not troubles.has_link(since, self._dc, target) or not troubles.can_send(since, agent):
             return False
         return troubles.is_available(since, target) and troubles.resolves_tokens(since, target)
 
@@ -255,7 +255,8 @@ class RemoteClient(FederationClient):
         if not agent.is_server or self._given_up.get(key) != silent_since:
             seconds += NOTICE_SECONDS * len(self._federation.servers[target])
         self._given_up[key] = silent_since
-        holds = outcome.status >= 500 and target in outcome.text and outcome.seconds <= seconds
+        is_named = target in outcome.text or self._troubles.had(outcome.since, Trouble.UNJOINED, self._dc, target)
+        holds = outcome.status >= 500 and is_named and outcome.seconds <= seconds
         self._require("silent_datacenters_fail_fast", holds, outcome, f"it must name {target} within {seconds:g} s")
 
 

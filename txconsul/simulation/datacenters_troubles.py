@@ -33,6 +33,8 @@ class Trouble(Enum):
     UNREACHABLE = auto()
     #: The link drops everything, at least in one direction.
     CUT = auto()
+    #: A server at one end has restarted, and has not yet heard of the datacenter at the other.
+    UNJOINED = auto()
     #: The link is slow, and may lose packets.
     SLOW = auto()
 
@@ -65,8 +67,8 @@ class Troubles:
         self.changes += 1
         self._last[trouble, frozenset(subject)] = self._clock.now
 
-    def _note(self, trouble: Trouble, subject: str) -> None:
-        key = trouble, frozenset((subject,))
+    def _note(self, trouble: Trouble, *subject: str) -> None:
+        key = trouble, frozenset(subject)
         self._last[key] = max(self._last.get(key, -inf), self._clock.now)
 
     def observe(self) -> None:
@@ -84,6 +86,9 @@ class Troubles:
             agents = self._federation.agents[dc]
             if not is_led or behind or any(missing_members(agent, agents) for agent in agents):
                 self._note(Trouble.UNHEALTHY, dc)
+            for server in self._federation.servers[dc]:
+                for other in _unknown_datacenters(server) if server.runs > 1 else ():
+                    self._note(Trouble.UNJOINED, dc, other)
 
     # ---- questions ----
 
@@ -106,9 +111,13 @@ class Troubles:
             return False
         return len(self.impaired(since, dc)) < min(2, len(self._federation.servers[dc]))
 
+    def has_link(self, since: float, dc: str, other: str) -> bool:
+        """Whether two datacenters knew of each other, and packets passed between them."""
+        return not (self.had(since, Trouble.CUT, dc, other) or self.had(since, Trouble.UNJOINED, dc, other))
+
     def is_connected(self, since: float, dc: str, other: str) -> bool:
         """Whether two datacenters were healthy, and all their servers reached each other, if only slowly."""
-        if self.had(since, Trouble.CUT, dc, other):
+        if not self.has_link(since, dc, other):
             return False
         return all(self.is_healthy(since, each) and not self.impaired(since, each) for each in (dc, other))
 
@@ -130,6 +139,14 @@ class Troubles:
         impaired = self.impaired(since, dc)
         is_obstacle = agent in impaired if agent.is_server else bool(impaired)
         return not is_obstacle and self.is_healthy(since, dc) and self.resolves_tokens(since, dc)
+
+
+def _unknown_datacenters(server: MemoryAgent) -> list[str]:
+    pool = server.agent.pools.wan if server.agent is not None else None
+    if pool is None or not pool.running:
+        return []
+    known = {member.tags.get("dc") for member in pool.core.members}
+    return [dc for dc in DATACENTERS if dc not in known]
 
 
 def _follows(server: MemoryAgent, leader: MemoryAgent | None) -> bool:
