@@ -106,6 +106,7 @@ DATA: list[Request] = [
     _registration("three", "web", "warning"),
     _registration("hidden", "web"),
     _registration("dc2-server1", "db"),  # the default node of sessions that are created there
+    _registration("dc2-client1", "db"),
     _registration("one", "web-proxy", **_PROXY),
     _registration("two", "edge", Kind="ingress-gateway"),
     _config("ingress-gateway", "edge", Listeners=_LISTENERS),

@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.dns.asking import NOW, Asking, show
 from tests.state.driving import Driven
 from txconsul.dns.message import CLIENT_SUBNET, NOERROR, NOTIMP, NXDOMAIN, REFUSED, SERVFAIL, SRV
-from txconsul.dns.resource_records import at_port, parse_address, service_address, service_port, weight_of
+from txconsul.dns.resource_records import at_port, parse_address, service_address, weight_of
 from txconsul.dns.settings import DNSSettings
 from txconsul.door.door_context import AgentStatus
 from txconsul.records.catalog.nodes import CheckServiceNode
@@ -188,8 +188,7 @@ class ServiceTests(SynchronousTestCase):
         for name, port in (("http", 443), ("metrics", 9102)):
             (found,) = at_port([CheckServiceNode(service=service)], name)
             assert found.service is not None
-            self.assertEqual(service_port(settings, found.service, "dc1"), port)
-            self.assertEqual(service_address(settings, found.service, "dc1", SRV), "192.0.2.7")
+            self.assertEqual(service_address(settings, found.service, "dc1", SRV), ("192.0.2.7", port))
 
     def test_weights(self) -> None:
         """The worst status decides; maintenance mode means 0, and an unknown status 1."""

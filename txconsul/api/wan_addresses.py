@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from txconsul.api.settings import HTTPSettings
 from txconsul.codec.json_pieces import map_rows
-from txconsul.endpoints.catalog.translate_addresses import reachable_address, reachable_port
+from txconsul.endpoints.catalog.translate_addresses import reachable_address, reachable_instance
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
-from txconsul.records.catalog.services import NodeService, ServiceAddress
+from txconsul.records.catalog.services import NodeService, ServicePort
 
 V = TypeVar("V")
 Converter = Callable[[Iterable[V]], object]
@@ -60,19 +60,24 @@ def _translate_service(service: NodeService) -> NodeService:
     tagged = service.tagged_addresses
     if not tagged:
         return service
-    address, port = _service_address(service.address, service.port, tagged)
-    return replace(service, address=address, port=port)
+    address, port = reachable_instance(service.address, service.port, tagged, True)
+    return replace(service, address=address, port=port, ports=_with_default_port(service.ports, port))
 
 
-def _service_address(plain: str, port: int, tagged: dict[str, ServiceAddress] | None) -> tuple[str, int]:
-    addresses = {tag: address.address for tag, address in (tagged or {}).items()}
-    return reachable_address(plain, addresses, True), reachable_port(port, tagged, True)
+def _with_default_port(ports: tuple[ServicePort, ...], port: int) -> tuple[ServicePort, ...]:
+    """The named ports of an instance. The port of a tagged address stands for the default one."""
+    return ports and tuple([replace(named, port=port) if named.default else named for named in ports])
 
 
 def _translate_instance(row: ServiceNode) -> ServiceNode:
-    address, port = _service_address(row.service_address, row.service_port, row.service_tagged_addresses)
-    node_address = reachable_address(row.address, row.tagged_addresses, True)
-    return replace(row, address=node_address, service_address=address, service_port=port)
+    address, port = reachable_instance(row.service_address, row.service_port, row.service_tagged_addresses, True)
+    return replace(
+        row,
+        address=reachable_address(row.address, row.tagged_addresses, True),
+        service_address=address,
+        service_port=port,
+        service_ports=_with_default_port(row.service_ports, port),
+    )
 
 
 def _translate_instance_with_checks(row: CheckServiceNode) -> CheckServiceNode:

@@ -194,7 +194,7 @@ class AnswerRecords(msgspec.Struct):
         @param name: the name of the records.
         """
         ttl = self.settings.node_ttl
-        host = rr.node_address(self.settings, node, kind)
+        host = rr.node_address(self.settings, node, "" if node.peer_name else node.datacenter, kind)
         address = rr.parse_address(host)
         if address is not None:
             return [rr.address_record(name, address, ttl)] if rr.has_type(address, kind) else []
@@ -290,8 +290,8 @@ class AnswerRecords(msgspec.Struct):
         for instance in instances:
             node, service = instance.node, instance.service
             assert node is not None and service is not None
-            port = rr.service_port(settings, service, datacenter)
-            place = node.node, rr.service_address(settings, service, datacenter, SRV), port
+            own_host, port = rr.service_address(settings, service, datacenter, SRV)
+            place = node.node, own_host, port
             if place in seen:
                 continue
             seen.add(place)

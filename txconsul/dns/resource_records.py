@@ -32,7 +32,7 @@ from txconsul.dns.message import (
     txt_data,
 )
 from txconsul.dns.settings import DNSSettings
-from txconsul.endpoints.catalog.translate_addresses import reachable_address, reachable_port
+from txconsul.endpoints.catalog.translate_addresses import reachable_address, reachable_instance
 from txconsul.language.host_port import PORT_MAX
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService, Weights
@@ -72,21 +72,21 @@ def _uses_wan(settings: DNSSettings, datacenter: str) -> bool:
     return settings.translate_wan_addrs and datacenter != settings.datacenter
 
 
-def node_address(settings: DNSSettings, node: Node, kind: int) -> str:
-    """The address of a node for a query type."""
+def node_address(settings: DNSSettings, node: Node, datacenter: str, kind: int) -> str:
+    """The address of a node for a query type. @param datacenter: empty for that of a cluster peer."""
     if not node.tagged_addresses:
         return node.address
-    wan = _uses_wan(settings, node.datacenter)
+    wan = _uses_wan(settings, datacenter)
     return reachable_address(node.address, node.tagged_addresses, wan, kind != AAAA, kind != A)
 
 
-def service_address(settings: DNSSettings, service: NodeService, datacenter: str, kind: int) -> str:
-    """The address of an instance for a query type; empty if its node's address is used."""
+def service_address(settings: DNSSettings, service: NodeService, datacenter: str, kind: int) -> tuple[str, int]:
+    """The address of an instance for a query type, and the port there. The address is empty if its node's is used."""
     tagged = service.tagged_addresses
     if not tagged:
-        return service.address
-    addresses = {tag: address.address for tag, address in tagged.items()}
-    return reachable_address(service.address, addresses, _uses_wan(settings, datacenter), kind != AAAA, kind != A)
+        return service.address, service.port
+    wan = _uses_wan(settings, datacenter)
+    return reachable_instance(service.address, service.port, tagged, wan, kind != AAAA, kind != A)
 
 
 def instance_host(
@@ -100,10 +100,10 @@ def instance_host(
     """
     node, service = instance.node, instance.service
     assert node is not None and service is not None
-    own_host = service_address(settings, service, datacenter, question.type)
+    own_host, _ = service_address(settings, service, datacenter, question.type)
     if own_host and (address := parse_address(own_host)):
         return address, False
-    host = node_address(settings, node, question.type)
+    host = node_address(settings, node, datacenter, question.type)
     address = parse_address(host)
     if not own_host:
         return address or host, host == node.address
@@ -133,11 +133,6 @@ def instance_addresses(
         if type(host) is bytes and len(host) in sizes:
             addresses.append(host)
     return addresses
-
-
-def service_port(settings: DNSSettings, service: NodeService, datacenter: str) -> int:
-    """The port of an instance, which can differ for other datacenters."""
-    return reachable_port(service.port, service.tagged_addresses, _uses_wan(settings, datacenter))
 
 
 def healthy(instances: Iterable[CheckServiceNode]) -> Iterator[CheckServiceNode]:

@@ -1,4 +1,4 @@
-"""Every route gives the same response at the leader, a follower, a client agent and a server of another datacenter."""
+"""Every route gives the same response at the leader, a follower, a client agent, and agents of another datacenter."""
 
 from __future__ import annotations
 
@@ -42,6 +42,7 @@ VARIABLE = re.compile(
 )
 #: Only the presence of these headers is compared.
 VARIABLE_HEADERS = ("date", "content-length", "x-consul-index", "x-consul-lastcontact", "age", "x-cache")
+BACKEND = "x-consul-query-backend"
 
 
 def comparable(response: Response) -> tuple[int, dict[str, str], str]:
@@ -69,7 +70,7 @@ class SameResponseTests(Files):
             missing.discard((route, sample.method if sample.method in routes[route] else "*"))
         self.assertEqual(missing, set())
 
-    def start(self, replicates_tokens: bool = True) -> None:
+    def start(self, replicates_tokens: bool = True, far_client: bool = False) -> None:
         """Start the agents, and write the data of the samples."""
         tokens = {"initial_management": ROOT, "agent": ROOT, "replication": ROOT}
         replication = {"enable_token_replication": replicates_tokens}
@@ -81,14 +82,16 @@ class SameResponseTests(Files):
         }
         self.cluster = cluster = MemoryCluster(datacenters=("dc1", "dc2"), configuration=configuration)
         self.agents = [cluster["server1"], cluster.add(), cluster.add(server=False), cluster["dc2-server1"]]
-        for agent, certificate in zip(self.agents, (SERVER, SERVER, CLIENT, FOREIGN_SERVER), strict=True):
+        if far_client:
+            self.agents.append(cluster.add(server=False, datacenter="dc2"))
+        for agent, certificate in zip(self.agents, (SERVER, SERVER, CLIENT, FOREIGN_SERVER, CLIENT), strict=False):
             agent.configuration["tls"] = {"internal_rpc": {**self.files(certificate), **VERIFIED}}
             if agent.configuration["server"]:
                 agent.configuration["kv_events"] = {"enabled": True}
         cluster.start()
         self.addCleanup(cluster.stop)
         cluster.advance(30)
-        self.assertEqual([agent.leads for agent in self.agents], [True, False, False, True])
+        self.assertEqual([agent.leads for agent in self.agents[:4]], [True, False, False, True])
         self.variables = signing_variables()
         self.numbers = count(7770000)
         for request in DATA:
@@ -133,14 +136,17 @@ class SameResponseTests(Files):
                     created.get("ID") or created.get("AccessorID") or created.get("PeeringToken", "")
                 )
         target = sample.target
-        if sample.scope is Scope.FEDERATION and agent is self.agents[-1]:
+        if sample.scope is Scope.FEDERATION and agent in self.agents[3:]:
             target += "&dc=dc1" if "?" in target else "?dc=dc1"
         return comparable(self.send(agent, (sample.method, target, sample.body), secret))
 
     def differences(self, sample: Sample, secret: str) -> list[str]:
         """Send a sample to all agents. @return: how their responses differ from the leader's."""
-        agents = self.agents[:-1] if sample.scope is Scope.DATACENTER else self.agents
+        agents = self.agents[:3] if sample.scope is Scope.DATACENTER else self.agents
         responses = [self.response(agent, sample, secret) for agent in agents]
+        for _, headers, _ in responses[4:]:  # a subscription to another datacenter sends only changes
+            if headers.get(BACKEND) == "blocking-query" and responses[0][1].get(BACKEND) == "streaming":
+                headers[BACKEND] = "streaming"
         token = "limited" if secret == self.limited else "powerless"
         name = f"{sample.method} {sample.target} {sample.body!s:.200} ({token})"
         if secret == self.limited and sample.status not in (None, responses[0][0]):
@@ -155,7 +161,7 @@ class SameResponseTests(Files):
 
     def test_sameResponse(self) -> None:
         """Status, headers and body are equal, for a token with some permissions and for one with none."""
-        self.start()
+        self.start(far_client=True)
         differences = []
         for sample in SAMPLES:
             differences += self.differences(sample, self.powerless)
@@ -165,14 +171,14 @@ class SameResponseTests(Files):
 
     def test_withoutTokenReplication(self) -> None:
         """A datacenter that has no tokens forwards requests about them, and about the auth methods of others."""
-        self.start(replicates_tokens=False)
+        self.start(replicates_tokens=False, far_client=True)
         samples = [sample for sample in SAMPLES if "acl/" in sample.target and sample.target != "acl/logout"]
         differences = [line for sample in samples for line in self.differences(sample, self.limited)]
         self.assertEqual(len(differences), 0, "\n".join(differences))
 
     def test_sameErrors(self) -> None:
         """Errors keep their status and text when they are forwarded."""
-        self.start()
+        self.start(far_client=True)
         differences = []
         for sample in SAMPLES:
             for _, target, body in (

@@ -10,17 +10,6 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.api.asking import Asking
 
 
-class ElsewhereTests(SynchronousTestCase):
-    """Sessions of other datacenters."""
-
-    def test_fromClient(self) -> None:
-        """A client agent makes none: the session would hang on a node that is not there."""
-        asking = Asking(is_server=False)
-        answer = asking.ask("PUT", "/v1/session/create?dc=dc2", b'{"Node": "n"}')
-        self.assertEqual(answer.status, 500)
-        self.assertEqual(answer.body, b"cross datacenter lock must be created at server agent")
-
-
 class LockDelayTests(SynchronousTestCase):
     """The formats of a lock delay."""
 

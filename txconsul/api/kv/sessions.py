@@ -27,7 +27,7 @@ from txconsul.api.route_definition import (
 from txconsul.codec import json
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.kv import sessions
-from txconsul.errors import BadRequest, InvalidRequest, NotFound
+from txconsul.errors import BadRequest, NotFound
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.duration import SECOND, BadDuration, check_nanoseconds, parse_duration
@@ -52,10 +52,7 @@ def _create_request(api: API, call: RouteCall, request: Request) -> SessionReque
             session = _read_session(session, json.parse(request.body))
         except (json.BadJSON, BadDuration) as error:
             raise BadRequest(f"Request decode failed: {error}") from None
-    dc = datacenter(api, call.target)
-    if dc != api.settings.datacenter and not api.settings.is_server:
-        raise InvalidRequest("cross datacenter lock must be created at server agent")
-    return SessionRequest(datacenter=dc, op="create", session=_merge_node_checks(session))
+    return SessionRequest(datacenter=datacenter(api, call.target), op="create", session=_merge_node_checks(session))
 
 
 def _read_session(defaults: Session, body: object) -> Session:

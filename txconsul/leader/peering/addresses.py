@@ -18,6 +18,7 @@ from txconsul.records.health import CRITICAL
 from txconsul.records.peering import Peering
 from txconsul.state.db.watches import Key, config_entry, instances_of_kind, service
 from txconsul.state.store import Store
+from txconsul.xds.builders.endpoints import host_and_port
 
 MESH_GATEWAY = "mesh-gateway"
 #: The watch keys of L{dial_addresses}, apart from the peering, and of L{advertised_addresses}.
@@ -80,14 +81,7 @@ def _server_addresses(store: Store) -> list[str]:
 
 
 def _gateway_address(gateway: CheckServiceNode, *, wan: bool) -> str:
-    node, registration = gateway.node, gateway.service
-    assert node is not None
-    assert registration is not None
-    tagged = (registration.tagged_addresses or {}).get("wan") if wan else None
-    node_address = (wan and (node.tagged_addresses or {}).get("wan")) or node.address
-    if tagged is None:
-        return join_address(registration.address or node_address, registration.port)
-    return join_address(tagged.address or node_address, tagged.port or registration.port)
+    return join_address(*host_and_port(gateway, use_wan=wan))
 
 
 def _is_critical(gateway: CheckServiceNode) -> bool:

@@ -114,18 +114,17 @@ def load_assignment(cluster: str, *groups: list[Message]) -> Message:
 
 
 def host_and_port(instance: CheckServiceNode, *, use_wan: bool) -> tuple[str, int]:
-    """The address of an instance."""
+    """The address of an instance, or else that of its node, and the port there."""
     node, service = instance.node, instance.service
     assert node is not None
     assert service is not None
-    host, port = service.address or node.address, service.port
-    if use_wan:
-        tagged = (service.tagged_addresses or {}).get("wan")
-        if tagged is not None:
-            host, port = tagged.address, tagged.port or port
-        elif not service.address:
-            host = (node.tagged_addresses or {}).get("wan", host)
-    return host, port
+    if not use_wan:
+        return service.address or node.address, service.port
+    node_host = (node.tagged_addresses or {}).get("wan") or node.address
+    tagged = (service.tagged_addresses or {}).get("wan")
+    if tagged is None or not (tagged.address or tagged.port):
+        return service.address or node_host, service.port
+    return tagged.address or node_host, tagged.port or service.port
 
 
 def health_and_weight(instance: CheckServiceNode, *, only_passing: bool) -> tuple[bool, int]:
