@@ -191,7 +191,7 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
         "Addresses of agents to join, retried until one responds.", "RetryJoinLAN", flag="retry-join"
     )
     retry_join_wan: tuple[str, ...] = setting(
-        "Addresses of servers in other datacenters to join, retried until one responds.",
+        "Addresses of servers in other datacenters, retried until another datacenter and the primary are found.",
         "RetryJoinWAN",
         flag="retry-join-wan",
     )

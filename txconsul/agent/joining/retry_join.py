@@ -4,7 +4,8 @@ Repeat joining until it succeeds: C{retry_join} and C{retry_join_wan}.
 Source: Consul's documentation of these keys.
 Departure: Consul's agents join once. If all servers leave, or are replaced while an agent is disconnected, that agent
 stays alone until it is restarted. Here it joins again, also if the servers that it knows have no leader: the others may
-have formed a group without them.
+have formed a group without them. In the WAN pool, Consul stops at the first server that responds, also one of its own
+datacenter. Here joining goes on until the other datacenters are found.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
-from twisted.logger import Logger
+from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
 from txconsul.agent.joining.discovery import CannotDiscover, is_discovered, redact_entry
@@ -63,7 +64,7 @@ class RetryJoin(Service):
     """
     Joins a pool, with retries. It joins again if it has lost the servers.
 
-    @ivar joined: whether it has succeeded at least once.
+    @ivar joined: whether an agent has responded at least once. From then on, the number of retries is not limited.
     """
 
     joined = False
@@ -77,6 +78,7 @@ class RetryJoin(Service):
         is_lost: Callable[[], bool],
         clock: IReactorTime,
         exhausted: Callable[[Failure], object],
+        missing: Callable[[], str] | None = None,
     ) -> None:
         """
         @param find: returns the addresses for an entry; see L{Discovery.find
@@ -85,6 +87,8 @@ class RetryJoin(Service):
             there were none.
         @param is_lost: returns whether the pool has no server, or none with a leader.
         @param exhausted: called once with L{RetriesExhausted}.
+        @param missing: returns what must still be found in the pool, in words; empty if nothing. Without it, any agent
+            that responds is enough.
         """
         self._settings = settings
         self._find = find
@@ -92,6 +96,9 @@ class RetryJoin(Service):
         self._is_lost = is_lost
         self._clock = clock
         self._exhausted = exhausted
+        self._missing = missing
+        self._is_searching = False
+        self._was_complete = False
         self._joining: Deferred[None] | None = None
         self._job = Job("retry_join", clock.seconds, settings.pool)
         self.jobs = [self._job] if settings.addresses else []
@@ -108,6 +115,16 @@ class RetryJoin(Service):
         super().stopService()
         cancel(self._joining)
 
+    def pool_changed(self) -> None:
+        """Stop searching if nothing is missing any more: the missing servers may have joined this one."""
+        if self._is_searching and self.joined and self._missing is not None and not self._missing():
+            self._log.info("The {pool} pool has the missing servers now", pool=self._settings.pool)
+            self._succeeded()
+
+    def _succeeded(self) -> None:
+        self._is_searching, self._was_complete = False, True
+        self._job.succeeded()
+
     def _joining_failed(self, reason: Failure) -> None:
         if self.running:
             self._exhausted(reason)
@@ -119,7 +136,8 @@ class RetryJoin(Service):
         while self.running:
             await deferLater(self._clock, self._settings.interval)
             if self._is_lost():
-                self._log.warn("The {pool} pool has no other server, or no leader", pool=self._settings.pool)
+                lost = "other server, or no leader" if self._missing is None else self._missing()
+                self._log.warn("The {pool} pool has no {lost}", pool=self._settings.pool, lost=lost)
                 await self._join_with_retries()
 
     async def _join_with_retries(self) -> None:
@@ -133,33 +151,51 @@ class RetryJoin(Service):
         )
         retries = 0
         backoff = Backoff(settings.interval if settings.retries_max else FIRST_PAUSE_SECONDS, settings.interval)
-        while True:
+        self._is_searching = True
+        while self._is_searching:
             self._job.started()
+            pause = backoff.pause(retries + 1)
             try:
                 count = await self._join_once()
             except Exception as error:
-                if not self.running:  # cancelled
+                if not (self.running and self._is_searching):  # cancelled, or found meanwhile
                     return
                 self._job.failed(error)
+                text = " ".join(str(error).split())
                 if settings.retries_max and retries == settings.retries_max and not self.joined:
-                    self._log.error(
-                        "The {pool} cannot be joined: {error}", pool=settings.pool, error=" ".join(str(error).split())
-                    )
+                    self._log.error("The {pool} cannot be joined: {error}", pool=settings.pool, error=text)
                     raise RetriesExhausted(f"agent: max join {settings.pool} retry exhausted, exiting") from error
-                retries += 1
-                pause = backoff.pause(retries)
                 self._log.warn(
                     "The {pool} cannot be joined, which is tried again in {interval}: {error}",
                     pool=settings.pool,
                     interval=format_duration(int(pause * SECOND)),
-                    error=" ".join(str(error).split()),
+                    error=text,
                 )
-                await deferLater(self._clock, pause)
             else:
-                self._log.info("Joined the {pool} by {count} agents", pool=settings.pool, count=count)
                 self.joined = True
-                self._job.succeeded()
-                return
+                missing = "" if self._missing is None else self._missing()
+                if not missing:
+                    self._log.info("Joined the {pool} by {count} agents", pool=settings.pool, count=count)
+                    self._succeeded()
+                    return
+                self._report_missing(missing, pause)
+            retries += 1
+            await deferLater(self._clock, pause)
+
+    def _report_missing(self, missing: str, pause: float) -> None:
+        """Report a join that has not found all servers. The doctor has another finding for those that were lost."""
+        if self._was_complete:
+            self._job.idle()
+        else:
+            self._job.failed(f"the agents that responded know no {missing}", lasting=True)
+        is_usual = pause < self._settings.interval  # datacenters do not start at the same moment
+        self._log.emit(
+            LogLevel.info if is_usual else LogLevel.warn,
+            "The {pool} pool has no {missing}, so joining is tried again in {interval}",
+            pool=self._settings.pool,
+            missing=missing,
+            interval=format_duration(int(pause * SECOND)),
+        )
 
     async def _join_once(self) -> int:
         """Find the addresses, and join."""

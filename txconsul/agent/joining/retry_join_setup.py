@@ -22,8 +22,11 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.errors import TxconsulError
 from txconsul.gossip.addresses import parse
+from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import join_address
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.server_members import server_of
 
 _log = Logger("txconsul.agent.joining")
 
@@ -64,9 +67,27 @@ def configured_joins(
             interval=configuration.retry_interval_wan,
             retries_max=max(configuration.retry_max_wan, 0),
         )
-        join, is_wan_lost = partial(pools.join, wan=True), partial(pools.is_lost, wan=True)
-        RetryJoin(settings, find, join, is_wan_lost, clock, exhausted).setServiceParent(joins)
+        join, missing = partial(pools.join, wan=True), partial(_missing_in_wan, pools.wan, configuration)
+        wan_join = RetryJoin(settings, find, join, lambda: bool(missing()), clock, exhausted, missing)
+        wan_join.setServiceParent(joins)
+        pools.listen(lambda pool, event: wan_join.pool_changed() if pool is pools.wan else None)
     return joins
+
+
+def _missing_in_wan(wan: GossipPool | None, configuration: AgentConfiguration) -> str:
+    """
+    Return what the WAN pool lacks; empty if nothing. A secondary datacenter needs its primary, since two secondaries
+    may find only each other. Any other datacenter is enough for the primary.
+    """
+    if wan is None or wan.core.is_leaving:
+        return ""
+    own = configuration.datacenter
+    primary = configuration.primary_datacenter or own
+    servers = (server_of(member) for member in wan.core.members if member.status is MemberStatus.ALIVE)
+    found = {server.datacenter for server in servers if server is not None}
+    if primary != own:
+        return "" if primary in found else f"server of the primary datacenter {primary}"
+    return "" if found - {own} else "server of another datacenter"
 
 
 async def resolve_entries(

@@ -268,17 +268,13 @@ class Pools(ReportingMultiService):
         named = {"serf_lan": self.lan, "serf_wan": self.wan}
         return {name: stats_of(pool) for name, pool in named.items() if pool is not None and pool.node}
 
-    def is_lost(self, *, wan: bool = False) -> bool:
+    def is_lost(self) -> bool:
         """
-        Return whether no other server is alive in a pool that this agent has not left. Read replicas do not count. A
-        single server needs no other in its datacenter.
+        Return whether no other server is alive in the LAN pool, unless this agent has left it. Read replicas do not
+        count. A single server needs no other.
         """
-        configuration, pool = self._configuration, self.wan if wan else self.lan
-        if (
-            pool is None
-            or pool.core.is_leaving
-            or (not wan and (configuration.bootstrap or configuration.bootstrap_expect == 1))
-        ):
+        configuration, pool = self._configuration, self.lan
+        if pool.core.is_leaving or configuration.bootstrap or configuration.bootstrap_expect == 1:
             return False
         others = (
             member
