@@ -77,7 +77,7 @@ class LoadingTests(SynchronousTestCase):
     def test_raftStats(self) -> None:
         """It tells the leader that it has no contact and no entries."""
         stats = self.cluster.result(maybeDeferred(self.door.call, "Status.RaftStats", DCSpecificRequest(), ITSELF))
-        self.assertEqual(stats, RaftStats(last_contact="never", last_index=0, last_term=0))
+        self.assertEqual(stats, RaftStats(last_contact="never", last_index=0, last_term=0, is_starting=True))
 
     def test_everyMethod(self) -> None:
         """Every method has a result or one of our errors, also for a stale read."""

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, maybeDeferred
-from twisted.internet.interfaces import IReactorTime
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
@@ -30,6 +30,18 @@ from txconsul.serf.server_members import ServerParts
 #: Attempts to get the peers of a server before it counts as one without a group, and the pauses.
 ATTEMPTS = 6
 RETRY = Backoff(1.0, 32.0)
+#: Seconds before L{MissingBootstrap} logs: without C{retry_join}, with it, and again.
+CHECK_SECONDS, JOIN_SECONDS, REMIND_SECONDS = 0.5, 10.0, 60.0
+
+_NOTHING_TO_JOIN = (
+    "This server belongs to no cluster, and will not elect a leader. It needs --bootstrap-expect with the number of"
+    " servers if its datacenter is new, or else --retry-join with a server of its datacenter. --retry-join-wan only"
+    " connects datacenters"
+)
+_NOT_ADDED = (
+    "This server belongs to no cluster: no leader has added it. Check that --retry-join names servers of its datacenter"
+    " that have a leader. If the datacenter is new, its servers need --bootstrap-expect with their number"
+)
 
 
 class Verdict(NamedTuple):
@@ -142,3 +154,33 @@ class BootstrapExpect(Service):
                 )
                 await deferLater(self._clock, pause)
         return []
+
+
+class MissingBootstrap(Service):
+    """Logs why a new server without C{bootstrap} and C{bootstrap_expect} has no leader, until a leader adds it."""
+
+    jobs = NoJob("it only logs; the doctor reports that there is no cluster")
+    _log = Logger("txconsul.agent")
+
+    def __init__(self, has_retry_join: bool, consensus: Consensus, clock: IReactorTime) -> None:
+        self._has_retry_join = has_retry_join
+        self._consensus = consensus
+        self._clock = clock
+        self._next_check: IDelayedCall | None = None
+
+    def startService(self) -> None:
+        """Check soon, or after the time that a join needs."""
+        super().startService()
+        self._next_check = self._clock.callLater(JOIN_SECONDS if self._has_retry_join else CHECK_SECONDS, self._check)
+
+    def stopService(self) -> None:
+        """Stop checking."""
+        super().stopService()
+        cancel(self._next_check)
+
+    def _check(self) -> None:
+        if not self._consensus.is_running:  # it is reading its data
+            self._next_check = self._clock.callLater(CHECK_SECONDS, self._check)
+        elif self._consensus.is_blank:
+            self._next_check = self._clock.callLater(REMIND_SECONDS, self._check)
+            self._log.warn(_NOT_ADDED if self._has_retry_join else _NOTHING_TO_JOIN)

@@ -21,13 +21,14 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.server.acl_bootstrap_reset import BootstrapReset
-from txconsul.agent.server.bootstrap_expect import BootstrapExpect
+from txconsul.agent.server.bootstrap_expect import BootstrapExpect, MissingBootstrap
 from txconsul.agent.server.cluster_peering_port import PeerPort, call_peer
 from txconsul.agent.server.datacenter_members import ServersOfPool, servers_in, servers_without
 from txconsul.agent.server.endpoint_modules import load_endpoint_modules
 from txconsul.agent.server.gauges import authority_gauges, log_age_gauge, server_gauges, state_gauges
 from txconsul.agent.server.port import OwnPort
 from txconsul.agent.server.read_replica import ReadReplica, RoutedLeaders
+from txconsul.agent.server.separate_clusters import SeparateClusters
 from txconsul.agent.server.server import ServerService
 from txconsul.agent.server.server_leave import ServerLeave
 from txconsul.agent.server.settings import reloadable_snapshots, server_settings
@@ -156,6 +157,13 @@ class ServerDelegate(ReportingMultiService):
             self.port.raft.accepts = self._replica.accepts
         elif configuration.bootstrap_expect > 1:
             self._bootstrap_expect.setServiceParent(self)
+        elif not (configuration.bootstrap or configuration.dev_mode):
+            has_retry_join = bool(configuration.retry_join)
+            MissingBootstrap(has_retry_join, self.server.consensus, network.clock).setServiceParent(self)
+        reconcile = self.server.duties.reconcile
+        separate = SeparateClusters(pools.lan, routing, self.server.consensus, network.clock, reconcile.member_changed)
+        separate.setServiceParent(self)
+        reconcile.may_add = separate.may_add
         if configuration.issues_agent_certificates:
             MeshTrust(self.server.store, network.clock, tls).setServiceParent(self)
         self.port.setServiceParent(self)

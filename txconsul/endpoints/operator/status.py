@@ -45,7 +45,7 @@ def raft_stats(server: ServerContext, request: DCSpecificRequest, authorizer: Au
     """
     stats = server.consensus.stats()
     if not stats:
-        return RaftStats(last_contact="never", last_index=0, last_term=0)
+        return RaftStats(last_contact="never", last_index=0, last_term=0, is_starting=True)
     return RaftStats(
         last_contact="never" if server.risks_promotion() else stats["last_contact"],
         last_index=int(stats["last_log_index"]),

@@ -49,7 +49,12 @@ MEMBERS_PER_TURN = 32
 
 
 class Reconcile(Service):
-    """While leading: register and deregister members."""
+    """
+    While leading: register and deregister members.
+
+    @ivar may_add: whether a server that is not in the Raft group may be added now. If that changes, its owner calls
+        L{member_changed}.
+    """
 
     name = "reconcile"
     _log = Logger("txconsul.leader")
@@ -80,6 +85,7 @@ class Reconcile(Service):
         self._own = registration
         self._clock = clock
         self._acls_enabled = acls_enabled
+        self.may_add: Callable[[ServerParts], bool] = lambda server: True
         self._timer: IDelayedCall | None = None
         self._turn: IDelayedCall | None = None
         #: The pending checks, by node name. A newer one replaces an older one.
@@ -262,16 +268,10 @@ class Reconcile(Service):
 
     def _add(self, member: Member, server: ServerParts) -> Deferred[None] | None:
         """Add a server to the Raft group, with its present address."""
-        if server.bootstrap and any(
-            other.bootstrap
-            for known in self._group.members()
-            if known.name != member.name and (other := server_of(known)) is not None and other.id != server.id
-        ):
-            self._log.error("Two servers are in bootstrap mode, only one may be: not adding {name}", name=member.name)
+        addresses = {known.id: known.address for known in self._consensus.configuration.servers}
+        if addresses.get(server.id) == server.address:
             return None
-        if any(
-            (known.id, known.address) == (server.id, server.address) for known in self._consensus.configuration.servers
-        ):
+        if server.id not in addresses and not (self.may_add(server) and self._is_only_bootstrap(server)):
             return None
 
         def join() -> list[ServerChange]:
@@ -287,6 +287,19 @@ class Reconcile(Service):
         return done.addCallback(lambda _: carry_out(join)).addCallback(
             lambda _: carry_out(self._membership.dead_server_removals)
         )
+
+    def _is_only_bootstrap(self, server: ServerParts) -> bool:
+        """Return False, and log that, if this server and another one are in bootstrap mode."""
+        for other in map(server_of, self._group.members()) if server.bootstrap else ():
+            if other is not None and other.bootstrap and other.name != server.name and other.id != server.id:
+                self._log.error(
+                    "Two servers are in bootstrap mode, only one may be: not adding {name}. Start it or {other} without"
+                    " --bootstrap and --bootstrap-expect=1, and with --retry-join",
+                    name=server.name,
+                    other=other.name,
+                )
+                return False
+        return True
 
     def _remove(self, server: ServerParts) -> Deferred[None] | None:
         """Remove a gone server from the Raft group."""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from txconsul.records.base import Record, Uint
+from typing import Annotated
+
+from txconsul.records.base import OMIT_JSON, OMIT_WIRE, Record, Uint
 
 
 class RaftServer(Record, frozen=True):
@@ -49,8 +51,10 @@ class RaftStats(Record, frozen=True):
     @ivar last_contact: the time since its last contact with the leader, as a Go duration; C{0} for the leader itself,
         or C{never}.
     @ivar last_index: of the newest entry of its log, and C{last_term} its term.
+    @ivar is_starting: it is still reading its data, so its log only seems to be empty. Consul does not send this.
     """
 
     last_contact: str = ""
     last_index: Uint = 0
     last_term: Uint = 0
+    is_starting: Annotated[bool, OMIT_JSON, OMIT_WIRE] = False

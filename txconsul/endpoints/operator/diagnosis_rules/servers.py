@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from txconsul.endpoints.operator.diagnosis_rules.separate_clusters import check_separate_clusters
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report, failure_tolerance, lags, voters_of
 from txconsul.endpoints.operator.diagnosis_rules.wording import force_leave, join_names, only_name
 from txconsul.language.go.time import unpack_time
@@ -32,6 +33,10 @@ START_MISSING_SERVERS = (
 
 def check_servers(examination: Examination, servers: Sequence[ServerSummary]) -> Iterator[Finding]:
     """All rules of this module."""
+    separate = check_separate_clusters(examination)
+    if separate is not None:  # the other rules are about one Raft group
+        yield separate
+        return
     outage = _check_quorum(examination, servers)
     if outage is not None:
         yield outage
@@ -82,7 +87,7 @@ def _check_quorum(examination: Examination, servers: Sequence[ServerSummary]) ->
             problem="no-cluster",
             title="The servers have not formed a cluster",
             cause=f"The servers have not formed a cluster: {best.node} knows no voting server.",
-            action="Start as many servers as bootstrap_expect says, and check retry_join.",
+            action="Set bootstrap_expect to the number of servers, start as many, and check retry_join.",
             severity=CRITICAL,
             area=SERVERS,
         )

@@ -1,0 +1,108 @@
+"""Servers that form no cluster, or more than one."""
+
+from __future__ import annotations
+
+from tests.agent.cluster.secured import LoggingTestCase
+from txconsul.testing import MemoryCluster
+
+NEW_ID = "0b6d3a52-6f0e-4b7a-9d55-3c1f2e8a7b10"
+
+
+class FormingTestCase(LoggingTestCase):
+    """Each test configures its servers."""
+
+    def make(self, *configurations):
+        """Start servers that have only these settings for joining and bootstrapping."""
+        self.cluster = cluster = MemoryCluster(len(configurations))
+        self.addCleanup(cluster.stop)
+        for server, keys in zip(cluster.servers, configurations, strict=True):
+            server.configuration |= {"bootstrap_expect": 0, "retry_join": [], **keys}
+            server.start()
+        return cluster.servers
+
+
+class NoClusterTests(FormingTestCase):
+    """The log says why a server has no leader."""
+
+    def test_nothingToJoin(self):
+        """Without C{bootstrap_expect} and C{retry_join}, the log names both at once, and again each minute."""
+        self.make({})
+        self.cluster.advance(1)
+        (line,) = self.lines("belongs to no cluster")
+        self.assertRegex(line, "needs --bootstrap-expect .* --retry-join with")
+        self.cluster.advance(60)
+        self.assertEqual(self.lines("belongs to no cluster"), [line, line])
+
+    def test_onlyEachOther(self):
+        """Servers that join each other also need C{bootstrap_expect}."""
+        self.make({"retry_join": ["server2"]}, {"retry_join": ["server1"]})
+        self.cluster.advance(11)
+        self.assertEqual(len(self.lines("its servers need --bootstrap-expect")), 2)
+
+    def test_added(self):
+        """A server that was added logs nothing, also when it starts again without C{retry_join}."""
+        _, second = self.make({"bootstrap": True}, {"retry_join": ["server1"]})
+        self.cluster.advance(20)
+        second.kill()
+        second.configuration["retry_join"] = []
+        second.start()
+        self.cluster.advance(70)
+        self.assertEqual(self.lines("belongs to no cluster"), [])
+
+
+class SeparateClustersTests(FormingTestCase):
+    """Servers that have elected leaders of their own, and are then joined."""
+
+    def begin(self, *configurations):
+        """Start the servers, and write the name of the first and the last to a key there."""
+        servers = self.make(*configurations)
+        self.cluster.advance(20)
+        self.first, self.last = servers[0], servers[-1]
+        for server in (self.first, self.last):
+            self.assertEqual(server.ask("PUT", "/v1/kv/owner", server.name).status, 200)
+
+    def assertSeparate(self, names="server1; server2"):
+        """Both leaders log it, the doctor reports it at both sides, and each side has its data."""
+        self.cluster.advance(25)
+        leaders = [server.name for server in self.cluster.servers if server.leads]
+        for own, other in (leaders, leaders[::-1]):
+            lines = self.lines(f"This server, {own}, and {other} (")
+            self.assertRegex(lines[0], "separate clusters.*move their data directories away.*--retry-join")
+        for server in (self.first, self.last):
+            self.assertEqual(server.ask("GET", "/v1/kv/owner?raw").text, server.name)
+            (finding,) = server.ask("GET", "/v1/txconsul/diagnosis").json()["Findings"]
+            self.assertEqual(finding["Problem"], "separate-clusters")
+            self.assertIn(names, finding["Cause"])
+
+    def test_wayOut(self):
+        """They stay separate until one starts as the advice says. It then has the other's data."""
+        self.begin({"bootstrap": True}, {"bootstrap_expect": 1})
+        self.last.ask("PUT", "/v1/agent/join/server1")
+        self.assertSeparate()
+        self.cluster.result(self.last.stop())
+        self.last.rebuild(NEW_ID)
+        self.last.configuration |= {"bootstrap_expect": 0, "retry_join": ["server1"]}
+        self.last.start()
+        self.cluster.advance(30)
+        self.assertEqual(self.last.ask("GET", "/v1/kv/owner?raw&stale").text, "server1")
+        findings = self.last.ask("GET", "/v1/txconsul/diagnosis").json()["Findings"]
+        self.assertEqual([finding["Problem"] for finding in findings], ["two-voters"])
+
+    def test_restarted(self):
+        """After restarts without bootstrap mode, as under C{twist} with C{retry_join}, no tag shows the fault."""
+        self.begin({"bootstrap": True}, {"bootstrap": True})
+        for server in (self.last, self.first):
+            self.cluster.result(server.stop())
+            self.events.clear()
+            server.configuration |= {"bootstrap": False, "retry_join": ["server1", "server2"]}
+            server.start()
+            self.cluster.advance(60)
+            self.assertSeparate()
+
+    def test_largerCluster(self):
+        """A server that has elected itself does not take over a cluster, and is not added to it."""
+        expecting = {"bootstrap_expect": 3, "retry_join": ["server1", "server2"]}
+        self.begin(expecting, expecting, expecting, {"bootstrap": True})
+        self.last.ask("PUT", "/v1/agent/join/server1")
+        self.assertSeparate("server3; server4")
+        self.assertEqual([len(one.ask("GET", "/v1/status/peers").json()) for one in (self.first, self.last)], [3, 1])

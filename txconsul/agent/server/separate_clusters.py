@@ -1,0 +1,126 @@
+"""
+Keeps a leader from adding a server that belongs to another Raft group.
+
+Two servers that have each elected themselves have different logs with the same indexes and terms. Raft cannot tell them
+apart, so one server would append the other's log to its own state.
+
+Departure: Consul refuses such a server only while both are in bootstrap mode, so not after a restart without it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+
+from txconsul.agent.requests.routing import Routing
+from txconsul.agent.timers import cancel, in_background
+from txconsul.backoff import Backoff
+from txconsul.consensus import Consensus
+from txconsul.endpoints.operator import status
+from txconsul.endpoints.operator.diagnosis_rules.separate_clusters import WAY_OUT
+from txconsul.errors import TxconsulError
+from txconsul.gossip.pool import GossipPool
+from txconsul.metrics.jobs import NoJob
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.serf.members import Member
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.server_members import ServerParts, server_of
+
+#: The pauses while a server does not respond, or is still reading its data.
+RETRY = Backoff(0.1, 5.0)
+
+
+class SeparateClusters(Service):
+    """Asks each server for its Raft group before the leader adds it, and logs those that have another one."""
+
+    jobs = NoJob("the doctor compares the Raft groups of the servers")
+
+    def __init__(
+        self,
+        pool: GossipPool,
+        routing: Routing,
+        consensus: Consensus,
+        clock: IReactorTime,
+        reconcile: Callable[[Member], object],
+    ) -> None:
+        """@param reconcile: called with a server that may now be added."""
+        self._pool = pool
+        self._routing = routing
+        self._consensus = consensus
+        self._clock = clock
+        self._reconcile = reconcile
+        self._log = ThrottledLog(clock, "txconsul.leader")
+        self._asking: dict[str, Deferred[None]] = {}
+        #: By name. Each is accepted once, since it may return with other data.
+        self._accepted: dict[str, ServerParts] = {}
+
+    def stopService(self) -> None:
+        """Stop asking."""
+        super().stopService()
+        for asking in [*self._asking.values()]:
+            cancel(asking)
+
+    def may_add(self, server: ServerParts) -> bool:
+        """Whether a server is known to have no other group. If it is not, it is asked in the background."""
+        name = server.name
+        if name == self._pool.name or self._accepted.pop(name, None) == server:
+            return True
+        if self.running and name not in self._asking:
+            self._asking[name] = in_background(self._ask(name), self._log.logger, "A new server cannot be asked")
+            self._asking[name].addBoth(lambda _: self._asking.pop(name))
+        return False
+
+    async def _ask(self, name: str) -> None:
+        failures = 0
+        while self.running and self._consensus.is_leader:
+            member = self._pool.core.members.get(name)
+            server = None if member is None else server_of(member)
+            if member is None or server is None or server.status is not MemberStatus.ALIVE:
+                return
+            try:
+                is_separate = await self._is_separate(server)
+            except TxconsulError as error:
+                is_separate = None
+                self._log.warn(name, "Cannot add server {name} yet: {error}", name=name, error=error)
+            if is_separate:
+                self._log.error(
+                    name,
+                    "This server, {own}, and {name} ({address}) belong to separate clusters: each has elected a leader"
+                    " of its own, and their data cannot be merged. {way_out}",
+                    own=self._pool.name,
+                    name=name,
+                    address=server.address,
+                    way_out=WAY_OUT,
+                )
+                return
+            if is_separate is False:
+                if self._pool.core.members.get(name) == member:
+                    self._accepted[name] = server
+                    self._reconcile(member)
+                    return
+            elif self.running:
+                failures += 1
+                await deferLater(self._clock, RETRY.pause(failures))
+
+    async def _is_separate(self, server: ServerParts) -> bool | None:
+        """
+        Whether a server follows a leader that is not in this group, or is a group alone. A server that was removed from
+        this group does neither.
+
+        @return: None while it is reading its data.
+        """
+        ask, request = self._routing.forwarder.ask, DCSpecificRequest(datacenter=server.datacenter)
+        stats = await ask(server, status.raft_stats.name, request)
+        if stats.is_starting:
+            return None
+        if not stats.last_index:
+            return False
+        leader = await ask(server, status.leader.name, request)
+        if leader:
+            return all(known.address != leader for known in self._consensus.configuration.servers)
+        return [*await self._routing.peers(server)] == [server.address]

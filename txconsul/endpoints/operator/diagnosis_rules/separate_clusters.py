@@ -1,0 +1,41 @@
+"""The rule about servers of one datacenter that belong to different Raft groups."""
+
+from __future__ import annotations
+
+from txconsul.endpoints.operator.diagnosis_rules.wording import join_names
+from txconsul.records.operator.doctor import CRITICAL, SERVERS, AgentReport, Examination, Finding
+
+#: The advice of the doctor, and of the log.
+WAY_OUT = (
+    "Choose the cluster whose data you keep. Stop the servers of the other one, move their data directories away, and "
+    "start them with --retry-join for a remaining server, without --bootstrap and --bootstrap-expect. See 'Two "
+    "clusters in one datacenter' in the documentation on troubleshooting."
+)
+
+
+def check_separate_clusters(examination: Examination) -> Finding | None:
+    """Report servers that have a leader, but no voter in common."""
+    groups: list[list[AgentReport]] = []
+    for report in sorted(examination.reports, key=lambda report: report.node):
+        if report.address and report.leader and report.voters:
+            related = [group for group in groups if any(_share_a_server(report, other) for other in group)]
+            groups = [group for group in groups if group not in related]
+            groups.append([*[other for group in related for other in group], report])
+    if len(groups) < 2:
+        return None
+    names = sorted([join_names([report.node for report in group]) for group in groups])
+    return Finding(
+        problem="separate-clusters",
+        title="The servers form separate clusters",
+        cause=f"The servers form {len(groups)} separate clusters, each with its own leader and data: "
+        f"{'; '.join(names)}. Client agents may use any of them.",
+        action=WAY_OUT,
+        severity=CRITICAL,
+        area=SERVERS,
+    )
+
+
+def _share_a_server(one: AgentReport, other: AgentReport) -> bool:
+    """Addresses may be changing, so IDs count too."""
+    ids = {member.id for member in one.group}
+    return not set(one.voters).isdisjoint(other.voters) or any(member.id in ids for member in other.group)
