@@ -85,7 +85,7 @@ OWNERS = {
     "simulation.raft_cluster": "simulation.clients simulation.raft_faults simulation.raft_full_disks simulation.server",
     "state.schema.tables": "state.schema.gateways",
     "state.store": "state.mesh state.txn",
-    "swim.node": "swim.probing",
+    "swim.node": "swim.moves swim.probing",
     "testing.memory_cluster": "testing.memory_agent",
 }
 #: The most modules in one folder.

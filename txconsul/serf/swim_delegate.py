@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from txconsul.serf.messages import write, write_coordinate
+from txconsul.serf.messages import BadSerfMessage, write, write_coordinate
+from txconsul.serf.tags import read_tags
 from txconsul.steps import Steps
 from txconsul.swim.delegate import SwimHooks
 from txconsul.swim.members import SwimMember
@@ -39,6 +40,14 @@ class SwimDelegate(SwimHooks):
 
     def refuse_alive(self, member: SwimMember) -> str:
         return self._node.member_refusal(member)
+
+    def is_same_node(self, known: SwimMember, other: SwimMember) -> bool:
+        """Only servers are recognized, by their node ID. Each move costs a few pings from every member."""
+        try:
+            old, new = read_tags(known.meta), read_tags(other.meta)
+        except BadSerfMessage:
+            return False
+        return old.get("role") == "consul" and bool(old.get("id")) and old["id"] == new.get("id")
 
     def refuse_merge(self, nodes: Sequence[NodeState]) -> Steps[str]:
         return self._node.merge_refusal(

@@ -36,6 +36,10 @@ class SwimHooks:
         """Why to refuse a member; empty to accept it."""
         return ""
 
+    def is_same_node(self, known: SwimMember, other: SwimMember) -> bool:
+        """Whether a claim to a member's name from another address may be a L{move<txconsul.swim.moves>}."""
+        return False
+
     def refuse_merge(self, nodes: Sequence[NodeState]) -> Steps[str]:
         """Why to refuse merging with another pool; empty to accept it. A large pool needs steps."""
         yield from ()

@@ -49,10 +49,12 @@ class MembershipState:
         delegate: SwimHooks,
         emit: Callable[[Output], None],
         later: Callable[[float, Callable[[float], object]], None],
+        check_move: Callable[[SwimMember, SwimMember, float], bool],
     ) -> None:
         """
         @param emit: receives the outputs.
         @param later: calls a function at a given time.
+        @param check_move: see L{MoveChecks.start<txconsul.swim.moves.MoveChecks.start>}.
         """
         self.name = name
         self.members = members
@@ -65,6 +67,7 @@ class MembershipState:
         self._delegate = delegate
         self._emit = emit
         self._later = later
+        self._check_move = check_move
         self._suspicions: dict[str, Suspicion] = {}
         #: When L{expire} is due next for a name. One time is enough, because L{expire} can postpone it.
         self._watched: dict[str, float] = {}
@@ -107,8 +110,12 @@ class MembershipState:
 
     # ---- messages from others ----
 
-    def alive(self, message: Alive, now: float) -> None:
-        """Handle an alive message."""
+    def alive(self, message: Alive, now: float, has_moved: bool = False) -> None:
+        """
+        Handle an alive message.
+
+        @param has_moved: the member is known to be at the message's address now.
+        """
         is_self, known = message.node == self.name, self.members.get(message.node)
         moved = known is not None and (message.addr != known.addr or message.port != known.port)
         if known is not None and not is_self and not moved and message.incarnation <= known.incarnation:
@@ -137,8 +144,9 @@ class MembershipState:
         if refusal:
             self._emit(LogLine(f"Refused member node={message.node}: {refusal}", False))
             return
-        if known is not None and moved and not self._may_move(known, now):
-            self._emit(NameConflict(known, other))
+        if known is not None and moved and not has_moved and not self._may_move(known, now):
+            if not self._check_move(known, other, now):
+                self._emit(NameConflict(known, other))
             return
         if is_self and known is not None:
             if message.incarnation < known.incarnation:

@@ -34,6 +34,7 @@ from txconsul.swim.messages import (
     User,
     write_message,
 )
+from txconsul.swim.moves import MoveChecks
 from txconsul.swim.outputs import Exchanged, LogLine, Output, SendPacket, Sent, StreamRequest, UserMessage, UserState
 from txconsul.swim.packet import COMPOUND_OVERHEAD_BYTES, PARTS_MAX, compound
 from txconsul.swim.probing import Prober, tick_after
@@ -94,8 +95,9 @@ class SwimNode:
         self._room = timing.packet_bytes - overhead_bytes - _CHECKSUM_BYTES - _COMPOUND_BYTES
         self._outputs: list[Output] = []
         self.alarms = Alarms()
-        self.membership = MembershipState(name, timing, self.members, delegate, self.emit, self.alarms.set)
         self._prober = Prober(self)
+        moves = MoveChecks(self, self._prober)
+        self.membership = MembershipState(name, timing, self.members, delegate, self.emit, self.alarms.set, moves.start)
         self.unanswered = self._prober.unanswered
         self._requests = 0
         self._exchanges: dict[int, tuple[Address, bool]] = {}

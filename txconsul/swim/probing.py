@@ -90,6 +90,7 @@ class Prober:
         self._phase = 0.0
         self._relays: dict[int, Relay] = {}
         self._stream_pings: dict[int, Probe] = {}
+        self._address_pings: dict[int, tuple[Address, set[Address]]] = {}
 
     def start(self, now: float) -> None:
         """Start at C{now}, which is the first tick of a regular clock."""
@@ -177,6 +178,13 @@ class Prober:
             )
             self._stream_pings[number] = probe
 
+    def ping_address(self, address: Address, name: str, until: float, responded: set[Address]) -> None:
+        """Send a ping that is no probe. If it gets a response in time, the address is added to C{responded}."""
+        number = self._next_sequence()
+        self._address_pings[number] = address, responded
+        self._node.send(address, write_message(self._ping(number, name)), name)
+        self._node.alarms.set(until, lambda _: self._address_pings.pop(number))
+
     def on_stream_response(self, number: int, response: StreamMessage | None) -> None:
         """A request over a stream has ended, with a response or without. It may be a ping."""
         probe = self._stream_pings.pop(number, None)
@@ -202,6 +210,9 @@ class Prober:
         relay = self._relays.pop(ack.seq_no, None)
         if relay is not None:
             node.send(relay.requester, write_message(Ack(seq_no=relay.number)), relay.name)
+        elif ack.seq_no in self._address_pings:
+            address, responded = self._address_pings[ack.seq_no]
+            responded.add(address)
 
     def on_nack(self, nack: Nack) -> None:
         """A helper got no response, either."""

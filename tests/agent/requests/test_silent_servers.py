@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tests.agent.cluster.secured import LoggingTestCase
+from tests.transports.mesh_gateway.datacenters import FederationTestCase
 from txconsul.net.memory import Conditions
 from txconsul.rpc.frames import FEATURE
 
@@ -175,6 +176,68 @@ class OtherDatacenterTests(SilenceTestCase):
         self.assertServed(3.1, self.here, "GET", READ)
         self.assertServed(0.1, self.here, "PUT", READ)
         self.assertEqual(self.lines("does not respond"), [])
+
+
+class GossipTests(SilenceTestCase):
+    """The WAN pool finds servers again."""
+
+    def members(self, agent):
+        return {one["Name"]: (one["Addr"], one["Status"]) for one in agent.ask("GET", "/v1/agent/members?wan=1").json()}
+
+    def test_newAddress(self):
+        """A server is reached at its new address within seconds, and no name conflict is reported."""
+        self.federate(1)
+        self.there[0].kill(silent=True)
+        self.there[0].start("10.1.7.7")
+        self.cluster.advance(5)
+        self.assertServed(10, self.here, "GET", READ)
+        self.cluster.advance(70)
+        self.assertEqual(self.members(self.here)["dc2-server1.dc2"], ("10.1.7.7", 1))
+        self.assertEqual(self.lines("two agents are called"), [])
+
+    def test_clone(self):
+        """A copy of a running server does not take its name."""
+        self.federate(1)
+        clone = self.cluster.add(datacenter="dc2")
+        clone.node_id = self.there[0].node_id
+        clone.configuration.update(node_name="dc2-server1", retry_join=[])
+        clone.start()
+        self.cluster.advance(20)
+        self.assertEqual(self.members(self.here)["dc2-server1.dc2"], (self.there[0].address, 1))
+        self.assertTrue(self.lines("two agents are called dc2-server1.dc2"))
+
+    def test_longCut(self):
+        """Servers that have marked each other as failed are alive again soon after the cut."""
+        self.federate(1)
+        self.cut()
+        self.cluster.advance(200)
+        self.assertEqual(self.members(self.here)["dc2-server1.dc2"][1], 4)
+        self.assertTrue(self.here.agent.routing.router.is_unreachable("dc2"))  # without any call
+        self.cluster.mend()
+        self.cluster.advance(6)
+        for agent in self.cluster.servers:
+            self.assertEqual({status for _, status in self.members(agent).values()}, {1})
+
+
+class GatewayTests(FederationTestCase):
+    """With TLS and ACLs, through mesh gateways."""
+
+    def test_frozenServer(self):
+        """A server is noticed on an open connection and in the handshake, and is used again when it responds."""
+        self.prepare(servers=1)
+        self.federate()
+        cluster = self.cluster
+        here, calls = cluster["server1"], cluster["server1"].agent.routing.calls
+        for is_connected in (True, False):
+            self.ask(here, "PUT", "kv/key?dc=dc2")
+            if not is_connected:
+                calls.give_up(calls.peers[0])
+            cluster["dc2-server1"].pause(6)
+            started = cluster.clock.now
+            self.assertEqual(self.request(here, "GET", "kv/key?dc=dc2").body, UNREACHABLE)
+            self.assertLess(cluster.clock.now - started, 3.2)
+            cluster.advance(4.5)
+        self.ask(here, "GET", "kv/key?dc=dc2")
 
 
 class YamuxTests(SilenceTestCase):

@@ -54,6 +54,9 @@ from txconsul.swim.timing import LAN, WAN, GossipTiming
 SERF_PROTOCOL = 4
 #: For this long, a failed member stays in the list and reconnecting is tried, unless C{reconnect_timeout} is set.
 RECONNECT_SECONDS = 72 * 3600.0
+#: Seconds between two attempts to contact a failed member. Serf's 30 s are too long for datacenters to find each other
+#: within a minute after a cut, and a WAN pool has few members.
+WAN_RECONNECT_INTERVAL = 5.0
 #: Seconds that a leaving agent still gossips: its message then reaches 99.99 % of 100,000 members.
 LEAVE_PROPAGATE_SECONDS = 3.0
 #: Seconds after which a dead member's name may be used with another address.
@@ -145,7 +148,10 @@ class Pools(ReportingMultiService):
                 "remote",
                 configuration.serf_wan_bind,
                 configuration.serf_wan_advertise,
-                _settings(configuration.gossip_wan, WAN, configuration.reconnect_timeout_wan),
+                msgspec.structs.replace(
+                    _settings(configuration.gossip_wan, WAN, configuration.reconnect_timeout_wan),
+                    reconnect_interval=WAN_RECONNECT_INTERVAL,
+                ),
                 tags=server_tags(configuration, node_id, wan=True),
                 refuse=self.wan_rules.refuse,
                 allowed=configuration.serf_wan_allowed_cidrs,

@@ -1,0 +1,72 @@
+"""
+Accept the new address of a member within seconds.
+
+memberlist accepts it only after the member has been dead for some time, which takes minutes in a WAN pool. The
+incarnation cannot show which address is newer, since it starts again with the process. So if the delegate recognizes
+the same node, both addresses get pings: the member has moved if only the other one responds.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from txconsul.swim.members import Address, SwimMember
+from txconsul.swim.messages import MemberState
+from txconsul.swim.outputs import NameConflict
+
+if TYPE_CHECKING:
+    from txconsul.swim.node import SwimNode
+    from txconsul.swim.probing import Prober
+
+#: The most checks at a time. More claims are handled as memberlist does.
+CHECKS_MAX = 64
+#: Pings to each address, since packets may be lost.
+PINGS = 3
+
+
+class _Check(msgspec.Struct):
+    """
+    @ivar other: the newest claim for the other address.
+    @ivar responded: the addresses that have responded.
+    """
+
+    known: SwimMember
+    other: SwimMember
+    responded: set[Address]
+
+
+class MoveChecks:
+    """The checks of one node."""
+
+    def __init__(self, node: SwimNode, prober: Prober) -> None:
+        self._node = node
+        self._prober = prober
+        self._checks: dict[tuple[str, Address], _Check] = {}
+
+    def start(self, known: SwimMember, other: SwimMember, now: float) -> bool:
+        """A name is claimed for another address. Return whether that is checked; otherwise it is a conflict."""
+        node, key = self._node, (other.name, other.address)
+        check = self._checks.get(key)
+        if check is not None:
+            check.other = max(check.other, other, key=lambda member: member.incarnation)
+            return True
+        if len(self._checks) >= CHECKS_MAX or not node.delegate.is_same_node(known, other):
+            return False
+        check = self._checks[key] = _Check(known, other, set())
+        until = now + node.timing.probe_timeout
+        for address in (known.address, other.address) * PINGS:
+            self._prober.ping_address(address, other.name, until, check.responded)
+        node.alarms.set(until, lambda later: self._end(self._checks.pop(key), later))
+        return True
+
+    def _end(self, check: _Check, now: float) -> None:
+        node, other = self._node, check.other
+        known = node.members.get(other.name)
+        if other.address not in check.responded or known is None or known.address != check.known.address:
+            return  # the claim is outdated
+        if known.address in check.responded or known.name == node.name:
+            node.emit(NameConflict(known, other))
+        elif known.state is not MemberState.LEFT:
+            node.membership.alive(other.alive(), now, has_moved=True)
