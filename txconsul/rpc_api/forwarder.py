@@ -223,7 +223,7 @@ class Forwarder:
         timeout = self._timeout(request)
         response = self._calls.call(peer, name, body, timeout, framed and len(body) <= BODY_BYTES_MAX)
         decode, arguments = _raw_reply if type(context) is Relayed else self._decode_reply, (row, request, read)
-        response.addCallbacks(decode, self._on_call_failed, arguments, None, (server, decode, arguments))
+        response.addCallbacks(decode, self._on_call_failed, arguments, errbackArgs=(server, decode, arguments))
         if not framed and method == transfer_leader.name:
             response.addErrback(self._transfer_by_grpc, server, request, context)
         return response
@@ -243,7 +243,7 @@ class Forwarder:
         if not is_remote and is_read(METHODS[arguments[0].name], arguments[1]):
             _discard(rest)
             return self._on_failure(Failure(errors.CallLost("the server does not respond: EOF")), server)
-        rest.addCallbacks(decode, self._on_call_failed, arguments, None, (server, decode, arguments))
+        rest.addCallbacks(decode, self._on_call_failed, arguments, errbackArgs=(server, decode, arguments))
         return failure if is_remote else rest
 
     def _send_apart(
@@ -292,7 +292,7 @@ class Forwarder:
         @return: as L{send}, but errors do not name the server.
         """
         row = CALLED[method]
-        response = self._call_once(server, row, request, token).addErrback(_keep_waiting)
+        response: Deferred[bytes] = self._call_once(server, row, request, token).addErrback(_keep_waiting)
         return response.addCallback(self._decode_reply, row, request)
 
     def _call_once(self, server: RoutableServer, row: RPCMethod, request: Record, token: str) -> Deferred[bytes]:
@@ -361,7 +361,7 @@ class Forwarder:
         return failure  # raising it again would make a reference cycle
 
 
-def _keep_waiting(failure: Failure) -> Deferred[bytes] | Failure:
+def _keep_waiting(failure: Failure) -> Any:
     """Wait for the response of a stalled call."""
     return failure.value.response.addErrback(_keep_waiting) if isinstance(failure.value, CallStalled) else failure
 
