@@ -242,7 +242,7 @@ class Cache:
         self._deliver(entry, served, now)
         self._set_size(entry, size)
         if self._keeps(entry) and (kind.refreshes or entry.waiters):
-            self._schedule_fetch(entry, now + backoff(entry.failures, self._rng), now)
+            self._schedule_fetch(entry, now + min(backoff(entry.failures, self._rng), kind.pause_seconds_max), now)
 
     def on_growth(self, entry: CacheEntry, value: object, size: int) -> None:
         """Add to the size of an entry, because an encoded form of its value was cached with it."""
@@ -274,7 +274,7 @@ class Cache:
             self._deliver(entry, accept_stale, now, hit=True)
         self._deliver_error(entry, error)
         if self._keeps(entry) and kind.refreshes:
-            self._schedule_fetch(entry, now + backoff(entry.failures, self._rng), now)
+            self._schedule_fetch(entry, now + min(backoff(entry.failures, self._rng), kind.pause_seconds_max), now)
 
     # ---- time ----
 

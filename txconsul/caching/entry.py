@@ -34,6 +34,7 @@ class CachedType(Struct, frozen=True):
     @ivar blocks: whether the source supports blocking queries.
     @ivar by_token: whether responses depend on the token.
     @ivar retention_seconds: the retention after the last use.
+    @ivar pause_seconds_max: the longest pause after failures, if a change must arrive within a known time.
     """
 
     name: str
@@ -41,6 +42,7 @@ class CachedType(Struct, frozen=True):
     blocks: bool = True
     by_token: bool = True
     retention_seconds: float = RETENTION_SECONDS
+    pause_seconds_max: float = math.inf
 
 
 class CacheOptions(Struct, frozen=True):

@@ -30,8 +30,8 @@ from txconsul.state.store import Store
 
 #: The key in the system metadata. A datacenter that was always the primary does not have it.
 PRIMARY_KEY = "txconsul-primary-datacenter"
-#: Seconds between two checks while the voters differ.
-CHECK_SECONDS = 1.0
+#: Seconds between two checks while the voters differ, and while they agree.
+CHECK_SECONDS, IDLE_CHECK_SECONDS = 1.0, 5.0
 
 #: Returns the servers of a gossip pool.
 Servers = Callable[[], Iterable[ServerParts]]
@@ -71,14 +71,24 @@ class PrimaryAgreement:
         return any(root.active and is_of_secondary(root) for root in self._store.tables.ca_roots.rows.values())
 
     def disagreement(self) -> str:
-        """Which voters keep the role of this datacenter from changing; empty if none does."""
-        own = self.datacenter
-        if self.primary != own:
+        """Which voters do not give this datacenter the role that this server gives it; empty if all do."""
+        own, is_changing = self.datacenter, self.is_changing()
+        if self.primary != own and is_changing:
             names = self._voters(lambda server: server is None or server.primary_datacenter == own)
             return names and f"datacenter {own} is still the primary, since these voters may treat it as that: {names}"
+        if self.primary == own and not is_changing:
+            names = self._voters(lambda server: server is not None and server.primary_datacenter not in ("", own))
+            return names and f"these voters of datacenter {own} have another primary_datacenter: {names}"
+        if is_changing or self._voters(lambda server: server is not None and server.primary_datacenter == own):
+            return self.missing_voters()
+        return ""
+
+    def missing_voters(self) -> str:
+        """Which voters do not name this datacenter explicitly, as a sentence; empty if all do."""
+        own = self.datacenter
         names = self._voters(lambda server: not (server and server.names_primary and server.primary_datacenter == own))
         return names and (
-            f"datacenter {own} was a secondary and is not the primary datacenter yet,"
+            f"datacenter {own} is not the primary datacenter yet,"
             f' since these voters do not announce primary_datacenter = "{own}": {names}'
         )
 
@@ -104,15 +114,10 @@ class PrimaryAgreement:
         @raise InvalidRequest: it could be lost, or would be forwarded in a circle.
         """
         own, primary = self.datacenter, self.primary
-        if is_leader and self.is_changing():
+        if is_leader and (primary == own or self.is_changing()):
             problem = self.disagreement()
-        elif primary != own:
-            problem = self._forwarding_problem()
-        elif is_leader:
-            names = self._voters(lambda server: server is not None and server.primary_datacenter not in ("", own))
-            problem = names and f"these voters of datacenter {own} have another primary_datacenter: {names}"
         else:
-            return
+            problem = "" if primary == own else self._forwarding_problem()
         if problem:
             raise InvalidRequest(f"Global ACL objects and config entries cannot be changed now: {problem}")
 
@@ -130,7 +135,7 @@ class PrimaryAgreement:
 
 
 class Takeover(Service):
-    """While leading: store the primary datacenter, once the voters agree on it."""
+    """While leading: store the primary datacenter once the voters agree on it, and report those that do not."""
 
     name = "takeover"
     _log = Logger("txconsul.leader")
@@ -154,7 +159,7 @@ class Takeover(Service):
 
     @property
     def jobs(self) -> list[Job]:
-        """Its job, while something keeps it waiting."""
+        """Its job, while there is a problem."""
         return [self._job] if self._problem else []
 
     def after(self, duty: Service) -> Service:
@@ -176,14 +181,15 @@ class Takeover(Service):
 
     def _check(self) -> None:
         agreement = self._agreement
+        problem = agreement.disagreement()
         if agreement.is_changing():
-            if problem := agreement.disagreement():
-                self._wait(problem)
-                return
-        elif agreement.primary in (agreement.datacenter, agreement.stored()):
-            self._start_duties()
-            return
-        Deferred.fromCoroutine(self._store_primary()).addErrback(self._on_failure)
+            must_store = not problem
+        else:
+            must_store = agreement.primary not in (agreement.datacenter, agreement.stored())
+        if must_store:
+            Deferred.fromCoroutine(self._store_primary()).addCallbacks(self._on_stored, self._on_failure)
+        else:
+            self._report(problem)
 
     async def _store_primary(self) -> None:
         agreement = self._agreement
@@ -195,23 +201,27 @@ class Takeover(Service):
         await self._consensus.propose(encode_command(Command.SYSTEM_METADATA, request), request)
         if takes_over:
             self._log.info("This datacenter has taken over as the primary: datacenter={name}", name=agreement.primary)
-        self._start_duties()
 
-    def _start_duties(self) -> None:
-        self._problem = ""
+    def _on_stored(self, _: None) -> None:
         for duty in self._duties:
             duty.start_if_agreed()
+        self._report(self._agreement.disagreement())
 
     def _on_failure(self, reason: Failure) -> None:
-        if self.running:
-            self._wait(f"cannot store the name of the primary datacenter: {reason.getErrorMessage()}")
+        self._report(f"cannot store the name of the primary datacenter: {reason.getErrorMessage()}")
 
-    def _wait(self, problem: str) -> None:
-        if problem != self._problem:
-            self._log.warn("The change of primary_datacenter is not complete: {problem}", problem=problem)
+    def _report(self, problem: str) -> None:
+        """Report the result of a check, and plan the next one."""
+        if not self.running:
+            return
+        if not problem:
+            self._job.idle()
+        else:
+            self._job.failed(problem, lasting=True)
+            if problem != self._problem:
+                self._log.warn("The change of primary_datacenter is not complete: {problem}", problem=problem)
         self._problem = problem
-        self._job.failed(problem, lasting=True)
-        self._alarm.set(self._clock.seconds() + CHECK_SECONDS)
+        self._alarm.set(self._clock.seconds() + (CHECK_SECONDS if problem else IDLE_CHECK_SECONDS))
 
 
 class _WaitingDuty(Service):

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import time
+
+from tests.agent.certificates.issued import BEHIND
 from tests.agent.cluster.job_statuses import statuses
 from tests.agent.cluster.mesh_trust import MeshTrust
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from tests.providers.vault.mock_vault import ROOT_TOKEN, MockVault
+from tests.transports.mesh_gateway.datacenters import SECRET, FederationTestCase
 from txconsul.leader.mesh import ca
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
@@ -261,3 +265,83 @@ class VaultTests(PromotionTestCase):
         self.done(other, "PUT", "connect/ca/configuration", {"Provider": "consul", "Config": {"PrivateKeyBits": 384}})
         self.assert_old_root(5)
         self.assertEqual(self.root_ids(), {self.old})
+
+
+class PrimaryDutiesTests(PromotionTestCase):
+    def test_withoutTokens(self):
+        """Without token replication, the initial management token works afterwards, and a bootstrap does not."""
+        self.begin(acl=acl())
+        server = self.cluster["dc2-server1"]
+        self.lose()
+        self.restart(server)
+        self.assertIn("no longer allowed (reset index", ask(server, "PUT", "acl/bootstrap", secret="").text)
+        self.assertFalse(self.done(server, "PUT", "acl/token", {})["Local"])
+        self.assertFalse(self.done(server, "GET", "acl/replication")["Enabled"])
+
+    def test_peer(self):
+        """The new root waits for a peer, which then accepts the server's new certificate."""
+        self.begin()
+        server, peer = self.cluster["dc2-server1"], self.cluster.add(datacenter="dc1")
+        peer.configuration = {"server": True, "bootstrap_expect": 1, "datacenter": "other"}
+        peer.start()
+        self.leader("other")
+        token = self.done(server, "POST", "peering/token", {"PeerName": "other"})
+        self.done(peer, "POST", "peering/establish", {"PeerName": "dc2", **token})
+        self.cluster.advance(2)
+        self.lose()
+        self.cluster.part([server.name], [peer.name])
+        self.restart(server)
+        self.assert_old_root()
+        self.assertEqual(self.job_error("new_root"), "1 of the cluster peers are not connected")
+        self.cluster.mend()
+        self.cluster.until(lambda: len(self.done(peer, "GET", "peering/dc2")["PeerCAPems"]) == 2)
+        self.assert_old_root(5)
+        self.assert_new_root()
+        self.restart(server)
+        self.cluster.until(lambda: self.done(server, "GET", "peering/other")["StreamStatus"]["LastReceive"], 60)
+
+
+class GatewayTests(FederationTestCase):
+    def test_federationAndAutoEncrypt(self):
+        """The remaining datacenters find each other through their gateways, and client agents get certificates."""
+        self.prepare(1, datacenters=("dc1", "dc2", "dc3"))
+        cluster = self.cluster
+        old, new, other = cluster.servers
+        new.configuration["auto_encrypt"] = {"allow_tls": True}
+        clients = [cluster.add(server=False, datacenter="dc2") for _ in range(2)]
+        for agent in cluster.agents.values():  # OpenSSL verifies with the real time
+            agent.wall_offset = time.time() - BEHIND - BEGAN_UTC - cluster.clock.now
+        for client in clients:
+            del cluster.agents[client.name]  # they start later
+        self.federate()
+        cluster.advance(10)
+        cluster.agents |= {client.name: client for client in clients}
+        for client in clients:
+            tls = {"ca_file": new.configuration["tls"]["internal_rpc"]["ca_file"], "verify_outgoing": True}
+            client.configuration |= {"auto_encrypt": {"tls": True}, "tls": {"internal_rpc": tls}}
+        clients[0].start()
+        cluster.advance(3)
+        trust = MeshTrust(cluster, SECRET)
+        trust.check()
+        before = trust.active_roots()
+        old.kill()
+        trust.forget([old])
+        self.add_gateway("dc3", 2)  # the primary does not learn of it
+        del new.configuration["primary_gateways"]
+        other.configuration["primary_gateways"] = ["dc2-gateway1"]
+        for server in (new, other):
+            cluster.result(server.stop())
+            server.configuration["primary_datacenter"] = "dc2"
+            server.start()
+            trust.watch(8, step=4)
+        trust.watch(40, step=5)
+        self.assertTrue(trust.active_roots().isdisjoint(before))
+        self.assertEqual(len(self.ask(new, "GET", "internal/federation-states/mesh-gateways").json()["dc3"]), 2)
+        self.assertTrue(self.can_write("dc2", "dc3") and self.can_write("dc3", "dc2"))
+        cluster.result(new.stop())  # the first client agent has to show its renewed certificate
+        new.start()
+        clients[1].start()
+        cluster.advance(10)
+        for client in clients:
+            self.ask(client, "PUT", "config", ENTRY)
+        trust.check(fresh=True)

@@ -75,7 +75,7 @@ class StateReadOnly(BadRequest):
     DCSpecificRequest,
     lambda request: (table("connect-ca-roots"), table("connect-ca-config")),
     checks_token=False,
-    cached_as=CachedType("connect-ca-root", by_token=False),
+    cached_as=CachedType("connect-ca-root", by_token=False, pause_seconds_max=5.0),  # a new primary relies on it
     reply=IndexedCARoots,
 )
 def roots(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, IndexedCARoots]:

@@ -13,7 +13,7 @@ from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
 from txconsul.records.mesh.federation import FederationState, FederationStateRequest
 from txconsul.records.query import ITSELF, Context
-from txconsul.state.db.watches import instances_of_kind
+from txconsul.state.db.watches import instances_of_kind, table
 
 _KIND = "mesh-gateway"
 
@@ -28,6 +28,8 @@ class Federation(StateWatcher):
         self._server = server
         self._datacenter = datacenter
         self._sent: FederationState | None = None
+        #: This datacenter's state in its own store, at the last check.
+        self._replicated: FederationState | None = None
         self._job = Job("federation_state", server.clock.seconds)
 
     @property
@@ -45,9 +47,16 @@ class Federation(StateWatcher):
     def _check(self) -> None:
         gateways = tuple(self._store.catalog.instances_of_kind(_KIND))
         state = FederationState(datacenter=self._datacenter, mesh_gateways=gateways or None)
+        row = self._store.tables.federation_states.rows.get(self._datacenter.lower())
+        replicated = (
+            None if row is None else FederationState(datacenter=self._datacenter, mesh_gateways=row.mesh_gateways)
+        )
+        if replicated != self._replicated and replicated != state:
+            self._sent = None  # the primary has an older state: it was restored, or another datacenter has taken over
+        self._replicated = replicated
         if state == self._sent:
             self._job.idle()
-            self._watch_keys(instances_of_kind(_KIND))
+            self._watch_keys(instances_of_kind(_KIND), table("federation-states"))
             return
         request = FederationStateRequest(datacenter=self._datacenter, op="upsert", state=state)
         # the primary datacenter accepts this server only with a token

@@ -55,6 +55,8 @@ class PrimaryAuthority(CertificateAuthority):
         self._distributed_at: float | None = None
         #: Since when this leader waits for the distribution, on the same clock.
         self._waiting_since = 0.0
+        #: Whether a datacenter has asked for an intermediate certificate.
+        self._is_followed = False
 
     @property
     def jobs(self) -> list[Job]:
@@ -83,7 +85,11 @@ class PrimaryAuthority(CertificateAuthority):
             self._check_within(WAITING_CHECK_SECONDS)
 
     def _has_taken_over(self) -> bool:
-        return self._agreement.stored() == self._agreement.datacenter or not self._agreement.disagreement()
+        return self._agreement.stored() == self._agreement.datacenter or not self._agreement.missing_voters()
+
+    async def sign_intermediate(self, csr: str) -> str:
+        self._is_followed = True
+        return await super().sign_intermediate(csr)
 
     # ---- the own root ----
 
@@ -113,7 +119,7 @@ class PrimaryAuthority(CertificateAuthority):
         return is_external and root_records.can_sign_under(root, await current_intermediate(provider), self._now())
 
     async def _is_distributed(self, root: CARoot) -> bool:
-        uninformed = await self._distribution.uninformed(root)
+        uninformed = await self._distribution.uninformed(root, is_followed=self._is_followed)
         if self._clock.seconds() > self._waiting_since + self._leaf_seconds():
             uninformed = [one for one in uninformed if one.is_certain]
         awaited = "; ".join(one.text for one in uninformed)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple, TypeVar
 
 from twisted.internet.defer import Deferred, gatherResults
 from twisted.internet.interfaces import IReactorTime
 
+from txconsul.connect.root_records import is_of_secondary
 from txconsul.connect.spiffe import trust_domain
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import Method, call_method
@@ -57,10 +58,15 @@ class RootDistribution:
         self._disconnected_peers = disconnected_peers
         self._clock = clock
 
-    async def uninformed(self, root: CARoot) -> list[Uninformed]:
+    async def uninformed(self, root: CARoot, *, is_followed: bool) -> list[Uninformed]:
         """
-        Those that may not trust a root. One datacenter that does not respond is taken for the lost primary and left
-        out, unless it is known as a secondary.
+        Those that may not trust a root.
+
+        Consul and earlier releases copy a root only when it becomes active, so it is enough that they follow this
+        datacenter.
+
+        @param is_followed: whether a datacenter has asked for an intermediate certificate. A former primary with
+            Consul does that, and cannot sign until the root is active.
         """
         own, datacenters = self._agreement.datacenter, self._datacenters()
         found, silent = [], []
@@ -71,16 +77,14 @@ class RootDistribution:
                 continue  # another mesh
             elif any(other.id == root.id for other in theirs.roots):
                 continue
-            elif all(server.primary_datacenter for server in datacenters[name]):
+            elif all(server.primary_datacenter for server in datacenters[name] if server.status is MemberStatus.ALIVE):
                 found.append(Uninformed(f'datacenter {name} needs primary_datacenter = "{own}"', is_certain=True))
-            elif not await self._replicates_from_here(name):  # then it copies a root when that becomes active
-                found.append(
-                    Uninformed(f"datacenter {name} runs Consul or an earlier release, and may not follow {own}")
-                )
-        maybe_lost = [name for name in silent if all(s.primary_datacenter in ("", name) for s in datacenters[name])]
-        if len(maybe_lost) == 1:
-            silent.remove(maybe_lost[0])
-        found += [Uninformed(f"datacenter {name} does not respond") for name in silent]
+            elif is_followed and not any(other.active and is_of_secondary(other) for other in theirs.roots):
+                continue
+            elif not await self._replicates_from_here(name):
+                text = f"datacenter {name} runs Consul or an earlier release, and is not known to follow {own}"
+                found.append(Uninformed(text))
+        found += [Uninformed(f"datacenter {name} does not respond") for name in _awaited(silent, datacenters)]
         if peers := self._disconnected_peers():  # their names need a permission
             found.append(Uninformed(f"{peers} of the cluster peers are not connected"))
         return found
@@ -91,17 +95,14 @@ class RootDistribution:
 
     def _datacenters(self) -> dict[str, list[ServerParts]]:
         """
-        The other datacenters with their servers, except those that have left. A restarted server does not learn of
-        failed servers by gossip, so the federation states count, too.
+        The other datacenters with their servers. A restarted server does not learn of failed servers by gossip, so the
+        federation states count, too.
         """
         members: dict[str, list[ServerParts]] = {name: [] for name in self._store.tables.federation_states.rows}
         for server in self._agreement.wan():
             members.setdefault(server.datacenter, []).append(server)
         members.pop(self._agreement.datacenter, None)
-        remaining = {
-            name: [s for s in servers if s.status is not MemberStatus.LEFT] for name, servers in members.items()
-        }
-        return {name: servers for name, servers in sorted(remaining.items()) if servers or not members[name]}
+        return dict(sorted(members.items()))
 
     async def _roots_in(self, datacenters: Iterable[str]) -> dict[str, IndexedCARoots | None]:
         """The roots of each datacenter; None if it does not respond. Those without a mesh have no roots."""
@@ -122,3 +123,13 @@ class RootDistribution:
     def _call(self, method: Method[DCSpecificRequest, T], datacenter: str) -> Deferred[T]:
         request = DCSpecificRequest(datacenter=datacenter, options=QueryOptions(allow_stale=method is ca.roots))
         return call_method(self._ask, method, request, Context()).addTimeout(RESPONSE_SECONDS, self._clock)
+
+
+def _awaited(silent: list[str], datacenters: Mapping[str, list[ServerParts]]) -> list[str]:
+    """The datacenters that do not respond, without those that have left and without the lost primary."""
+    maybe_primary = [name for name in silent if all(s.primary_datacenter in ("", name) for s in datacenters[name])]
+    return [
+        name
+        for name in silent
+        if maybe_primary != [name] and {server.status for server in datacenters[name]} != {MemberStatus.LEFT}
+    ]
