@@ -62,13 +62,12 @@ class PrimaryAgreement:
 
     def is_changing(self) -> bool:
         """Whether this server gives its datacenter another role than the state does."""
-        stored, own = self.stored(), self.datacenter
-        if self.primary != own:
-            return stored == own
-        if stored:
-            return stored != own
-        # Consul and earlier releases store no name.
-        return any(root.active and is_of_secondary(root) for root in self._store.tables.ca_roots.rows.values())
+        is_primary = self.primary == self.datacenter
+        if stored := self.stored():
+            return (stored == self.datacenter) != is_primary
+        # Without a stored name, the certificate authority shows the role.
+        roots = self._store.tables.ca_roots.rows.values()
+        return any(root.active and is_of_secondary(root) == is_primary for root in roots)
 
     def disagreement(self) -> str:
         """Which voters do not give this datacenter the role that this server gives it; empty if all do."""

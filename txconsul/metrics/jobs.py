@@ -149,6 +149,7 @@ KINDS = {
         CLUSTER,
         "Change of the primary datacenter",
         "Give all voters the same primary_datacenter, and restart them. Remove a lost one with txconsul force-leave.",
+        failures_max=3,
     ),
     "retry_join": JobKind(
         CLUSTER,

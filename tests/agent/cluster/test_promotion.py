@@ -64,11 +64,13 @@ class PromotionTestCase(LoggingTestCase):
         agent.configuration |= {"primary_datacenter": primary} if primary else {}
         agent.start()
         self.leader(agent.configuration["datacenter"])
-        self.trust.watch(seconds)
+        self.cluster.advance(seconds)
         self.trust.check(fresh=True)
 
     def lead(self, agent):
-        self.cluster.result(self.leader().agent.server.consensus.transfer_leadership(agent.node_id))
+        self.cluster.result(
+            self.leader(agent.configuration["datacenter"]).agent.server.consensus.transfer_leadership(agent.node_id)
+        )
         self.cluster.until(lambda: agent.leads)
 
     def root_ids(self, name="dc2-server1"):
@@ -79,15 +81,15 @@ class PromotionTestCase(LoggingTestCase):
         return job.last_error if job else ""
 
     def assert_old_root(self, seconds=20):
-        self.trust.watch(seconds, step=5)
+        self.cluster.advance(seconds)
         self.trust.check(fresh=True)
         self.assertEqual(self.trust.active_roots(), {self.old})
 
     def assert_new_root(self):
         """All sign under one new root in the same trust domain, and still trust the old one."""
         domains = {roots["TrustDomain"] for roots in self.trust.roots.values()}
-        for _ in range(6):
-            self.trust.watch(4)
+        for _ in range(5):
+            self.cluster.advance(5)
             self.trust.check(fresh=True)
         (new,) = self.trust.active_roots()
         self.assertNotEqual(new, self.old)
@@ -112,6 +114,10 @@ class BuiltinTests(PromotionTestCase):
         client, other = self.cluster["dc2-client1"], self.cluster["dc3-server1"]
         self.lose()
         self.restart(first)
+        if first.leads:
+            self.lead(third)
+        self.cluster.advance(6)
+        self.assertIn(": dc2-server2, dc2-server3", self.job_error("takeover"))
         self.restart(second, primary="")
         if not first.leads:
             self.lead(first)
@@ -206,6 +212,20 @@ class BuiltinTests(PromotionTestCase):
         self.trust.agents.append(old)
         self.assert_new_root()
         self.done(old, "GET", "config/service-defaults/web")
+
+    def test_oneVoterOfThePrimary(self):
+        """The primary does not follow another datacenter by the setting of one voter, whichever server leads."""
+        self.begin({"dc1": 2, "dc2": 1})
+        first, second = self.servers("dc1")
+        self.restart(self.cluster["dc2-server1"])
+        self.done(first, "PUT", "config", ENTRY)
+        self.restart(first)
+        for leader in (first, second):
+            if not leader.leads:
+                self.lead(leader)
+            self.cluster.advance(3)
+            self.done(leader, "GET", "config/service-defaults/web")
+            self.assertIn("cannot be changed now", ask(leader, "PUT", "config", ENTRY).text)
 
     def test_silentSecondary(self):
         """It may still run, so the new root waits for it, until the operator ends that. The old root stays trusted."""
