@@ -82,6 +82,9 @@ OWNERS = {
     "rpc.raft.transport": "rpc.raft.responder",
     "serf.node": "serf.swim_delegate",
     "simulation.agents": "simulation.agents_faults",
+    "simulation.datacenters.world": " ".join(
+        f"simulation.datacenters.{part}" for part in ("clients", "faults", "mesh", "replication")
+    ),
     "simulation.raft_cluster": "simulation.clients simulation.raft_faults simulation.raft_full_disks simulation.server",
     "state.schema.tables": "state.schema.gateways",
     "state.store": "state.mesh state.txn",

@@ -11,7 +11,7 @@ from random import SystemRandom
 from twisted.logger import globalLogBeginner, textFileLogObserver
 
 from txconsul.simulation.agents import AgentsWorld
-from txconsul.simulation.datacenters import DatacentersWorld
+from txconsul.simulation.datacenters.world import DatacentersWorld
 from txconsul.simulation.gossip_experiments import EXPERIMENTS
 from txconsul.simulation.nodes import NodesWorld
 from txconsul.simulation.raft_cluster import RaftWorld

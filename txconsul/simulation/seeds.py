@@ -13,8 +13,8 @@ from itertools import chain, groupby
 from twisted.logger import globalLogBeginner
 
 from txconsul.simulation.agents import AgentsWorld
-from txconsul.simulation.datacenters import SEEDS_PER_FEDERATION, DatacentersWorld
-from txconsul.simulation.datacenters_federation import Federation
+from txconsul.simulation.datacenters.federation import SimulatedFederation
+from txconsul.simulation.datacenters.world import SEEDS_PER_FEDERATION, DatacentersWorld
 from txconsul.simulation.failure_report import format_report
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.simulation.nodes import NodesWorld
@@ -61,7 +61,7 @@ def _simulate_batch(kind: str, servers: int | None, seeds: Sequence[int]) -> lis
     if kind != DatacentersWorld.kind or len(seeds) == 1 or sys.platform != "linux":
         return [_simulate(seed, servers, kind=kind) for seed in seeds]
     try:
-        federation = Federation(seeds[0] // SEEDS_PER_FEDERATION, servers)
+        federation = SimulatedFederation(seeds[0] // SEEDS_PER_FEDERATION, servers)
     except InvariantViolated as violation:
         return [(_start_report(kind, seed, violation), 0) for seed in seeds]
     gc.collect()
@@ -72,7 +72,7 @@ def _simulate_batch(kind: str, servers: int | None, seeds: Sequence[int]) -> lis
         gc.unfreeze()
 
 
-def _simulate_in_child(seed: int, servers: int | None, federation: Federation) -> Result:
+def _simulate_in_child(seed: int, servers: int | None, federation: SimulatedFederation) -> Result:
     """Run a world in a forked process, which has its own copy of the started federation."""
     context = multiprocessing.get_context("fork")
     receiver, sender = context.Pipe(duplex=False)

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 
-from txconsul.simulation.datacenters_clients import FederationClient
-from txconsul.simulation.datacenters_federation import DATACENTERS, Federation, NoResponse, datacenter_of
-from txconsul.simulation.datacenters_troubles import Trouble
+from txconsul.simulation.datacenters.clients import FederationClient
+from txconsul.simulation.datacenters.federation import DATACENTERS, NoResponse, SimulatedFederation, datacenter_of
+from txconsul.simulation.datacenters.troubles import Trouble
 from txconsul.simulation.invariants import InvariantViolated
 
 if TYPE_CHECKING:
-    from txconsul.simulation.datacenters import DatacentersWorld
+    from txconsul.simulation.datacenters.world import DatacentersWorld
 
 ROOTS = "/v1/agent/connect/ca/roots"
 
@@ -86,7 +86,7 @@ class MeshClient(FederationClient):
         return not is_silent and not troubles.had(0, Trouble.CUT, dc, self._federation.primary)
 
 
-async def check_mesh(federation: Federation, service: str) -> None:
+async def check_mesh(federation: SimulatedFederation, service: str) -> None:
     """
     @param service: a name for which no agent has a certificate yet.
     @raise NoResponse: a datacenter does not have the primary's root, or does not sign certificates that all trust.

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING
 from txconsul.simulation.agents import TOKEN
 from txconsul.simulation.agents_clients import DATACENTER
 from txconsul.simulation.agents_kv_replication import COPYING
-from txconsul.simulation.datacenters_clients import FederationClient, RequestOutcome
-from txconsul.simulation.datacenters_federation import Federation, NoResponse
+from txconsul.simulation.datacenters.clients import FederationClient, RequestOutcome
+from txconsul.simulation.datacenters.federation import NoResponse, SimulatedFederation
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.testing.memory_agent import MemoryAgent
 
 if TYPE_CHECKING:
-    from txconsul.simulation.datacenters import DatacentersWorld
+    from txconsul.simulation.datacenters.world import DatacentersWorld
 
 #: The longest wait of a write through a secondary for its replication, and a second for the write itself.
 WRITE_SECONDS = 3.0
@@ -94,7 +94,7 @@ class ReplicatedWriter(FederationClient):
             self._require("writes_are_usable_at_once", is_usable, used, f"it was written before: {written}")
 
 
-async def check_nothing_is_wiped(federation: Federation, dc: str) -> None:
+async def check_nothing_is_wiped(federation: SimulatedFederation, dc: str) -> None:
     """@raise InvariantViolated: a secondary has lost something that it had replicated at the start."""
     targets = ["/v1/config/service-defaults/first"]
     targets += ["/v1/acl/policy/name/users"] if federation.has_acls else []
@@ -108,7 +108,7 @@ async def check_nothing_is_wiped(federation: Federation, dc: str) -> None:
             raise InvariantViolated("empty_primary_wipes_nothing", f"{dc} has lost {target}: {response.text}")
 
 
-async def check_federated(federation: Federation) -> None:
+async def check_federated(federation: SimulatedFederation) -> None:
     """@raise NoResponse: a server does not reach another datacenter."""
     for dc in federation.living:
         for other in federation.living:
@@ -119,7 +119,7 @@ async def check_federated(federation: Federation) -> None:
                 await federation.ask(agent, "GET", f"/v1/catalog/service/near?dc={other}")
 
 
-async def check_replicated(federation: Federation) -> None:
+async def check_replicated(federation: SimulatedFederation) -> None:
     """@raise NoResponse: a secondary's replicated data differs from the primary's."""
     primary = federation.primary
     secondaries = [dc for dc in federation.living if dc != primary]
@@ -135,7 +135,7 @@ async def check_replicated(federation: Federation) -> None:
         _compare("the copied keys", {row.replace('"copied/', '"shared/') for row in copies}, source)
 
 
-async def _rows(federation: Federation, dc: str, target: str) -> set[str]:
+async def _rows(federation: SimulatedFederation, dc: str, target: str) -> set[str]:
     rows = (await federation.ask(federation.servers[dc][0], "GET", target)).json()
     return {json.dumps({name: row[name] for name in sorted(row) if name not in _LOCAL_FIELDS}) for row in rows}
 
@@ -145,7 +145,9 @@ def _compare(what: str, actual: set[str], expected: set[str]) -> None:
         raise NoResponse(f"{what}: {sorted(expected - actual)} is missing, {sorted(actual - expected)} is extra")
 
 
-async def check_applied_once(federation: Federation, sessions: Mapping[str, Iterable[str]], restored: str) -> None:
+async def check_applied_once(
+    federation: SimulatedFederation, sessions: Mapping[str, Iterable[str]], restored: str
+) -> None:
     """
     @param sessions: for each datacenter, the names of the sessions whose creation was confirmed.
     @param restored: a datacenter that has lost its sessions by a restore.

@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING
 from uuid import UUID
 
 from txconsul.net.memory import Conditions
-from txconsul.simulation.datacenters_federation import DATACENTERS, NoResponse, datacenter_of, others
-from txconsul.simulation.datacenters_replication import check_nothing_is_wiped
-from txconsul.simulation.datacenters_troubles import Trouble
+from txconsul.simulation.datacenters.federation import DATACENTERS, NoResponse, datacenter_of, others
+from txconsul.simulation.datacenters.replication import check_nothing_is_wiped
+from txconsul.simulation.datacenters.troubles import Trouble
 from txconsul.simulation.fault_injection import FaultInjection
 from txconsul.testing.memory_agent import MemoryAgent
 
 if TYPE_CHECKING:
-    from txconsul.simulation.datacenters import DatacentersWorld
+    from txconsul.simulation.datacenters.world import DatacentersWorld
 
 #: The links between datacenters without a fault: round trips of 25 ms on average.
 GOOD_LINK = Conditions(delay=0.01)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import Enum, auto
 from math import inf
 
-from txconsul.simulation.datacenters_federation import DATACENTERS, Federation, datacenter_of, missing_members
+from txconsul.simulation.datacenters.federation import DATACENTERS, SimulatedFederation, datacenter_of, missing_members
 from txconsul.testing.memory_agent import MemoryAgent
 
 #: A request counts as undisturbed if it starts this long after the end of a trouble.
@@ -47,7 +47,7 @@ class Troubles:
     @ivar changes: how many faults have started or ended.
     """
 
-    def __init__(self, federation: Federation) -> None:
+    def __init__(self, federation: SimulatedFederation) -> None:
         self.changes = 0
         self._federation = federation
         self._clock = federation.clock

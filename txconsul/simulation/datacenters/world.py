@@ -12,17 +12,17 @@ from random import Random
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.simulation.datacenters_clients import FailoverClient, LocalClient, RemoteClient
-from txconsul.simulation.datacenters_faults import DatacentersFaults
-from txconsul.simulation.datacenters_federation import Federation
-from txconsul.simulation.datacenters_mesh import MeshClient, check_mesh
-from txconsul.simulation.datacenters_replication import (
+from txconsul.simulation.datacenters.clients import FailoverClient, LocalClient, RemoteClient
+from txconsul.simulation.datacenters.faults import DatacentersFaults
+from txconsul.simulation.datacenters.federation import SimulatedFederation
+from txconsul.simulation.datacenters.mesh import MeshClient, check_mesh
+from txconsul.simulation.datacenters.replication import (
     ReplicatedWriter,
     check_applied_once,
     check_federated,
     check_replicated,
 )
-from txconsul.simulation.datacenters_troubles import Troubles
+from txconsul.simulation.datacenters.troubles import Troubles
 from txconsul.simulation.failure_report import Transcript, as_violation, logged_failures
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.testing.memory_agent import MemoryAgent
@@ -50,14 +50,14 @@ class DatacentersWorld:
 
     kind = "datacenters"
 
-    def __init__(self, seed: int, servers: int | None = None, federation: Federation | None = None) -> None:
+    def __init__(self, seed: int, servers: int | None = None, federation: SimulatedFederation | None = None) -> None:
         """
         @param servers: in each datacenter, or None to let the seed choose.
         @param federation: that of this seed, if it is already started.
         """
         self._rng = Random(f"datacenters {seed}")
         self.seed = seed
-        self.federation = federation or Federation(seed // SEEDS_PER_FEDERATION, servers)
+        self.federation = federation or SimulatedFederation(seed // SEEDS_PER_FEDERATION, servers)
         self.size = len(self.federation.cluster.servers)
         self.clock = self.federation.clock
         self.transcript = Transcript()

@@ -42,7 +42,7 @@ class NoResponse(Exception):
     """The agent did not respond, or not with success."""
 
 
-class Federation:
+class SimulatedFederation:
     """
     @ivar cluster: the agents.
     @ivar ready: the datacenters that have started and have their data.

@@ -12,19 +12,19 @@ from twisted.internet.protocol import DatagramProtocol
 
 from txconsul.dns import message
 from txconsul.simulation.agents_clients import WorkloadClient
-from txconsul.simulation.datacenters_federation import (
+from txconsul.simulation.datacenters.federation import (
     TIMEOUT_SECONDS,
     USER_TOKEN,
     NoResponse,
     address_in,
     others,
 )
-from txconsul.simulation.datacenters_troubles import Trouble
+from txconsul.simulation.datacenters.troubles import Trouble
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.testing.memory_agent import Body, MemoryAgent
 
 if TYPE_CHECKING:
-    from txconsul.simulation.datacenters import DatacentersWorld
+    from txconsul.simulation.datacenters.world import DatacentersWorld
 
 #: The limit for a request that nothing disturbs, and for a call to a datacenter whose servers are all suspected.
 PROMPT_SECONDS = 1.0
