@@ -212,6 +212,7 @@ class Federation:
 
     def _start_servers(self, datacenter: str, number: int) -> None:
         keys = {"bootstrap_expect": number, "retry_join_wan": [] if datacenter == "dc1" else _server_addresses("dc1")}
+        keys["autopilot"] = {"min_quorum": number}  # a server stays a voter while it restarts
         self.servers[datacenter] = [
             self._start_agent(datacenter, f"server{host}", host, server=True, **keys) for host in range(1, number + 1)
         ]
