@@ -377,7 +377,8 @@ class RaftCore(Elections, Follower):
     def _no_leader_error(self) -> NoLeader:
         if self._leadership is None:
             return NoLeader()
-        return NoLeader("restore in progress" if self._leadership.restoring else "leadership transfer in progress")
+        reason = "restore" if self._leadership.restoring else "leadership transfer"
+        return NoLeader(f"{NoLeader.text}: {reason} in progress")  # other agents repeat a call after this text
 
     def _require_leadership(self) -> Leadership:
         leadership = self._leadership
