@@ -319,6 +319,7 @@ SAMPLES = [
     Sample("DELETE", f"operator/raft/peer?id={_UNKNOWN}", status=500),
     Sample("POST", f"operator/raft/transfer-leader?id={_UNKNOWN}", status=500, scope=Scope.DATACENTER),
     Sample("DELETE", "operator/raft/peer?address=10.0.0.9:8300", status=500),
+    Sample("PUT", "txconsul/datacenter/confirm-primary?dry-run&source=none", status=500),
     Sample("PUT", "snapshot", "not an archive", 500),
     *[Sample(method, "operator/keyring", {"Key": _KEY}, scope=Scope.DATACENTER) for method in ("POST", "PUT")],
     Sample("DELETE", "operator/keyring", {"Key": base64.b64encode(bytes(32)).decode()}, scope=Scope.DATACENTER),

@@ -170,7 +170,7 @@ class FlagTests(SynchronousTestCase):
                 self.responses[target] = self.ask(request.method, target, body)
             found = self.responses[target]
             return APIResponse(found.status, found.headers, BytesIO(found.body))
-        has_fields = re.match("/v1/(acl|peering|session|event|operator/raft)/", request.target)
+        has_fields = re.match("/v1/(acl|peering|session|event|operator/raft|txconsul/datacenter)/", request.target)
         return answer(json.dumps(WRITTEN if has_fields else True))
 
     def outcome(self, name, arguments):

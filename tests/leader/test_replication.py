@@ -124,7 +124,7 @@ class ReplicatorTests(SynchronousTestCase):
         self.write(HTTP | {"Meta": {"a": "b"}})
         self.here.clock.pump([1.0] * 600)
         self.assertEqual(duty.index, 0)
-        self.assertLess(self.asked, 20)
+        self.assertLess(self.asked, 10 + 600 / RETRY.longest)
         self.assertIn(("service-defaults", "web"), self.entries(self.here))
         self.lost = False
         self.here.clock.pump([1.0] * round(RETRY.longest + 4))
@@ -143,6 +143,31 @@ class ReplicatorTests(SynchronousTestCase):
             self.wait()
             self.assertEqual([*self.entries(self.here)], [("service-defaults", "web")])
             self.assertIn("may not read", duty.omission)
+
+    def test_neverCopied(self) -> None:
+        """A hidden entry is reported although it was never copied. A corrected policy is noticed without a change."""
+        self.here.context.acl.replication_token = lambda: "limited"
+        self.write(HTTP)
+        restrict(self.there, 'operator = "write"')
+        duty = self.follow(ReplicatedConfigEntries(self.here.context))
+        self.assertIn('intentions = "read"', duty.omission)
+        gauges = {one["Name"]: one["Value"] for one in self.here.context.metrics.document()["Gauges"]}
+        self.assertEqual(gauges["consul.leader.replication.config-entries.status"], 0)
+        restrict(self.there, 'service_prefix "" { policy = "read" }')
+        for _ in range(2):
+            self.there.clock.advance(6)
+            self.wait()
+        self.same()
+        self.assertEqual(duty.omission, "")
+
+    def test_atOnce(self) -> None:
+        """With few entries, a change does not wait for a pause after the one before."""
+        self.write(HTTP)
+        self.follow(ReplicatedConfigEntries(self.here.context))
+        for entry in (SPLITTER, INGRESS):
+            self.write(entry)
+            self.wait(0.06)
+            self.same()
 
     def test_ownKinds(self) -> None:
         """Exported services are only in the primary datacenter."""

@@ -155,29 +155,68 @@ def gateway(name: str, protocol: str, service: str) -> dict[str, Any]:
     return {"Kind": "ingress-gateway", "Name": name, "Listeners": [listener]}
 
 
-class ConfigEntryTests(Datacenters):
+class ConfigEntryTestCase(Datacenters):
     """Config entries."""
 
     def replicate(self) -> list[ConfigEntryRequest]:
         """Run one round. @return: the proposed commands."""
         self.secondary.consensus.proposed.clear()
         self.secondary.context.primary = "dc0"  # from now on it would forward writes
-        replicator = Replicator(self.secondary.context, ReplicatedConfigEntries(self.secondary.context))
+        context, self.errors = self.secondary.context, []
+        replicator = Replicator(
+            context, ReplicatedConfigEntries(context), lambda index, error: error and self.errors.append(error)
+        )
         self.run_once(replicator, lambda: replicator.index > 0)
         return [request for _, request in self.secondary.consensus.proposed]
 
+    def fill(self, seed: int) -> None:
+        """Start again, with states that result from random writes."""
+        self.setUp()
+        rng = Random(seed)
+        for served in (self.primary, self.secondary):
+            for _ in range(rng.choice([0, 15, 60])):
+                write_entry(served, random_entry(rng), rng.choice(["ConfigEntry.Apply"] * 4 + ["ConfigEntry.Delete"]))
+
+
+class ConfigEntryTests(ConfigEntryTestCase):
+    """All servers of the secondary datacenter can store entries without validation."""
+
     def test_anyStates(self) -> None:
-        """Both states result from random writes. No intentions that the primary has are ever deleted."""
-        for seed in seeds("entry-replication", 300):
-            self.setUp()
-            rng = Random(seed)
-            for served in (self.primary, self.secondary):
-                for _ in range(rng.choice([0, 15, 60])):
-                    write_entry(
-                        served, random_entry(rng), rng.choice(["ConfigEntry.Apply"] * 4 + ["ConfigEntry.Delete"])
-                    )
+        """
+        Also an inconsistent state is copied, and only what the primary lacks is deleted. With the first seed, it has an
+        ingress gateway with the wrong protocol.
+        """
+        for seed in (3232734051, *seeds("entry-replication", 150)):
+            self.fill(seed)
+            self.secondary.leader.servers_without = lambda feature: ["old.dc3"]
+            commands = self.replicate()
+            self.assertEqual(entries(self.secondary), entries(self.primary), f"seed {seed}")
+            for entry in [command.entry for command in commands if command.op.startswith("delete")]:
+                self.assertIsNone(self.primary.store.config_entries.get(entry.KIND, entry.entry_name), f"seed {seed}")
+            self.assertEqual(self.replicate(), [], f"seed {seed}")
+
+    def test_notForClients(self) -> None:
+        """A client cannot skip the validation."""
+        request = ConfigEntryRequest(entry=entry_from(router("web", "api")), op="upsert-unchecked")
+        self.failureResultOf(
+            maybeDeferred(self.primary.door.call, "ConfigEntry.Apply", request, ITSELF), InvalidRequest
+        )
+
+
+class OlderServerTests(ConfigEntryTestCase):
+    """A server of the secondary datacenter validates each change of a config entry."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.secondary.leader.servers_without = lambda feature: ["old.dc1"]
+
+    def test_anyStates(self) -> None:
+        """No intentions that the primary has are ever deleted. What cannot be copied is reported."""
+        for seed in (3232734051, *seeds("entry-replication", 200)):
+            self.fill(seed)
             commands = self.replicate()
             if is_inconsistent(self.primary):
+                self.assertEqual(bool(self.errors), entries(self.secondary) != entries(self.primary), f"seed {seed}")
                 intentions = [entries(served, "service-intentions") for served in (self.primary, self.secondary)]
                 # Rules for HTTP are refused if the entry with their service's protocol was.
                 protocols = [served.store.tables.gateways.protocol for served in (self.primary, self.secondary)]
@@ -353,7 +392,7 @@ class ACLTests(Datacenters):
         self.assertIsNotNone(self.secondary.store.acl_policies.policy_by_name("new")[1])
 
     def test_laggingServer(self) -> None:
-        """If the server that reads the items is behind the one that listed them, the leader is asked."""
+        """The items are read from the leader, since another server may be behind."""
         lagging = Served()
         lagging.context.token_resolver = Permissive()
         for served in (lagging, self.primary):

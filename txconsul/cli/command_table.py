@@ -141,6 +141,9 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
     ("operator", "datacenter", "check-promotion"): CommandRow(
         "Show what a promotion would lose, and its steps", ".commands.operator.check_promotion:run"
     ),
+    ("operator", "datacenter", "confirm-primary"): CommandRow(
+        "Accept a primary that is another cluster than before", ".commands.operator.confirm_primary:run"
+    ),
     ("operator", "doctor"): CommandRow("Find the cause of trouble in a datacenter", ".commands.operator.doctor:run"),
     ("operator", "raft"): CommandRow("Show and change the Raft configuration"),
     ("operator", "raft", "list-peers"): CommandRow("List the servers", ".commands.operator.raft:list_peers"),

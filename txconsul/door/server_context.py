@@ -4,12 +4,12 @@ What the door and the endpoints need of a server, beyond what every agent has.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import InitVar, dataclass, field
 from typing import Any, BinaryIO, ClassVar, Protocol
 
 import msgspec
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 
 from txconsul.connect.leaf_signing_requests import LeafSubject
 from txconsul.connect.spiffe import SpiffeID
@@ -26,6 +26,7 @@ from txconsul.records.kv.replication import KeyReplicationStatus
 from txconsul.records.mesh.ca import CAConfiguration
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.operator.raft import AutopilotHealthReply, AutopilotState
+from txconsul.records.operator.replication_sources import SourceConfirmation
 from txconsul.records.peer_stream import ExchangeSecretRequest
 from txconsul.records.peering import Peering, PeeringEstablishRequest, PeeringGenerateTokenRequest
 from txconsul.records.query import ReadRequest
@@ -236,6 +237,7 @@ class ServerContext(DoorContext):
         methods.
     @ivar kv_events: the events of the key-value store; None without C{kv_events.enabled}.
     @ivar key_replications: the state of C{kv_replication}, on the leader.
+    @ivar confirm_source: on the leader; see L{txconsul.leader.replication_sources.ReplicationSources.confirm}.
     @ivar read_indexes: None if this server forwards reads while it does not lead.
     @ivar check_shared_write: raises an error while the servers disagree on the primary datacenter, so that a write of
         what all datacenters share could be lost.
@@ -256,6 +258,7 @@ class ServerContext(DoorContext):
     acl: ACLContext = field(default_factory=ACLContext)
     kv_events: Feed | None = None
     key_replications: Callable[[], Sequence[KeyReplicationStatus]] = list
+    confirm_source: Callable[[str, bool], Awaitable[SourceConfirmation]] = lambda *_: succeed(SourceConfirmation())
     read_indexes: ReadIndexWaiter | None = None
     check_shared_write: Callable[[], None] = lambda: None
     changes_role: Callable[[], bool] = lambda: False

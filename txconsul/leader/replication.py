@@ -35,20 +35,31 @@ from txconsul.metrics.metrics import Gauge
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.base import Record
 from txconsul.records.command import Command
+from txconsul.records.operator.replication_sources import PendingDeletions
 from txconsul.records.query import Context, QueryOptions
 from txconsul.state.commands import encode_command
 from txconsul.steps import Steps
 
-#: Seconds between two rounds, however often something changes.
+#: The longest pause between two rounds. Each round compares all records, so the pause grows with their number.
 PAUSE_SECONDS = 1.0
-#: The pauses after errors.
-RETRY = Backoff(1.0, 64.0)
-#: How long a query waits for a change. The primary's C{default_query_time} may be longer than a job may take.
-WAIT_SECONDS = 300
+PAUSE_SECONDS_PER_RECORD = 50e-6
+#: The pauses after errors: short, so that the copies are equal soon after an outage.
+RETRY = Backoff(1.0, 4.0)
+#: How long a query waits for a change. It sees none if it was sent again to a restored cluster, with lower indexes.
+WAIT_SECONDS = 40
+#: The same while the token cannot read everything: a corrected policy wakes no query.
+INCOMPLETE_WAIT_SECONDS = 5
+#: So many of the records that would be deleted are named.
+NAMES_MAX = 10
 #: Seconds between two commands, so that other writes are not delayed.
 COMMAND_SECONDS = 0.01
 #: Requests or commands that are in progress at the same time.
 REQUESTS_AT_ONCE = 64
+#: Only lists of config entries are filtered. A token that may list the other types may read all of them.
+_HIDDEN_ENTRIES = (
+    "acl.tokens.replication may not read some of them, so these are missing or outdated here, deny intentions too."
+    ' It needs operator = "write" and service_prefix "" { policy = "read" intentions = "read" }'
+)
 
 T = TypeVar("T")
 Result = TypeVar("Result")
@@ -87,6 +98,41 @@ async def may_read(
     return [succeeded for succeeded, _ in results]
 
 
+class ReplicationPaused(TxconsulError):
+    """The source is another cluster than before."""
+
+
+class ReplicationSource:
+    """
+    The datacenter from which something is copied. This base class accepts any cluster, and stores nothing; see
+    L{txconsul.leader.replication_sources.VerifiedSource}.
+
+    @ivar problem: why replication is paused; empty if it is not.
+    """
+
+    problem = ""
+
+    async def before_query(self, min_index: int) -> int:
+        """
+        Verify the cluster before a query is sent to its leader.
+
+        @return: the argument of L{before_applying}.
+        """
+        return 0
+
+    async def before_applying(self, version: int) -> None:
+        """Verify that all responses since L{before_query} were from the known cluster."""
+
+    def started(self, job: Job) -> None:
+        """A new leader starts a replication: give its job the time of the last success."""
+
+    def succeeded(self, job: Job) -> None:
+        """A round has made the copies equal."""
+
+    def failed(self, job: Job) -> None:
+        """A round has failed."""
+
+
 class ReplicatedType(Protocol[Item]):
     """
     One replicated type of records.
@@ -105,6 +151,9 @@ class ReplicatedType(Protocol[Item]):
 
     def key(self, record: Item, /) -> Hashable:
         """The key of a record."""
+
+    def label(self, record: Item, /) -> str:
+        """The name of a record for operators. It is no secret."""
 
     def present(self) -> Sequence[Item]:
         """The records of this datacenter."""
@@ -134,19 +183,21 @@ class Replication(Service, ABC):
     @ivar index: the replicated index of the other datacenter; 0 if unknown.
     @ivar omission: what the last round had to leave out, and why; empty for nothing.
     @ivar backoff: the pauses after errors.
+    @ivar datacenter: the name of the C{source}.
     """
 
     _log = Logger("txconsul.leader")
     omission = ""
     backoff = RETRY
+    source = ReplicationSource()
 
-    def __init__(self, server: ServerContext, copied: str, source: str, job: Job) -> None:
-        """@param copied: what is copied, for messages; no other replication has this name."""
-        self.name = f"replication of {copied}"
+    def __init__(self, server: ServerContext, subject: str, datacenter: str, job: Job) -> None:
+        """@param subject: what is copied, for messages; no other replication has this name."""
+        self.name = f"replication of {subject}"
         self.index = 0
         self._server = server
-        self._name = copied
-        self._source = source
+        self.subject = subject
+        self.datacenter = datacenter
         self._copying: Deferred[None] | None = None
         self._job = job
         self.jobs = [job]
@@ -156,6 +207,7 @@ class Replication(Service, ABC):
         """Leadership was gained."""
         super().startService()
         self._problem = ""
+        self.source.started(self._job)
         self._copying = follow(
             self._update, self._server.clock, self.backoff, job=self._job, failed=self._on_error, interval=self.pause
         )
@@ -171,9 +223,13 @@ class Replication(Service, ABC):
         """Whether a round can run, for example because there is a token."""
         return True
 
+    @abstractmethod
     def pause(self) -> float:
         """Seconds between two rounds, however often something changes."""
-        return PAUSE_SECONDS
+
+    @abstractmethod
+    async def pending_deletions(self) -> PendingDeletions:
+        """Compare now, without changing anything."""
 
     @abstractmethod
     async def copy(self, min_index: int) -> int:
@@ -186,6 +242,16 @@ class Replication(Service, ABC):
     def report(self, error: TxconsulError | None) -> None:
         """A round has ended: C{index} is new, or there was an error."""
 
+    def _query_options(self, min_index: int) -> QueryOptions:
+        """The query goes to the leader: another server may be cut off from it, or may have just lost its disk."""
+        seconds = INCOMPLETE_WAIT_SECONDS if self.omission else WAIT_SECONDS
+        return QueryOptions(min_query_index=min_index, max_query_time=seconds * SECOND)
+
+    async def _verify_response(self, version: int, min_index: int, index: int, has_changes: bool) -> None:
+        """Verify the source, unless its response changes nothing and gives no reason for doubt."""
+        if has_changes or index < min_index or self.source.problem:
+            await self.source.before_applying(version)
+
     async def _update(self, index: int) -> int | Incomplete:
         while not self.is_ready():
             self._job.failed("acl.tokens.replication is not set")
@@ -195,11 +261,14 @@ class Replication(Service, ABC):
         if self.running:
             self.index = index
             self._warn(self.omission)
+            if not self.omission:
+                self.source.succeeded(self._job)
             self.report(None)
         return Incomplete(index, self.omission) if self.omission else index
 
     def _on_error(self, error: TxconsulError) -> None:
         self.index = 0
+        self.source.failed(self._job)
         self._warn(str(error))
         self.report(error)
 
@@ -207,7 +276,7 @@ class Replication(Service, ABC):
         """Log a problem when it starts, and its end."""
         if problem == self._problem:
             return
-        facts = {"name": self._name, "datacenter": self._source}
+        facts = {"name": self.subject, "datacenter": self.datacenter}
         if problem:
             self._log.warn("Cannot replicate {name} from datacenter={datacenter}: {error}", error=problem, **facts)
         else:
@@ -226,11 +295,12 @@ class Replicator(Replication, Generic[Item]):
         super().__init__(server, replicated_type.name, server.primary, job)
         self._type = replicated_type
         self._report = report
+        self._records = 0
         server.metrics.gauges(self._gauges)
 
     def _gauges(self) -> Iterator[Gauge]:
         runs, metric = bool(self.running), f"leader.replication.{self._type.metric}"
-        yield Gauge(f"{metric}.status", int(self.index > 0) if runs else nan)
+        yield Gauge(f"{metric}.status", int(self.index > 0 and not self.omission) if runs else nan)
         yield Gauge(f"{metric}.index", self.index if runs else nan)
 
     def is_ready(self) -> bool:
@@ -239,18 +309,31 @@ class Replicator(Replication, Generic[Item]):
     def report(self, error: TxconsulError | None) -> None:
         self._report(self.index, error)
 
+    def pause(self) -> float:
+        return min(PAUSE_SECONDS, COMMAND_SECONDS + self._records * PAUSE_SECONDS_PER_RECORD)
+
+    async def pending_deletions(self) -> PendingDeletions:
+        response = await self._type.list_remote(QueryOptions())
+        gone, _ = await self._server.slices.run(self._differences(response.value))
+        names = tuple(map(self._type.label, gone[:NAMES_MAX]))
+        return PendingDeletions(subject=self.subject, stored=len(self._type.present()), deleted=len(gone), names=names)
+
     async def copy(self, min_index: int) -> int:
         server, replicated_type = self._server, self._type
-        options = QueryOptions(allow_stale=True, min_query_index=min_index, max_query_time=WAIT_SECONDS * SECOND)
         try:
-            response = await replicated_type.list_remote(options)
+            version = await self.source.before_query(min_index)
+            response = await replicated_type.list_remote(self._query_options(min_index))
+        except ReplicationPaused:
+            raise
         except TxconsulError as error:
             raise TxconsulError(f"failed to retrieve remote {replicated_type.name}: {error}") from None
-        gone, changed = await server.slices.run(self._differences(response.value))
-        self.omission = ""
-        if response.hidden or is_anonymous(server):
-            gone = await self._without_unreadable(gone)
-        await self._carry_out(await replicated_type.changes(gone, changed))
+        self._records = len(response.value)
+        unlisted, changed = await server.slices.run(self._differences(response.value))
+        gone = await self._without_unreadable(unlisted) if response.hidden or is_anonymous(server) else unlisted
+        self.omission = _HIDDEN_ENTRIES if response.hidden or len(gone) < len(unlisted) else ""
+        changes = await replicated_type.changes(gone, changed)
+        await self._verify_response(version, min_index, response.index, bool(changes))
+        await self._carry_out(changes)
         return int(response.index)
 
     def _differences(self, listed: Sequence[Item]) -> Steps[tuple[list[Item], list[Item]]]:
@@ -278,8 +361,6 @@ class Replicator(Replication, Generic[Item]):
         for start in range(0, len(unlisted), REQUESTS_AT_ONCE):
             records = unlisted[start : start + REQUESTS_AT_ONCE]
             deleted += compress(records, await self._type.readable(records))
-        if len(deleted) < len(unlisted):
-            self.omission = "acl.tokens.replication may not read some of them, so these are neither updated nor deleted"
         return deleted
 
     async def _carry_out(self, changes: Sequence[Change]) -> None:

@@ -161,6 +161,7 @@ _TABLE = """
     leader.reconcileMember | sample | | Comparing one member with the catalog
     leader.replication.*.index | gauge | | Index of the primary datacenter up to which this type has been copied
     leader.replication.*.status | gauge | | 1 on the leader while copying this type from the primary datacenter works
+    leader.replication.paused | gauge | source | 1 on the leader while this source is another cluster than before
     memberlist.degraded.probe | counter | network | Probes with a longer timeout because of this node's health score
     memberlist.degraded.timeout | counter | network | Members declared dead with fewer confirmations than possible
     memberlist.gossip | sample | network | Encrypting and sending gossip packets

@@ -28,6 +28,8 @@ READ_REPLICAS = "rr"
 FOLLOWER_READS = "fr"
 #: The feature of servers and client agents that apply rate limits and locality-aware routing in the service mesh.
 LIMITS_AND_LOCALITY = "ll"
+#: The feature of servers that can store a replicated config entry without validating it against the others.
+UNCHECKED_ENTRIES = "ue"
 #: The feature of servers that have L{PRIMARY_TAG} whenever they have the setting.
 ANNOUNCES_PRIMARY = "pd"
 #: The tag with a server's C{primary_datacenter}, if its configuration has that key.

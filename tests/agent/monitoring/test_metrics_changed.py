@@ -24,6 +24,7 @@ ELSEWHERE = {
     "health.ingress.query-tags": "tests.door.test_request_metrics.DoorTests.test_ingress",
     "host.*": "tests.agent.introspection.test_host_info",
     "kv.replication.*": "tests.leader.kv.test_replication.KeyReplicatorTests.test_lost",
+    "leader.replication.paused": "tests.leader.test_replication_sources.PauseTests",
     "memberlist.tls.*": "tests.transports.tls.test_packets.PacketTests",
     "raft.fsm.lastRestoreDuration": "tests.agent.server.test_state_machine_metrics.RestoreTests.test_duration",
     "raft.wal.*": "tests.storage.test_log_metrics",

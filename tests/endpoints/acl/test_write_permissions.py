@@ -48,6 +48,7 @@ NOT_SAMPLED = {
         *("Internal.EventFire", "Operator.RaftRemovePeerByAddress", "Operator.RaftRemovePeerByID"),
         *("Operator.TransferLeader", "Snapshot.Restore"),
     ),
+    "it lets replication continue, with permissions that test_replication_sources checks": ("Operator.ConfirmSource",),
     "they issue certificates, and only count serial numbers": (
         *("AutoEncrypt.Sign", "ConnectCA.Leaf", "ConnectCA.Sign", "ConnectCA.SignIntermediate"),
     ),

@@ -21,6 +21,7 @@ from txconsul.serf.server_members import (
     LIMITS_AND_LOCALITY,
     PRIMARY_TAG,
     READ_REPLICAS,
+    UNCHECKED_ENTRIES,
     build_of,
     server_of,
 )
@@ -31,7 +32,14 @@ PROTOCOL_MIN, PROTOCOL_MAX = 2, 3
 BUILD = f"{CONSUL_VERSION}:txconsul-{__version__}"
 #: What every server of this build supports. The names are appended to its build, so that a server with the default
 #: configuration has exactly Consul's tags. Other agents find them in C{ServerParts.flags}.
-FEATURES: tuple[str, ...] = (READ_REPLICAS, frames.FEATURE, LIMITS_AND_LOCALITY, SIZED_SNAPSHOTS, ANNOUNCES_PRIMARY)
+FEATURES: tuple[str, ...] = (
+    READ_REPLICAS,
+    frames.FEATURE,
+    LIMITS_AND_LOCALITY,
+    SIZED_SNAPSHOTS,
+    UNCHECKED_ENTRIES,
+    ANNOUNCES_PRIMARY,
+)
 #: The same for client agents.
 CLIENT_FEATURES: tuple[str, ...] = (LIMITS_AND_LOCALITY,)
 #: Says that a server issues certificates to client agents. Only transports with mutual TLS need it.

@@ -5,7 +5,9 @@ What a server does only while it is the leader.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from typing import Any
 
+from msgspec.structs import replace
 from twisted.application.service import Service
 
 from txconsul.agent.environment import Environment
@@ -37,9 +39,11 @@ from txconsul.leader.mesh.api_gateways import APIGateways
 from txconsul.leader.mesh.config_entry_replication import ReplicatedConfigEntries
 from txconsul.leader.mesh.federation_state_replication import FederationStates
 from txconsul.leader.mesh.federation_state_sync import Federation
+from txconsul.leader.mesh.secondary_ca import SecondaryAuthority
 from txconsul.leader.new_leader_event import NewLeaderEvent
 from txconsul.leader.raft_membership import RaftMembership
 from txconsul.leader.replication import Replicator
+from txconsul.leader.replication_sources import ReplicationSources
 from txconsul.leader.takeover import PrimaryAgreement, Takeover
 from txconsul.metrics.jobs import Job
 from txconsul.records.acl.requests import ACLReplicationStatus
@@ -51,6 +55,7 @@ class LeaderDuties(ReportingMultiService):
     The duties of one server. They run from the moment when the leader may respond until it loses leadership.
 
     @ivar timers: the session timers.
+    @ivar sources: the datacenters from which this one replicates.
     @ivar reconcile: keeps the catalog equal to the gossip pool.
     """
 
@@ -85,6 +90,15 @@ class LeaderDuties(ReportingMultiService):
             clock=clock,
         )
         self._takeover = Takeover(agreement, consensus, clock, self._prepare_takeover)
+        shared = (ReplicatedConfigEntries(server), FederationStates(server))
+        self._replicators = [Replicator[Any](server, kind) for kind in shared if settings.primary]
+        self.sources = ReplicationSources(server, group.members)
+        for replicator in (*(self._acl_replication or ()), *self._replicators):
+            self.sources.add(replicator)
+        for replicator, row in zip(self._key_replicators, settings.kv_replication, strict=True):
+            self.sources.add(replicator, row.token)
+        if isinstance(mesh.authority, SecondaryAuthority):
+            mesh.authority.source = self.sources.of(settings.primary)
         membership = RaftMembership(autopilot, consensus, group, clock)
         self.reconcile = Reconcile(
             store,
@@ -110,7 +124,9 @@ class LeaderDuties(ReportingMultiService):
             ),
             *self._acl_duties(),
             *([mesh.peers] if mesh.peers is not None else ()),
-            *self._replication_duties(),
+            self.sources,
+            *map(self._takeover.after, self._replicators),
+            *self._key_replicators,
             self._takeover,
             membership,
             NewLeaderEvent(server),
@@ -141,7 +157,10 @@ class LeaderDuties(ReportingMultiService):
 
     def acl_replication_status(self) -> ACLReplicationStatus:
         """The status of the ACL replication from the primary datacenter."""
-        return ACLReplicationStatus() if self._acl_replication is None else self._acl_replication.status
+        if self._acl_replication is None:
+            return ACLReplicationStatus()
+        status, problem = self._acl_replication.status, self.sources.of(self._settings.primary).problem
+        return replace(status, running=False, paused=True, last_error_message=problem) if problem else status
 
     def key_replication_status(self) -> list[KeyReplicationStatus]:
         """The status of each entry of C{kv_replication}."""
@@ -176,9 +195,3 @@ class LeaderDuties(ReportingMultiService):
         yield PolicyWarnings(server, default=settings.access == "allow")
         if self._acl_replication is not None:
             yield self._takeover.after(self._acl_replication)
-
-    def _replication_duties(self) -> Iterator[Service]:
-        if self._settings.primary:
-            yield self._takeover.after(Replicator(self._server, ReplicatedConfigEntries(self._server)))
-            yield self._takeover.after(Replicator(self._server, FederationStates(self._server)))
-        yield from self._key_replicators

@@ -54,6 +54,7 @@ from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.providers.ca_providers import CAPlugins
 from txconsul.raft.messages import Role
+from txconsul.records.catalog.services import SERVERS_SERVICE
 from txconsul.records.query import Context
 from txconsul.records.raft.log import Configuration
 from txconsul.records.raft.log import Server as RaftServer
@@ -245,6 +246,7 @@ class ServerService(ReportingMultiService, Observer):
             acl_default_allow=acl_default_allow,
             kv_events=kv_events,
             key_replications=lambda: self.duties.key_replication_status(),
+            confirm_source=lambda datacenter, dry_run: self.duties.sources.confirm(datacenter, dry_run),
             read_indexes=read_indexes,
             check_shared_write=lambda: agreement.check_shared_write(self.context.status.is_leader),
             changes_role=agreement.is_changing,
@@ -380,6 +382,15 @@ class ServerService(ReportingMultiService, Observer):
 
     def _on_restore(self) -> None:
         """Restart the duties after an operator has restored a snapshot."""
+        here = self._settings.datacenter
+        origins = {node.datacenter.lower() for node in self.store.catalog.service_nodes(SERVERS_SERVICE)[1]} - {""}
+        if origins and here not in origins:
+            self._log.warn(
+                "The restored snapshot is from another datacenter, with its nodes, services, keys and certificate"
+                " authority: snapshot_datacenter={origin!r} datacenter={here}",
+                origin=min(origins),
+                here=here,
+            )
         if self.duties.running:
             self.duties.restart()
 

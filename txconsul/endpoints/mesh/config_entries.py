@@ -259,6 +259,5 @@ def list_all(
 ) -> long_reads.Rows[list[ConfigEntry]]:
     """All config entries of several kinds."""
     kinds = frozenset(request.kinds or _FIRST_KINDS)
-    index, entries = store.config_entries.index, [*store.config_entries.list()]
-    visible = yield from long_reads.filter_readable(authorizer, entries, _may_read)
-    return index, [entry for entry in visible if entry.KIND in kinds]
+    index, entries = store.config_entries.index, [entry for entry in store.config_entries.list() if entry.KIND in kinds]
+    return index, (yield from long_reads.filter_readable(authorizer, entries, _may_read))

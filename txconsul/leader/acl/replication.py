@@ -26,7 +26,7 @@ from txconsul.endpoints.acl import tokens as token_methods
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
-from txconsul.leader.replication import Change, Replicator, call_datacenter
+from txconsul.leader.replication import Change, ReplicationPaused, Replicator, call_datacenter
 from txconsul.records.acl import objects as acl
 from txconsul.records.acl.requests import (
     HIDDEN,
@@ -187,6 +187,10 @@ class _ReplicatedACLs(Generic[Item]):
         self._server = server
         self._kind = kind
 
+    def label(self, record: Item) -> str:
+        """The name, or the accessor ID of a token."""
+        return record.accessor_id if isinstance(record, acl.ACLToken) else record.name
+
     def present(self) -> list[Item]:
         """The items of this datacenter."""
         return [*self._kind.local(self._server.store)]
@@ -227,14 +231,8 @@ class _ReplicatedACLs(Generic[Item]):
         return command, request(tuple(ids))
 
     async def _read(self, listed: Sequence[Item]) -> list[Item]:
-        """Read whole items: from any server, or from the leader if that server is behind the one that listed them."""
-        ids = tuple(map(self.key, listed))
-        for allow_stale in (True, False):
-            items = [*await self._kind.read_remote(self._server, ids, QueryOptions(allow_stale=allow_stale))]
-            indexes = {self.key(item): item.modify_index for item in items}
-            if all(indexes.get(self.key(item), -1) >= item.modify_index for item in listed):
-                break
-        return items
+        """Read whole items from the leader, which has listed them."""
+        return [*await self._kind.read_remote(self._server, tuple(map(self.key, listed)), QueryOptions())]
 
     def _rename_conflicts(self, items: Sequence[Any], replaced: set[str]) -> list[Any]:
         """
@@ -310,5 +308,7 @@ class ACLReplication(MultiService):
         now = pack_time(round(unpack_time(self._wall()) / SECOND) * SECOND)
         if error is None:
             self.status = replace(self.status, last_success=now, **{index_field: index})
+        elif isinstance(error, ReplicationPaused):  # its message is only shown while it lasts
+            self.status = replace(self.status, last_error=now)
         else:
             self.status = replace(self.status, last_error=now, last_error_message=str(error))

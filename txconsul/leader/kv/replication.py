@@ -24,6 +24,7 @@ from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.language.go.quote import quote
 from txconsul.leader.replication import (
+    NAMES_MAX,
     PAUSE_SECONDS,
     REQUESTS_AT_ONCE,
     Replication,
@@ -37,15 +38,13 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry, KeyRequest
 from txconsul.records.kv.replication import KeyCopy, KeyReplication, KeyReplicationStatus, KeySet
-from txconsul.records.query import QueryOptions
+from txconsul.records.operator.replication_sources import PendingDeletions
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.txn import TxnKVOp, TxnOp, TxnRequest
 from txconsul.state.commands import encode_command
 from txconsul.state.store import Store
 from txconsul.steps import Steps
 
-#: How long a query waits for a change. It may have reached a server that has lost its datacenter, and would see none.
-WAIT_SECONDS = 60.0
 #: Operations in a transaction, and the bytes of values after which it ends: Consul's first limits, which hold for every
 #: version.
 OPS_MAX = 64
@@ -131,16 +130,26 @@ class KeyReplicator(Replication):
         if self._behind_since is None:
             self._behind_since = self._server.clock.seconds()
 
+    async def pending_deletions(self) -> PendingDeletions:
+        server, settings = self._server, self._settings
+        request = KeyRequest(datacenter=self.datacenter, key=settings.prefix.encode())
+        response = await call_datacenter(server, list_entries, request, settings.token)
+        gone, _ = await server.slices.run(differences(server.store, settings, [*response.value]))
+        stored = len(await server.slices.run(_copies_without(server.store, settings, set())))
+        names = tuple([key.decode(errors="replace") for key in gone[:NAMES_MAX]])
+        return PendingDeletions(subject=self.subject, stored=stored, deleted=len(gone), names=names)
+
     async def copy(self, min_index: int) -> int:
         """Wait for a change of the source, then copy it. All keys are compared, which also undoes local changes."""
         server, settings = self._server, self._settings
+        version = await self.source.before_query(min_index)
         if server.clock.seconds() >= self._check_at:
             runs_consul = await self._refuse_circle()
             self._check_at = server.clock.seconds() + (CHECK_CONSUL_SECONDS if runs_consul else CHECK_SECONDS)
         request = KeyRequest(
             datacenter=settings.source_datacenter,
             key=settings.prefix.encode(),
-            options=QueryOptions(min_query_index=min_index, max_query_time=round(WAIT_SECONDS * SECOND)),
+            options=self._query_options(min_index),
         )
         response = await call_datacenter(server, list_entries, request, settings.token)
         index, hidden, rows = int(response.index), response.hidden, [*response.value]
@@ -158,6 +167,7 @@ class KeyReplicator(Replication):
                 f"the token may not read all keys below {quote(settings.prefix)}, so no key is deleted here. It needs"
                 f' key_prefix {quote(settings.prefix)} {{ policy = "read" }}'
             )
+        await self._verify_response(version, min_index, index, bool(gone or changed))
         written, rest = len(changed), transactions(server.status.datacenter, gone, changed)
         while batch := [*islice(rest, PROPOSED_AT_ONCE)]:
             proposed = [
@@ -170,8 +180,8 @@ class KeyReplicator(Replication):
         if gone or written:
             self._log.info(
                 "Replicated {name} from datacenter={datacenter}: {written} written, {deleted} deleted",
-                name=self._name,
-                datacenter=self._source,
+                name=self.subject,
+                datacenter=self.datacenter,
                 written=written,
                 deleted=len(gone),
             )
@@ -183,7 +193,7 @@ class KeyReplicator(Replication):
         prefix, length = settings.prefix.encode(), len(settings.destination.encode())
         for start in range(0, len(keys), REQUESTS_AT_ONCE):
             requests = [
-                KeyRequest(datacenter=self._source, key=prefix + key[length:])
+                KeyRequest(datacenter=self.datacenter, key=prefix + key[length:])
                 for key in keys[start : start + REQUESTS_AT_ONCE]
             ]
             if not all(await may_read(self._server, get_entry, requests, settings.token)):
@@ -200,7 +210,7 @@ class KeyReplicator(Replication):
         @raise InvalidRequest: they come from here.
         """
         here, written = self._server.status.datacenter, self._settings.written
-        paths: list[tuple[KeySet, tuple[str, ...]]] = [(self._settings.read, (here, self._source))]
+        paths: list[tuple[KeySet, tuple[str, ...]]] = [(self._settings.read, (here, self.datacenter))]
         for _ in range(DATACENTERS_MAX):
             if not paths:
                 break
@@ -208,7 +218,7 @@ class KeyReplicator(Replication):
             try:
                 others = await self._replications_of(path[-1])
             except TxconsulError as error:
-                if path[-1] != self._source:
+                if path[-1] != self.datacenter:
                     continue  # it runs Consul, or is down, which is no reason to stop
                 if "can't find method" in str(error):
                     return True
@@ -256,16 +266,22 @@ def differences(store: Store, settings: KeyCopy, rows: list[DirEntry]) -> Steps[
                 lock_index = 0 if ours is None else ours.lock_index
                 changed.append(DirEntry(key=key, flags=theirs.flags, value=theirs.value, lock_index=lock_index))
         yield
-    excluded = tuple(name.encode() for name in settings.written.exclude)
-    gone: list[bytes] = []
-    for batch in long_reads.in_steps(store.kv.list(new)[1]):
-        gone += [ours.key for ours in batch if ours.key not in names and not ours.key.startswith(excluded)]
-        yield
+    gone = yield from _copies_without(store, settings, names)
     while names:
         for _ in range(min(len(names), long_reads.STEP_ROWS)):
             names.pop()
         yield
     return gone, changed
+
+
+def _copies_without(store: Store, settings: KeyCopy, names: set[bytes]) -> Steps[list[bytes]]:
+    """The keys here that belong to a replication, except these."""
+    excluded = tuple(name.encode() for name in settings.written.exclude)
+    keys: list[bytes] = []
+    for batch in long_reads.in_steps(store.kv.list(settings.destination.encode())[1]):
+        keys += [ours.key for ours in batch if ours.key not in names and not ours.key.startswith(excluded)]
+        yield
+    return keys
 
 
 def _is_same(ours: DirEntry, theirs: DirEntry) -> bool:

@@ -3,7 +3,9 @@ Replication of config entries, including intentions, from the primary datacenter
 
 The state machine validates each change against the other entries. So there may be no order in which the differences can
 be written one by one: two services with a route between them cannot change their protocol, for example. The primary
-datacenter got there through intermediate states, and L{rebuild_plan} finds such states, too.
+datacenter got there through intermediate states. Refused changes are therefore written without that validation, if
+all servers of this datacenter support that. Otherwise L{rebuild_plan} finds such states, too, which is nearly always
+possible.
 
 Source: Consul's documentation of configuration entries.
 """
@@ -33,6 +35,7 @@ from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryListAllRequest, ConfigEntryQuery, ConfigEntryRequest
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.query import QueryOptions
+from txconsul.serf.server_members import UNCHECKED_ENTRIES
 from txconsul.state.machine import StateMachine
 from txconsul.steps import Steps
 
@@ -74,6 +77,10 @@ class ReplicatedConfigEntries:
         )
         return call_datacenter(self._server, config_entries.list_all, request)
 
+    def label(self, record: ConfigEntry) -> str:
+        """Its kind and name."""
+        return f"{record.KIND}/{record.entry_name}"
+
     def present(self) -> list[ConfigEntry]:
         """This datacenter's entries of the replicated kinds."""
         return [entry for entry in self._server.store.tables.config_entries.rows.values() if entry.KIND in _KINDS]
@@ -92,8 +99,11 @@ class ReplicatedConfigEntries:
         return self._commands([*map(_delete_request, gone), *map(_upsert_request, changed)])
 
     async def recovery(self, refused: Sequence[Change]) -> list[Change]:
-        stored = [*self._server.store.tables.config_entries.rows.values()]
         requests = [request for _, request in refused if isinstance(request, ConfigEntryRequest)]
+        here = f".{self._server.status.datacenter}"
+        if not any(name.endswith(here) for name in self._server.leader.servers_without(UNCHECKED_ENTRIES)):
+            return self._commands([replace(request, op=f"{request.op}-unchecked") for request in requests])
+        stored = [*self._server.store.tables.config_entries.rows.values()]
         plan = await self._server.slices.run(rebuild_plan(stored, requests))
         return self._commands(plan)
 

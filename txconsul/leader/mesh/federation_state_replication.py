@@ -37,6 +37,10 @@ class FederationStates:
         """The datacenter's name."""
         return record.datacenter.lower()
 
+    def label(self, record: FederationState) -> str:
+        """The datacenter's name."""
+        return record.datacenter
+
     def present(self) -> list[FederationState]:
         """The federation states that are stored in this datacenter."""
         return [*self._server.store.tables.federation_states.rows.values()]

@@ -34,6 +34,7 @@ from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND
 from txconsul.leader.mesh.ca import RETRY_SECONDS, CertificateAuthority
 from txconsul.leader.proposals import Propose
+from txconsul.leader.replication import ReplicationSource
 from txconsul.metrics.jobs import Job
 from txconsul.providers.builtin_ca import provider_state
 from txconsul.providers.verified_ca import VerifiedExternalCA, current_intermediate
@@ -44,13 +45,15 @@ from txconsul.records.query import Context, QueryOptions
 from txconsul.state.store import Store
 
 #: How long the blocking query for the primary's roots may take, in seconds.
-ROOTS_SECONDS = 600
+ROOTS_SECONDS = 40
 
 
 class SecondaryAuthority(CertificateAuthority):
     """The certificate authority that signs with an intermediate certificate from the primary datacenter."""
 
     _is_primary = False
+    #: Verifies that the roots are those of the known primary.
+    source = ReplicationSource()
 
     def __init__(
         self,
@@ -107,7 +110,9 @@ class SecondaryAuthority(CertificateAuthority):
         self._check_role()
         options = QueryOptions(min_query_index=index, max_query_time=ROOTS_SECONDS * SECOND)
         request = DCSpecificRequest(datacenter=self._primary, options=options)
+        version = await self.source.before_query(index)
         response = await call_method(self._ask, ca.roots, request, Context())
+        await self.source.before_applying(version)
         self._primary_roots = tuple(response.value.roots)
         await self._state.changing.run(self._update_intermediate)
         return response.index

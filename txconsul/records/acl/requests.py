@@ -16,7 +16,7 @@ from txconsul.records.acl.objects import (
     ACLTemplatedPolicyVariables,
     ACLToken,
 )
-from txconsul.records.base import HIDE_JSON, HIDE_WIRE, OMIT_JSON, Record, Time, Uint
+from txconsul.records.base import HIDE_JSON, HIDE_WIRE, OMIT_JSON, OMIT_WIRE, Record, Time, Uint
 from txconsul.records.query import QueryMeta, ReadRequest, WriteRequest
 from txconsul.records.raft.log import NO_TIME
 
@@ -333,6 +333,7 @@ class ACLReplicationStatus(Record, frozen=True):
     """
     The status of ACL replication in a secondary datacenter.
 
+    @ivar paused: the primary is another cluster than before. Consul has no such field.
     @ivar replicated_index: the replicated index of policies.
     @ivar replication_type: C{policies}, or C{tokens} if tokens are replicated too.
     """
@@ -341,6 +342,7 @@ class ACLReplicationStatus(Record, frozen=True):
     last_error: Time = NO_TIME
     last_error_message: str = ""
     last_success: Time = NO_TIME
+    paused: Annotated[bool, OMIT_JSON, OMIT_WIRE] = False
     replicated_index: Uint = 0
     replicated_role_index: Uint = 0
     replicated_token_index: Uint = 0

@@ -17,7 +17,8 @@ class ConfigEntryRequest(WriteRequest, frozen=True):
     Change a config entry.
 
     @ivar op: C{upsert}, C{upsert-cas}, C{upsert-with-status-cas}, C{delete} or C{delete-cas}; those with C{cas} compare
-        C{entry.modify_index}. In a snapshot it is empty.
+        C{entry.modify_index}. In a snapshot it is empty. Only replication uses C{upsert-unchecked} and
+        C{delete-unchecked}, which the other entries cannot forbid.
     """
 
     entry: ConfigEntry = MeshConfigEntry()

@@ -65,10 +65,13 @@ class ConfigEntries:
         @raise InvalidRequest: the change conflicts with other entries, or the operation is unknown.
         """
         entry, op = request.entry, request.op
-        if op == "delete":
-            self._delete(index, entry)
+        if op in ("delete", "delete-unchecked"):
+            self._delete(index, entry, checks=op == "delete")
             return None
         present = self.get(entry.KIND, entry.entry_name)
+        if op == "upsert-unchecked":
+            self._put(index, entry, present, keeps_status=True, checks=False)
+            return True
         if op == "delete-cas":
             if present is None or present.modify_index != entry.modify_index:
                 return False
@@ -82,18 +85,19 @@ class ConfigEntries:
         self._put(index, entry, present, keeps_status=op != "upsert-with-status-cas")
         return True
 
-    def _put(self, index: int, entry: ConfigEntry, present: Any, keeps_status: bool) -> None:
+    def _put(self, index: int, entry: ConfigEntry, present: Any, keeps_status: bool, checks: bool = True) -> None:
         values: dict[str, object] = {
             "create_index": index if present is None else present.create_index,
             "modify_index": index,
         }
         if keeps_status and "status" in entry.__struct_fields__:
             values["status"] = Status() if present is None else present.status
-        if present is not None:
+        if present is not None and checks:
             entry = entry.inherit_from(present)
         entry = replace(entry, **values)
         tables = self._tables
-        check_change(EntriesAfterChange(tables, entry, deleted=False))
+        if checks:
+            check_change(EntriesAfterChange(tables, entry, deleted=False))
         if _has_virtual_ip(entry) and self._virtual_ips.enabled:
             self._virtual_ips.assign(index, entry.entry_name)
         gateway_services = {*tables.gateways.services_of_entry(present)}
@@ -108,13 +112,14 @@ class ConfigEntries:
             for name in sorted(left.difference([service.name.lower() for service in entry.services or ()])):
                 self._virtual_ips.release(index, name)
 
-    def _delete(self, index: int, entry: ConfigEntry) -> None:
+    def _delete(self, index: int, entry: ConfigEntry, checks: bool = True) -> None:
         tables = self._tables
         key = entry.KIND, entry.entry_name.lower()
         present = tables.config_entries.rows.get(key)
         if present is None:
             return
-        check_change(EntriesAfterChange(tables, entry, deleted=True))
+        if checks:
+            check_change(EntriesAfterChange(tables, entry, deleted=True))
         gateway_services = tables.gateways.services_of_entry(present)
         tables.config_entries.remove(key)
         tables.indexes.put(INDEX, index)

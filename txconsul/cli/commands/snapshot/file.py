@@ -65,6 +65,31 @@ def verify_snapshot(name: str) -> int:
         return _count_expiring_keys(spool)
 
 
+def datacenter_of(name: str) -> str:
+    """The datacenter of the servers in an archive's catalog; empty if it has none, or cannot be read."""
+    import tarfile
+    import zlib
+
+    from txconsul.codec.gomsgpack import stream
+
+    try:
+        with tarfile.open(os.fsencode(name), "r|gz") as archive:
+            for member in archive:
+                state = archive.extractfile(member) if member.name == "state.bin" else None
+                if state is None:
+                    continue
+                values = stream(state.read)
+                next(values, None)  # the header
+                for type_, value in zip(values, values, strict=False):
+                    service = value.get(b"Service") if type_ == Command.REGISTER and type(value) is dict else None
+                    if type(service) is dict and service.get(b"Service") == b"consul":
+                        datacenter = value.get(b"Datacenter")
+                        return datacenter.decode(errors="replace") if type(datacenter) is bytes else ""
+    except (OSError, EOFError, tarfile.TarError, zlib.error, TxconsulError):
+        pass  # the servers say what is wrong with it
+    return ""
+
+
 def _count_expiring_keys(state: BinaryIO) -> int:
     """Count the keys that expire. Decoding is slow, so it is skipped if the field's name does not occur."""
     rest = b""

@@ -9,7 +9,7 @@ from typing import BinaryIO
 
 from txconsul.cli.api_client import APIClient, APIResponse
 from txconsul.cli.command_call import Call, Failed, command
-from txconsul.cli.commands.snapshot.file import file_argument, verify_snapshot
+from txconsul.cli.commands.snapshot.file import datacenter_of, file_argument, verify_snapshot
 from txconsul.cli.files import replace_file, sync_folder
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
@@ -150,11 +150,29 @@ def restore(call: Call) -> None:
             status = os.fstat(file.fileno())
             if stat.S_ISREG(status.st_mode):  # a pipe is sent in chunks
                 headers["Content-Length"] = str(status.st_size)
+                _warn_if_foreign(call, client, datacenter_of(name))
             error_prefix = "Error restoring snapshot"
             client.call("PUT", "/v1/snapshot", body=_chunks(file), headers=headers, error_prefix=error_prefix).read()
     except OSError as error:
         raise Failed(f"Error opening snapshot file: {file_error(error, name)}") from None
     call.print("Restored snapshot")
+
+
+def _warn_if_foreign(call: Call, client: APIClient, origin: str) -> None:
+    """Warn if the snapshot is from another datacenter. The leader also logs that."""
+    if not origin:
+        return
+    try:
+        target = call.flags["datacenter"] or _object_field(client.call("GET", "/v1/agent/self").json(), "Config").get(
+            "Datacenter"
+        )
+    except Failed:  # the token may lack agent:read
+        return
+    if target and str(target).lower() != origin.lower():
+        call.print_error(
+            f"Warning: this snapshot is from datacenter {go_quoted(origin)}, not from {go_quoted(str(target))}."
+            " It brings the nodes, services, keys and certificate authority of that datacenter."
+        )
 
 
 def _chunks(file: BinaryIO) -> Iterator[bytes]:

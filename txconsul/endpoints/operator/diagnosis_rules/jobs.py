@@ -17,6 +17,8 @@ from txconsul.records.operator.jobs import BACKUPS, CATALOG, CERTIFICATES, CLUST
 _CRITICAL_AREAS = (BACKUPS, REPLICATION, PEERS, CERTIFICATES)
 #: The jobs of this kind all read from the primary datacenter, so they share one finding.
 _OF_ONE_SOURCE = "replication"
+#: The job that fails while replication is paused, and the error of the other jobs then.
+_PAUSE, _PAUSED_ERROR = "replication_source", "replication is paused, because"
 
 
 def summarize_jobs(examination: Examination) -> list[JobSummary]:
@@ -27,14 +29,15 @@ def summarize_jobs(examination: Examination) -> list[JobSummary]:
 def check_jobs(examination: Examination, jobs: Sequence[JobSummary]) -> Iterator[Finding]:
     """
     One finding for each failing job, on however many agents. Jobs are left out where another finding has their cause:
-    servers are missing and there is no leader, or the agent's token lacks a permission.
+    servers are missing and there is no leader, the agent's token lacks a permission, or replication is paused.
     """
     outage = bool(examination.silent) and not best_report(examination).leader
     refused = {report.node for report in examination.reports if report.refused}
+    is_paused = any(job.name == _PAUSE and job.is_failing for job in jobs)
     failing: dict[tuple[str, str], list[JobSummary]] = {}
     for job in jobs:
         explained = (outage and job.area in (CATALOG, CLUSTER)) or (job.area == CATALOG and job.node in refused)
-        if job.is_failing and not explained:
+        if job.is_failing and not explained and not (is_paused and job.last_error.startswith(_PAUSED_ERROR)):
             failing.setdefault((job.name, "" if job.name == _OF_ONE_SOURCE else job.subject), []).append(job)
     for same in failing.values():
         yield _failing_job(same, examination.reports[0].time // SECOND)

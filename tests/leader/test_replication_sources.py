@@ -1,0 +1,282 @@
+"""Replication after its source was lost, restored or replaced."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from uuid import UUID
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.agent.cluster.job_statuses import statuses
+from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
+from tests.cli.invoking import FakeAgent, answer, invoke
+from txconsul.leader.cluster_identity import ClusterIdentity, SeenIdentity, UnknownIdentity, is_same_cluster
+from txconsul.testing import MemoryCluster
+
+DENY = {"Kind": "service-intentions", "Name": "db", "Sources": [{"Name": "web", "Action": "deny"}]}
+DEFAULTS = {"Kind": "service-defaults", "Name": "web", "Protocol": "http"}
+CONFIRM = "txconsul/datacenter/confirm-primary"
+NO_MESH = {"connect": {"enabled": False}}
+
+
+class IdentityTests(SynchronousTestCase):
+    def test_compared(self):
+        """The most reliable fact that both identities have decides."""
+        mesh = ClusterIdentity(trust_domain="t", roots=("r",), servers=("a", "b"))
+        secured = mesh.updated(ClusterIdentity(acls="1"))
+        for known, seen, expected in (
+            (ClusterIdentity(), secured, True),
+            (secured, ClusterIdentity("1", "u", ("s",), ("c",)), True),
+            (secured, ClusterIdentity("2", "t", ("r",), ("a",)), False),
+            (secured, ClusterIdentity(servers=("a",)), True),
+            (secured, ClusterIdentity(servers=("c",)), False),
+            (mesh, ClusterIdentity("", "u", ("s",), ("a",)), False),
+            (mesh, ClusterIdentity("", "t", ("r", "s"), ("c",)), True),
+            (mesh, ClusterIdentity("", "t", ("s",), ("b", "c")), True),
+            (mesh, ClusterIdentity("", "t", ("s",), ("c",)), None),
+            (ClusterIdentity(servers=("a",)), ClusterIdentity(servers=("c",)), None),
+        ):
+            self.assertIs(is_same_cluster(known, SeenIdentity(seen, {})), expected, (known, seen))
+
+    def test_notInitialized(self):
+        """Servers with fixed IDs do not count as the known cluster before they have written their first token."""
+        seen = SeenIdentity(ClusterIdentity(servers=("a",)), {"acls": "token does not exist"})
+        self.assertRaises(UnknownIdentity, is_same_cluster, ClusterIdentity(acls="1", servers=("a",)), seen)
+
+
+class SourceTestCase(LoggingTestCase):
+    """dc2 copies from dc1, and its keys from C{self.source}."""
+
+    def federate(self, servers=1, clients=0, source="server1", **configuration):
+        datacenters = ("dc1", "dc2") if source == "server1" else ("dc1", "dc2", "dc3")
+        configuration = {"primary_datacenter": "dc1", **configuration}
+        cluster = self.cluster = MemoryCluster(1, 0, datacenters=datacenters, configuration=configuration)
+        self.primary, self.source, self.secondary = cluster["server1"], cluster[source], cluster["dc2-server1"]
+        copied = [{"prefix": "g/", "source_datacenter": self.source.configuration["datacenter"]}]
+        for agent in (self.secondary, *[cluster.add(datacenter="dc2") for _ in range(servers - 1)]):
+            agent.configuration["kv_replication"] = copied
+        for _ in range(clients):
+            cluster.add(server=False, datacenter="dc2")
+        cluster.start()
+        self.addCleanup(cluster.stop)
+        cluster.advance(8)
+        self.put(self.primary, "config", DEFAULTS)
+        self.put(self.source, "kv/g/a", "1")
+        cluster.until(lambda: self.has("config/service-defaults/web") and self.has("kv/g/a"), 30)
+
+    def put(self, agent, path, body=b""):
+        response = ask(agent, "PUT", path, body)
+        self.assertEqual(response.status, 200, response.text)
+        return response
+
+    def command(self, *words):
+        """Run a command against dc2."""
+
+        def respond(request):
+            response = self.secondary.ask(request.method, request.target, agent.bodies[-1], {"X-Consul-Token": ROOT})
+            return answer(response.text, response.status)
+
+        agent = FakeAgent(SimpleNamespace(get=lambda request: respond))
+        return invoke(*words, agent=agent)
+
+    def has(self, path):
+        return ask(self.secondary, "GET", path).status == 200
+
+    def copies(self):
+        """All that dc2 has from others."""
+        paths = ("acl/tokens", "acl/policies", "acl/roles", "config/service-defaults", "config/service-intentions")
+        paths += ("connect/ca/roots", "kv/g/?recurse", "internal/federation-states")
+        return {path: ask(self.secondary, "GET", path).text for path in paths}
+
+    def wipe(self, agent, same_id=False):
+        """Start a server again with an empty disk."""
+        agent.kill()
+        agent.rebuild(agent.node_id if same_id else str(UUID(int=UUID(agent.node_id).int + 1)))
+        agent.configuration["retry_join_wan"] = [self.secondary.name]
+        agent.start()
+        self.cluster.until(lambda: agent.leads)
+
+    def paused(self):
+        """The sources that are paused."""
+        leader = self.cluster.leader("dc2")
+        jobs = statuses(leader).values() if leader else ()
+        return [job.subject for job in jobs if job.name == "replication_source" and job.is_failing]
+
+
+class PauseTests(SourceTestCase):
+    """The source comes back with an empty disk."""
+
+    def test_restored(self):
+        """With and without ACLs and a mesh, nothing changes until the primary is restored."""
+        secured = {"acl": acl(enable_token_replication=True)}
+        fixed = {"connect": {"ca_config": {"cluster_id": ROOT}}}
+        for configuration, same_id in (({}, True), ({**secured, **NO_MESH}, True), (NO_MESH, False), (fixed, False)):
+            self.federate(**configuration)
+            snapshot, copies = ask(self.primary, "GET", "snapshot").body, self.copies()
+            self.wipe(self.primary, same_id)
+            self.put(self.primary, "kv/g/b", "2")
+            self.cluster.until(lambda: self.paused() == ["dc1"], 60)
+            self.cluster.advance(10)
+            self.assertEqual(self.copies(), copies, configuration)
+            self.put(self.primary, "snapshot", snapshot)
+            self.put(self.primary, "kv/g/c", "3")
+            self.cluster.until(lambda: self.has("kv/g/c"), 10)
+            self.assertEqual((self.paused(), self.has("config/service-defaults/web")), ([], True), configuration)
+            self.cluster.stop()
+
+    def test_confirmed(self):
+        """The pause outlasts a leader, is reported, and ends with an operator's confirmation through a client agent."""
+        self.federate(3, 1, acl=acl(enable_token_replication=True))
+        operator = self.token('operator = "write"\nacl = "write"')
+        weak = [self.token(rules)["SecretID"] for rules in ('operator = "write"', 'acl = "write"')]
+        self.put(self.primary, "config", DENY)
+        self.cluster.advance(10)
+        client = self.secondary = self.cluster["dc2-client1"]
+        self.assertFalse(self.put(client, CONFIRM).json()["Paused"])
+        copies = self.copies()
+        leader = self.cluster.leader("dc2")
+        leader.kill()
+        self.wipe(self.primary)
+        leader.start()
+        self.cluster.until(lambda: self.paused() == ["dc1"], 60)
+        self.cluster.advance(15)
+        self.assertEqual(self.copies(), copies)
+        status = ask(client, "GET", "acl/replication").json()
+        self.assertEqual((status["Paused"], status["Running"]), (True, False))
+        self.assertIn("confirm-primary", status["LastErrorMessage"])
+        gauges = ask(self.cluster.leader("dc2"), "GET", "agent/metrics").json()["Gauges"]
+        self.assertEqual([one["Value"] for one in gauges if one["Name"].endswith("replication.paused")], [1])
+        self.assertTrue(self.lines("Nothing is copied or deleted"))
+        findings = ask(client, "GET", "txconsul/diagnosis").json()["Findings"]
+        (finding,) = [one for one in findings if "paused" in one["Cause"]]
+        self.assertIn("confirm-primary", finding["Action"])
+
+        self.assertEqual([ask(client, "PUT", CONFIRM, secret=secret).status for secret in weak], [403, 403])
+        preview = ask(client, "PUT", f"{CONFIRM}?dry-run", secret=operator["SecretID"]).json()
+        names = {one["Subject"]: one["Names"] for one in preview["Deletions"]}
+        self.assertIn(operator["AccessorID"], names["ACL tokens"])
+        self.assertIn("service-intentions/db", names["config entries"])
+        self.assertEqual((names['keys below "g/"'], preview["ReplacesRoots"]), (["g/a"], True))
+        self.cluster.advance(5)
+        self.assertEqual(self.copies(), copies)
+
+        self.assertEqual(ask(client, "PUT", CONFIRM, secret=operator["SecretID"]).status, 200)
+        self.cluster.advance(10)
+        self.assertEqual(
+            (self.paused(), self.has("kv/g/a"), self.has("config/service-defaults/web")), ([], False, False)
+        )
+        self.assertEqual(ask(client, "GET", "acl/token/self", secret=operator["SecretID"]).status, 403)
+        self.assertNotIn("aused", ask(client, "GET", "acl/replication").text)
+        domains = {ask(agent, "GET", "connect/ca/roots").json()["TrustDomain"] for agent in (client, self.primary)}
+        self.assertEqual(len(domains), 1)
+        self.assertEqual(ask(self.primary, "GET", "internal/federation-state/dc2").status, 200)
+
+    def test_tokenLost(self):
+        """The documented policy is enough. A new cluster refuses the token, so only a mesh identifies it."""
+        page = Path(__file__).parents[2].joinpath("docs/acl.md").read_text()
+        rules = page.partition("## Several datacenters")[2].partition("```hcl")[2].partition("```")[0]
+        rules += 'key_prefix "g/" { policy = "read" }'
+        for mesh in ({}, NO_MESH):
+            self.federate(acl=acl(enable_token_replication=True), **mesh)
+            self.put(self.secondary, "agent/token/replication", {"Token": self.token(rules)["SecretID"]})
+            self.put(self.primary, "config", DENY)
+            if not mesh:
+                rotation = {"Provider": "consul", "Config": {"PrivateKeyBits": 384}}
+                self.put(self.primary, "connect/ca/configuration", rotation)
+            self.cluster.advance(5)
+            self.assertTrue(self.has("config/service-intentions/db"))
+            self.assertEqual([job.last_error for job in statuses(self.secondary).values() if job.failures], [])
+            self.wipe(self.primary)
+            self.cluster.until(lambda: "confirm-primary" in ask(self.secondary, "GET", "acl/replication").text, 60)
+            output = self.command("operator", "datacenter", "confirm-primary", "-yes").out
+            self.assertIn(b"ACL tokens: possibly all", output)
+            self.put(self.secondary, "agent/token/replication", {"Token": self.token(rules)["SecretID"]})
+            self.cluster.until(lambda: ask(self.secondary, "GET", "config/service-intentions/db").status == 404, 10)
+            self.cluster.stop()
+
+    def test_keysOfSecondary(self):
+        """A wiped secondary has the same tokens and roots as before. Only its keys pause."""
+        self.federate(source="dc3-server1", acl=acl(enable_token_replication=True))
+        self.wipe(self.source)
+        self.cluster.until(lambda: self.paused() == ["dc3"], 60)
+        self.put(self.primary, "config", DENY)
+        self.cluster.advance(5)
+        self.assertTrue(self.has("kv/g/a") and self.has("config/service-intentions/db"))
+        words = ("operator", "datacenter", "confirm-primary")
+        self.assertIn(b"from dc1 is not paused", self.command(*words).out)
+        preview = self.command(*words, "-source=dc3")
+        self.assertIn(b'keys below "g/": 1 of 1 ("g/a")', preview.out)
+        self.assertEqual((preview.status, self.paused()), (1, ["dc3"]))
+        self.assertEqual(self.command(*words, "-source=dc3", "-yes").status, 0)
+        self.cluster.until(lambda: not self.has("kv/g/a"), 10)
+
+    def test_settingChanged(self):
+        """A datacenter that is named as the primary again is accepted, whichever cluster it is now."""
+        self.federate(**NO_MESH)
+        self.wipe(self.primary)
+        self.cluster.until(lambda: self.paused() == ["dc1"], 60)
+        copied = self.secondary.configuration.pop("kv_replication")
+        for settings in ({"primary_datacenter": "dc2"}, {"primary_datacenter": "dc1", "kv_replication": copied}):
+            self.secondary.kill()
+            self.secondary.configuration.update(settings)
+            self.secondary.start()
+            self.cluster.advance(10)
+        self.cluster.until(lambda: not self.has("config/service-defaults/web"), 60)
+
+
+class RestoreTests(SourceTestCase):
+    """The source stays the same cluster."""
+
+    def test_eitherSide(self):
+        """A rotation and restores pause nothing. The primary gets the mesh gateways again that it has lost."""
+        self.federate(acl=acl(enable_token_replication=True))
+        old = [ask(agent, "GET", "snapshot").body for agent in (self.primary, self.secondary)]
+        token = f"acl/token/{self.token('')['AccessorID']}"
+        self.put(self.primary, "config", DENY)
+        self.put(self.primary, "kv/g/b", "2")
+        self.put(self.primary, "connect/ca/configuration", {"Provider": "consul", "Config": {"PrivateKeyBits": 384}})
+        self.put(self.secondary, "agent/service/register", {"Kind": "mesh-gateway", "Name": "edge", "Port": 8443})
+        self.cluster.advance(5)
+
+        def present():
+            roots = {
+                ask(one, "GET", "connect/ca/roots").json()["ActiveRootID"] for one in (self.primary, self.secondary)
+            }
+            return {self.has(token), self.has("config/service-intentions/db"), self.has("kv/g/b")}, len(roots)
+
+        self.put(self.secondary, "snapshot", old[1])
+        self.cluster.until(lambda: present() == ({True}, 1), 10)
+        self.put(self.secondary, "agent/service/register", {"Kind": "mesh-gateway", "Name": "edge", "Port": 8444})
+        self.cluster.advance(5)
+        self.put(self.primary, "snapshot", old[0])
+        self.cluster.until(lambda: present() == ({False}, 1), 10)
+        self.cluster.until(lambda: "8444" in ask(self.primary, "GET", "internal/federation-state/dc2").text, 10)
+        self.assertEqual(self.lines("paused") + self.lines("from another datacenter"), [])
+
+        file = Path(self.mktemp())
+        warnings = []
+        for snapshot in reversed(old):
+            file.write_bytes(snapshot)
+            warnings.append(self.command("snapshot", "restore", str(file)).err.partition(". It")[0])
+        self.assertEqual(warnings, ["", 'Warning: this snapshot is from datacenter "dc1", not from "dc2"'])
+        self.assertEqual(len(self.lines("snapshot_datacenter='dc1' datacenter=dc2")), 1)
+
+    def test_lastSuccess(self):
+        """The time of the last success is known after a restart without the primary."""
+        self.federate()
+        self.cluster.advance(50)
+
+        def times():
+            jobs = statuses(self.secondary).values()
+            return [job.last_success for job in jobs if job.name in ("replication", "kv_replication")]
+
+        self.primary.kill()
+        self.cluster.advance(20)
+        before = times()
+        self.secondary.kill()
+        self.secondary.start()
+        self.cluster.advance(10)
+        self.assertEqual([time > 0 for time in before], [True] * 3)
+        for time, earlier in zip(times(), before, strict=True):
+            self.assertApproximates(time, earlier, 1)

@@ -1,0 +1,60 @@
+"""C{txconsul operator datacenter confirm-primary}."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.go_error_messages import go_quoted
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
+from txconsul.language.go.flags import BOOL, STRING, Flag
+
+
+@command(
+    Flag("source", STRING, "The source datacenter of kv_replication, if it is not the primary."),
+    Flag("yes", BOOL, "Confirm the new cluster. Without this flag, nothing is changed."),
+    *CLIENT_FLAGS,
+    *SERVER_WRITE_FLAGS,
+)
+def run(call: Call) -> None:
+    """
+    Usage: txconsul operator datacenter confirm-primary [options]
+
+      Replication pauses when the primary datacenter is another cluster than before,
+      for example after it has lost its disks. It continues by itself when the primary
+      is restored from its snapshot.
+
+      If there is no snapshot, run this command in each secondary datacenter. It lists
+      the copies that the new cluster lacks. With -yes, replication continues, and
+      deletes them. Save a snapshot of the secondary before.
+
+      The token needs operator:write and acl:write. With token replication, use one of
+      the former primary; without, the management token of the new one.
+    """
+    call.limit_arguments(0)
+    confirms, source = call.flags["yes"], call.flags["source"]
+    params = {**({"source": source} if source else {}), **({} if confirms else {"dry-run": ""})}
+    path, error_prefix = "/v1/txconsul/datacenter/confirm-primary", "Error confirming the datacenter"
+    response: Any = call.client().call("PUT", path, params, error_prefix=error_prefix).fields()
+    source = response.get("Source")
+    if not response.get("Paused"):
+        call.print(f"Replication from {source} is not paused: it is the same cluster as before.")
+        return
+    call.print(f"Datacenter {source} is another cluster than before. Replication from it deletes here:")
+    for pending in response.get("Deletions") or ():
+        call.print(f"  {pending['Subject']}: {_describe(pending)}")
+    if response.get("ReplacesRoots"):
+        call.print("The mesh gets another trust domain, and all its certificates are replaced.")
+    if not confirms:
+        raise Failed("Nothing was changed. Restore the snapshot of that datacenter, or repeat this command with -yes.")
+    call.print("Confirmed. Replication continues; acl.tokens.replication must be a token of the new cluster.")
+
+
+def _describe(pending: Mapping[str, Any]) -> str:
+    if pending["Error"]:
+        return f"possibly all, since they cannot be compared: {pending['Error']}"
+    names = [go_quoted(name) for name in pending["Names"] or ()]
+    if pending["Deleted"] > len(names):
+        names.append("...")
+    return f"{pending['Deleted']} of {pending['Stored']}" + (f" ({', '.join(names)})" if names else "")

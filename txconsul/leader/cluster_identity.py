@@ -1,0 +1,124 @@
+"""
+Tells whether a datacenter is still the same cluster, or a new one with the same name.
+
+Consul has no ID for a cluster. So the identity consists of facts that Consul and all releases show, as far as their
+features are enabled and the token may read them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+import msgspec
+from twisted.internet.defer import CancelledError, Deferred, DeferredList
+from twisted.python.failure import Failure
+
+from txconsul.door.door_context import Ask
+from txconsul.door.method_registry import call_method
+from txconsul.endpoints.acl import tokens
+from txconsul.endpoints.mesh import ca
+from txconsul.endpoints.operator import cluster
+from txconsul.errors import ACLDisabled, PermissionDenied, TxconsulError
+from txconsul.language.go.time import unpack_time
+from txconsul.records.acl.builtin_policies import ANONYMOUS
+from txconsul.records.acl.requests import BY_ACCESSOR, ACLTokenGetRequest
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.query import Context
+
+
+class ClusterIdentity(msgspec.Struct, frozen=True, omit_defaults=True):
+    """
+    What identifies a cluster; each field is empty if it is not known. All but C{servers} are in its snapshots.
+
+    @ivar acls: when its anonymous token was created.
+    @ivar trust_domain: of its mesh. The configuration may give a new cluster the same one.
+    @ivar roots: the IDs of its root certificates.
+    @ivar servers: the IDs in its Raft configuration.
+    """
+
+    acls: str = ""
+    trust_domain: str = ""
+    roots: tuple[str, ...] = ()
+    servers: tuple[str, ...] = ()
+
+    def updated(self, seen: ClusterIdentity) -> ClusterIdentity:
+        """This identity with newer facts of the same cluster."""
+        return ClusterIdentity(*[getattr(seen, name) or getattr(self, name) for name in self.__struct_fields__])
+
+
+class SeenIdentity(NamedTuple):
+    """@ivar errors: by field, why it could not be read although its feature is not disabled."""
+
+    identity: ClusterIdentity
+    errors: Mapping[str, str]
+
+
+class UnknownIdentity(TxconsulError):
+    """The facts that would identify a cluster cannot be read."""
+
+
+async def read_identity(ask: Ask, datacenter: str, token: str, *, is_primary: bool) -> SeenIdentity:
+    """
+    Read the identity of a datacenter from its leader.
+
+    @param is_primary: otherwise only the servers count, since its tokens and roots are copies of the primary's.
+    @raise TxconsulError: the datacenter does not respond.
+    """
+    request, context = DCSpecificRequest(datacenter=datacenter), Context(token=token)
+
+    async def servers() -> dict[str, object]:
+        configuration = await call_method(ask, cluster.raft_configuration, request, context)
+        return {"servers": tuple(sorted([server.id for server in configuration.servers or ()]))}
+
+    async def acls() -> dict[str, object]:
+        anonymous = ACLTokenGetRequest(datacenter=datacenter, token_id=ANONYMOUS, token_id_type=BY_ACCESSOR)
+        response = (await call_method(ask, tokens.token, anonymous, context)).value
+        if response.token is None or response.source_datacenter != datacenter:
+            raise TxconsulError("it has no anonymous token of its own")
+        return {"acls": str(unpack_time(response.token.create_time))}
+
+    async def mesh() -> dict[str, object]:
+        roots = (await call_method(ask, ca.roots, request, Context())).value
+        return {"trust_domain": roots.trust_domain, "roots": tuple(sorted([root.id for root in roots.roots or ()]))}
+
+    reads = {"servers": servers, "acls": acls, "trust_domain": mesh} if is_primary else {"servers": servers}
+    results = await DeferredList([Deferred.fromCoroutine(read()) for read in reads.values()], consumeErrors=True)
+    identity = ClusterIdentity()
+    errors: dict[str, str] = {}
+    for name, (_, result) in zip(reads, results, strict=True):
+        if not isinstance(result, Failure):
+            identity = msgspec.structs.replace(identity, **result)
+        elif (
+            result.check(CancelledError)
+            or not result.check(TxconsulError)
+            or (name == "servers" and not result.check(PermissionDenied))
+        ):
+            result.raiseException()
+        elif not any(text in result.getErrorMessage() for text in (ACLDisabled.text, ca.ConnectDisabled.text)):
+            errors[name] = result.getErrorMessage()
+    return SeenIdentity(identity, errors)
+
+
+def is_same_cluster(known: ClusterIdentity, seen: SeenIdentity) -> bool | None:
+    """
+    Compare two identities, by the most reliable fact that both have.
+
+    @return: None if all servers are new and nothing else tells: the cluster may be empty, or restored.
+    @raise UnknownIdentity: a fact that is needed cannot be read now.
+    """
+    now = seen.identity
+    if known.acls and now.acls:
+        return known.acls == now.acls
+    if known.trust_domain and now.trust_domain and known.trust_domain != now.trust_domain:
+        return False
+    if not set(known.roots).isdisjoint(now.roots):
+        return True
+    for name, error in seen.errors.items():
+        if getattr(known, name):
+            raise UnknownIdentity(error)
+    if not known.servers or not set(known.servers).isdisjoint(now.servers):
+        return True
+    if known.acls or (known.trust_domain and not now.trust_domain):
+        return False
+    return None

@@ -1,0 +1,286 @@
+"""
+Pauses replication while its source is another cluster than before, such as a primary datacenter with empty disks.
+
+The identity of each source is in the system metadata, so it outlasts restarts and leaders. The pause itself is not
+stored: each attempt compares again, and so notices that the source was restored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+import msgspec
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred, DeferredLock
+from twisted.logger import Logger
+
+from txconsul.door.server_context import ServerContext
+from txconsul.driver import Alarm
+from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
+from txconsul.language.duration import SECOND
+from txconsul.leader.cluster_identity import (
+    ClusterIdentity,
+    SeenIdentity,
+    UnknownIdentity,
+    is_same_cluster,
+    read_identity,
+)
+from txconsul.leader.replication import Replication, ReplicationPaused, ReplicationSource
+from txconsul.metrics.jobs import Job
+from txconsul.metrics.metrics import Gauge
+from txconsul.records.command import Command
+from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
+from txconsul.records.operator.replication_sources import PendingDeletions, SourceConfirmation
+from txconsul.serf.members import Member
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.server_members import server_of
+
+#: The prefixes of the keys in the system metadata: of identities, and of the times of the last successes.
+IDENTITY_KEYS = "txconsul-source/"
+SUCCESS_KEYS = "txconsul-replicated/"
+#: While a replication works, the time of its last success is stored after so many seconds.
+STORE_SUCCESS_SECONDS = 600
+#: Seconds between two checks whether a former source can be forgotten.
+FORGET_SECONDS = 2.0
+
+
+def _write(server: ServerContext, key: str, value: str | None) -> Deferred[object]:
+    """Set an entry of the system metadata, or delete it."""
+    op, entry = "delete" if value is None else "upsert", SystemMetadataEntry(key=key, value=value or "")
+    request = SystemMetadataRequest(datacenter=server.status.datacenter, op=op, entry=entry)
+    return server.propose(Command.SYSTEM_METADATA, request)
+
+
+class VerifiedSource(ReplicationSource):
+    """
+    A datacenter whose responses are only applied while it is the known cluster.
+
+    @ivar key: of its identity in the system metadata. It changes when the datacenter becomes the primary.
+    @ivar replications: all that copy from it.
+    @ivar token: for reading its identity if there is no replication token.
+    """
+
+    _log = Logger("txconsul.leader")
+
+    def __init__(self, server: ServerContext, datacenter: str) -> None:
+        self.datacenter = datacenter
+        self._server = server
+        self._is_primary = datacenter == server.primary
+        self.key = f"{IDENTITY_KEYS}{'primary' if self._is_primary else 'keys'}/{datacenter}"
+        self.replications: list[Replication] = []
+        self.token = ""
+        self.job = Job("replication_source", server.clock.seconds, datacenter)
+        self._writing = DeferredLock()
+        self._servers: tuple[str, ...] = ()
+        #: How often all servers were others than at the check before.
+        self._replacements = 0
+        #: How often a pause has ended. A check that began before must not start it again.
+        self._resumptions = 0
+        #: By key, the times of the last successes that are not stored yet.
+        self._successes: dict[str, int] = {}
+
+    # ---- the identity ----
+
+    async def before_query(self, min_index: int) -> int:
+        if not min_index:  # otherwise the round before has done it
+            await self._verify()
+        return self._replacements
+
+    async def before_applying(self, version: int) -> None:
+        await self._verify()
+        if version != self._replacements:  # it may have responded while it was empty, and was restored since
+            raise Unavailable(f"datacenter {self.datacenter} has got new servers during the query")
+
+    def _known(self) -> ClusterIdentity:
+        entry = self._server.store.tables.metadata.rows.get(self.key)
+        return ClusterIdentity() if entry is None else msgspec.json.decode(entry.value, type=ClusterIdentity)
+
+    async def _read(self) -> SeenIdentity:
+        token = self._server.acl.replication_token() or self.token
+        seen = await read_identity(self._server.ask, self.datacenter, token, is_primary=self._is_primary)
+        if servers := seen.identity.servers:
+            self._replacements += bool(self._servers) and set(servers).isdisjoint(self._servers)
+            self._servers = servers
+        return seen
+
+    async def _is_known(self, seen: SeenIdentity) -> bool:
+        is_same = is_same_cluster(self._known(), seen)
+        if is_same is not None:
+            return is_same
+        # Without ACLs and a mesh, only the data show whether new servers have the old state.
+        for replication in self.replications:
+            pending = await replication.pending_deletions()
+            if pending.deleted and 2 * pending.deleted >= pending.stored:
+                return False
+        return True
+
+    async def _verify(self) -> None:
+        """@raise ReplicationPaused: it is another cluster."""
+        resumptions, seen = self._resumptions, await self._read()
+        try:
+            is_known = await self._is_known(seen)
+        except UnknownIdentity as error:
+            raise UnknownIdentity(
+                f"replication is paused until it is known that {self.datacenter} is the same cluster as before:"
+                f" {error}. If it is a new one, {self._remedy()}"
+            ) from None
+        if not is_known and resumptions != self._resumptions:
+            raise Unavailable(f"datacenter {self.datacenter} was restored or confirmed during the query")
+        if not is_known:
+            self._pause()
+            raise ReplicationPaused(self.problem)
+        await self._writing.run(lambda: self._remember(self._known().updated(seen.identity)))
+        self._resume()
+
+    async def _remember(self, identity: ClusterIdentity) -> None:
+        if identity != self._known():
+            await _write(self._server, self.key, msgspec.json.encode(identity).decode())
+
+    def _remedy(self) -> str:
+        option = "" if self._is_primary else f" -source={self.datacenter}"
+        return f"restore its snapshot, or accept it here with txconsul operator datacenter confirm-primary{option}"
+
+    def _pause(self) -> None:
+        if not self.problem:
+            self.problem = (
+                f"replication is paused, because datacenter {self.datacenter} is another cluster than before:"
+                f" {self._remedy()}"
+            )
+            self._log.error("Nothing is copied or deleted: {problem}", problem=self.problem)
+        self.job.failed(f"datacenter {self.datacenter} is another cluster than before, so replication is paused")
+
+    def _resume(self) -> None:
+        if self.problem:
+            self._resumptions += 1
+            self._log.info("Replication from datacenter={datacenter} continues", datacenter=self.datacenter)
+        self.problem = ""
+        self.job.succeeded()
+
+    async def confirm(self, dry_run: bool) -> SourceConfirmation:
+        """Accept the cluster that responds now, if it is not known to be the same one."""
+        known, seen = self._known(), await self._read()
+        try:
+            if await self._is_known(seen):
+                return SourceConfirmation(source=self.datacenter)
+        except UnknownIdentity:
+            pass  # the operator knows
+        deletions = []
+        for replication in self.replications:
+            try:
+                deletions.append(await replication.pending_deletions())
+            except TxconsulError as error:
+                deletions.append(PendingDeletions(subject=replication.subject, error=str(error)))
+        if not dry_run:
+            await self._writing.run(self._remember, seen.identity)
+            self._log.warn("An operator has confirmed the new cluster of datacenter={name}", name=self.datacenter)
+            self._resume()
+        return SourceConfirmation(
+            source=self.datacenter,
+            paused=True,
+            deletions=tuple(deletions),
+            replaces_roots=bool(known.trust_domain) and seen.identity.trust_domain not in ("", known.trust_domain),
+        )
+
+    # ---- the times of the last successes ----
+
+    def started(self, job: Job) -> None:
+        self._successes.pop(_success_key(job), None)
+        if stored := self._stored_success(job):
+            job.succeeded_earlier(max(0, self._now() - stored))
+
+    def succeeded(self, job: Job) -> None:
+        self._successes[_success_key(job)] = self._now()
+        if self._now() - self._stored_success(job) >= STORE_SUCCESS_SECONDS:
+            self._store_success(job)
+
+    def failed(self, job: Job) -> None:
+        self._store_success(job)
+
+    def _now(self) -> int:
+        return self._server.leader.wall() // SECOND
+
+    def _stored_success(self, job: Job) -> int:
+        entry = self._server.store.tables.metadata.rows.get(_success_key(job))
+        return 0 if entry is None else int(entry.value)
+
+    def _store_success(self, job: Job) -> None:
+        if time := self._successes.pop(_success_key(job), None):
+            # after an error the older time stays, which only makes the copies look older
+            _write(self._server, _success_key(job), str(time)).addErrback(lambda reason: reason.trap(TxconsulError))
+
+
+def _success_key(job: Job) -> str:
+    return SUCCESS_KEYS + job.subject
+
+
+class ReplicationSources(Service):
+    """While leading: the datacenters from which this one copies. It forgets those that are no longer configured."""
+
+    name = "sources of replication"
+
+    def __init__(self, server: ServerContext, members: Callable[[], Iterable[Member]]) -> None:
+        """@param members: returns those of this datacenter's gossip pool."""
+        self._server = server
+        self._members = members
+        self._sources: dict[str, VerifiedSource] = {}
+        self._alarm = Alarm(server.clock, self._forget_former_sources)
+        server.metrics.gauges(self._gauges)
+
+    @property
+    def jobs(self) -> Sequence[Job]:
+        """One for each source. It fails while replication is paused."""
+        return [source.job for source in self._sources.values()]
+
+    def of(self, datacenter: str) -> VerifiedSource:
+        """The source with this name. It is added if it is new."""
+        if datacenter not in self._sources:
+            self._sources[datacenter] = VerifiedSource(self._server, datacenter)
+        return self._sources[datacenter]
+
+    def add(self, replication: Replication, token: str = "") -> None:
+        """Make a replication verify its source. @param token: its own one, if it has one."""
+        source = replication.source = self.of(replication.datacenter)
+        source.replications.append(replication)
+        source.token = source.token or token
+
+    async def confirm(self, datacenter: str, dry_run: bool) -> SourceConfirmation:
+        """See L{VerifiedSource.confirm}. @param datacenter: empty for the primary."""
+        source = self._sources.get(datacenter or self._server.primary)
+        if source is not None:
+            return await source.confirm(dry_run)
+        here = self._server.status.datacenter
+        if datacenter:
+            raise InvalidRequest(f"datacenter {here} replicates nothing from {datacenter}")
+        raise InvalidRequest(f"{here} is the primary datacenter. Confirm it in each secondary one")
+
+    def startService(self) -> None:
+        """Leadership was gained."""
+        super().startService()
+        self._forget_former_sources()
+
+    def stopService(self) -> None:
+        """Leadership was lost."""
+        super().stopService()
+        self._alarm.cancel()
+        for source in self._sources.values():
+            source.problem = ""
+
+    def _gauges(self) -> Iterator[Gauge]:
+        for name, source in self._sources.items() if self.running else ():
+            yield Gauge("leader.replication.paused", int(bool(source.problem)), (("source", name),))
+
+    def _forget_former_sources(self) -> None:
+        """
+        Delete their identities, so that any cluster is accepted when one is configured again. This waits until all
+        servers have the same primary, since a leader with the former setting still needs that identity.
+        """
+        server, present = self._server, {source.key for source in self._sources.values()}
+        former = [key for key in server.store.tables.metadata.rows if key.startswith(IDENTITY_KEYS)]
+        former = [key for key in former if key not in present]
+        if not former:
+            return
+        peers = [peer for peer in map(server_of, self._members()) if peer and peer.status != MemberStatus.LEFT]
+        if all(peer.primary_datacenter in ("", server.primary or server.status.datacenter) for peer in peers):
+            for key in former:
+                _write(server, key, None).addErrback(lambda reason: reason.trap(TxconsulError))  # it is repeated
+        self._alarm.set(server.clock.seconds() + FORGET_SECONDS)

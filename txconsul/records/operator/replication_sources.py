@@ -1,0 +1,47 @@
+"""The clusters from which a datacenter replicates, and the confirmation of another one. Consul has no such records."""
+
+from __future__ import annotations
+
+from txconsul.records.base import Record
+from txconsul.records.query import WriteRequest
+
+
+class ConfirmSourceRequest(WriteRequest, frozen=True):
+    """
+    Accept the cluster that now responds as a source of replication.
+
+    @ivar source: its datacenter; empty for the primary.
+    @ivar dry_run: only list what would be deleted.
+    """
+
+    source: str = ""
+    dry_run: bool = False
+
+
+class PendingDeletions(Record, frozen=True):
+    """
+    What one replication deletes in this datacenter when it continues.
+
+    @ivar subject: what it copies, such as C{ACL tokens}.
+    @ivar stored: the number of copies here, of which the source lacks C{deleted}.
+    @ivar names: of the first ones that it lacks.
+    @ivar error: why the source's records cannot be listed. Then all may be deleted.
+    """
+
+    subject: str = ""
+    stored: int = 0
+    deleted: int = 0
+    names: tuple[str, ...] = ()
+    error: str = ""
+
+
+class SourceConfirmation(Record, frozen=True):
+    """
+    @ivar paused: whether replication was paused before this request.
+    @ivar replaces_roots: whether the mesh gets another trust domain, so that all its certificates are replaced.
+    """
+
+    source: str = ""
+    paused: bool = False
+    deletions: tuple[PendingDeletions, ...] = ()
+    replaces_roots: bool = False
