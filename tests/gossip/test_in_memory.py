@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from random import Random
 
 from twisted.internet.defer import CancelledError
@@ -87,3 +88,19 @@ class GossipInMemoryTests(SynchronousTestCase):
         stopped = pools[0].force_leave("c")
         pools[0].stopService()
         self.failureResultOf(stopped, CancelledError)
+
+    def test_rejoinPastSilentMembers(self) -> None:
+        """A restarted node does not wait for the timeout of each silent member in its snapshot."""
+        self.pools(1)
+        silent = [f"10.0.1.{number}" for number in range(4)]
+        for address in silent:
+            self.wire.host(address, address).kill(silent=True)
+        for number in range(3):  # each tries the members in another order
+            name, host, snapshot = f"restarted{number}", f"10.0.2.{number}", Path(self.mktemp())
+            snapshot.write_text("".join(f"alive: {one} {one}:8301\n" for one in silent) + "alive: a 10.0.0.0:8301\n")
+            options = {"host": host, "port": 8301, "snapshot": str(snapshot), "random": Random(number)}
+            pool = GossipPool(self.wire.host(name, host), name, settings=Settings(timing=LAN), **options)
+            self.successResultOf(pool.open())
+            self.clock.advance(5)
+            self.assertIn("a", self.statuses(pool))
+            self.successResultOf(pool.stopService())

@@ -9,14 +9,17 @@ pool.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping, Sequence
+from contextlib import suppress
 from os import urandom
 from random import Random
 from typing import Any, TypeVar
 
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred, inlineCallbacks
+from twisted.internet.defer import CancelledError, Deferred, DeferredList, inlineCallbacks
 from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
 from twisted.logger import Logger
+from twisted.python.failure import Failure
 
 from txconsul.deprecation import FormerName
 from txconsul.driver import Driver
@@ -40,6 +43,9 @@ from txconsul.swim.members import Address
 from txconsul.swim.packet import Wrapping
 
 T = TypeVar("T")
+
+#: How long a restarted node waits for one member of its snapshot before it also tries the next.
+REJOIN_OVERLAP_SECONDS = 1.0
 
 _log = Logger()
 
@@ -146,6 +152,7 @@ class GossipPool(Service):
         self._coalescers = _coalescers(settings, clock, self._deliver)
         self._driver: Driver | None = None
         self._joins: dict[int, Deferred[None]] = {}
+        self._rejoin_pause: Deferred[None] | None = None
         self._key_queries = KeyQueries(self.do, self._keyring_file)
         self._left: list[Deferred[None]] = []
         self._broadcasts: dict[object, Deferred[None]] = {}
@@ -221,6 +228,9 @@ class GossipPool(Service):
             self._driver.stop()
             self._save_clocks()
         self._key_queries.stop()
+        pause, self._rejoin_pause = self._rejoin_pause, None
+        if pause is not None:
+            pause.cancel()
         for broadcast in list(self._broadcasts.values()):
             broadcast.cancel()
         for coalescer, driver in self._coalescers.values():
@@ -336,21 +346,37 @@ class GossipPool(Service):
         return self._key_queries.start(operation, key, relay_factor)
 
     @inlineCallbacks
-    def _rejoin(self, members: Mapping[str, Address]) -> Generator[Deferred[None], None, None]:
-        """Join through the members in the snapshot file, one after the other, until one can be joined."""
+    def _rejoin(self, members: Mapping[str, Address]) -> Generator[Deferred[Any], Any, None]:
+        """
+        Join through the members in the snapshot file, until one can be joined. An attempt that takes long goes on
+        beside the next one, so that the members of a lost datacenter do not each cost a timeout.
+        """
         others = [(name, *address) for name, address in members.items() if name != self.name]
         self._random.shuffle(others)  # so that the nodes of a restarted pool do not all contact the same one first
+        joined: list[str] = []
+        attempts: list[Deferred[None]] = []
+
+        def on_joined(_: None, name: str) -> None:
+            _log.info("gossip: rejoined through {name}", name=name)
+            joined.append(name)
+
+        def on_failed(failure: Failure, name: str) -> None:
+            failure.trap(JoinFailed)
+            _log.info("gossip: cannot rejoin through {name}: {error}", name=name, error=failure.value)
+
         for name, addr, port in others:
-            if self.core.is_leaving:
+            if joined or self.core.is_leaving:
                 return
-            try:
-                yield self.join(host_of(addr), port, name=name)
-            except JoinFailed as error:
-                _log.info("gossip: cannot rejoin through {name}: {error}", name=name, error=error)
-            else:
-                _log.info("gossip: rejoined through {name}", name=name)
+            attempt = self.join(host_of(addr), port, name=name)
+            attempts.append(attempt.addCallbacks(on_joined, on_failed, (name,), None, (name,)))
+            pause = self._rejoin_pause = deferLater(self.clock, REJOIN_OVERLAP_SECONDS)
+            attempt.addCallback(lambda _, pause=pause: pause.cancel())
+            with suppress(CancelledError):
+                yield pause
+            if self._rejoin_pause is None:  # the service has stopped
                 return
-        if others:
+        yield DeferredList(attempts)
+        if others and not joined:
             _log.warn("gossip: cannot rejoin through any of the {count} nodes in the snapshot", count=len(others))
 
     # ---- outputs of the core ----
