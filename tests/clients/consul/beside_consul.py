@@ -32,12 +32,19 @@ class BesideConsul(ProcessTestCase):
 
     def setUp(self) -> None:
         """Start both, and wait until theirs answers."""
-        program = os.environ.get("TXCONSUL_TEST_CONSUL")
-        if not program:
-            raise SkipTest("TXCONSUL_TEST_CONSUL is not set")
+        consul()
         super().setUp()
-        self.started(node_name="ours", encrypt=OLD, disable_remote_exec=False, ports={"grpc": -1}, **self.ours)
+        self.start_ours()
         self.their_host = self.own_address()[0]
+        self.start_theirs()
+
+    def start_ours(self, **changes: Any) -> None:
+        """Start our server, with these changes of its configuration."""
+        keys = {"node_name": "ours", "encrypt": OLD, "disable_remote_exec": False, **self.ours, **changes}
+        self.our_process = self.started(**keys)
+
+    def start_theirs(self, **changes: Any) -> None:
+        """Start their agent, with these changes of its configuration, and wait until it responds."""
         theirs = {
             "node_name": "theirs",
             "bind_addr": self.their_host,
@@ -48,10 +55,11 @@ class BesideConsul(ProcessTestCase):
             "disable_remote_exec": False,
             **self.theirs,
             "retry_join_wan" if self.theirs.get("server") else "retry_join": [self.bind_host],
+            **changes,
         }
         path = self.directory / "theirs.json"
         path.write_text(json.dumps(theirs))
-        self.run_program(program, "agent", "-config-file", str(path))
+        self.their_process = self.run_program(consul(), "agent", "-config-file", str(path))
         self.until(lambda: self.ask_them("GET", "/v1/kv/none").status == 404)
 
     def ask_them(self, method: str, path: str, body: bytes | str | None = None) -> Answer:
