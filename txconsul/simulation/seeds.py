@@ -7,7 +7,7 @@ import multiprocessing
 import sys
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
-from functools import partial
+from functools import cache, partial
 from itertools import chain, groupby
 
 from twisted.logger import globalLogBeginner
@@ -64,12 +64,19 @@ def _simulate_batch(kind: str, servers: int | None, seeds: Sequence[int]) -> lis
         federation = SimulatedFederation(seeds[0] // SEEDS_PER_FEDERATION, servers)
     except InvariantViolated as violation:
         return [(_start_report(kind, seed, violation), 0) for seed in seeds]
+    _warm_up()
     gc.collect()
     gc.freeze()  # otherwise each collection in a child would copy all pages
     try:
         return [_simulate_in_child(seed, servers, federation) for seed in seeds]
     finally:
         gc.unfreeze()
+
+
+@cache
+def _warm_up() -> None:
+    """Run one world in this process, so that its children need not import modules and compile codecs again."""
+    _simulate(0, None, kind=DatacentersWorld.kind)
 
 
 def _simulate_in_child(seed: int, servers: int | None, federation: SimulatedFederation) -> Result:

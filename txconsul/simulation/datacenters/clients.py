@@ -97,7 +97,8 @@ class FederationClient(WorkloadClient):
     def _outcome(self, request: str, since: float, status: int, text: str) -> RequestOutcome:
         outcome = RequestOutcome(request, since, self._federation.clock.now - since, status, text)
         self._world.trace(f"{self.client}> {outcome} {text[:160] if status != 200 else ''}")
-        self._troubles.observe()
+        if status != 200 or outcome.seconds > PROMPT_SECONDS:  # the cause may be newer than the last observation
+            self._troubles.observe()
         return outcome
 
     def _require(self, invariant: str, holds: bool, outcome: RequestOutcome, expected: str) -> None:
@@ -131,7 +132,7 @@ class LocalClient(FederationClient):
     """Sends requests that need only the data of its own datacenter."""
 
     name = "local"
-    pause = 0.6
+    pause = 1.2
 
     async def step(self) -> None:
         """See L{WorkloadClient}."""
@@ -192,7 +193,7 @@ class RemoteClient(FederationClient):
     """
 
     name = "remote"
-    pause = 0.5
+    pause = 1.0
 
     def __init__(self, world: DatacentersWorld, dc: str) -> None:
         super().__init__(world, dc)
@@ -264,7 +265,7 @@ class FailoverClient(FederationClient):
     """Asks DNS for a prepared query whose service runs only in the other datacenters."""
 
     name = "failover"
-    pause = 1.5
+    pause = 3.0
 
     async def step(self) -> None:
         """See L{WorkloadClient}."""

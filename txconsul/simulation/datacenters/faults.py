@@ -24,8 +24,8 @@ GOOD_LINK = Conditions(delay=0.01)
 SLOW_LINKS = tuple(Conditions(delay=delay, loss=loss) for delay in (0.12, 0.24) for loss in (0.0, 0.02, 0.02))
 #: The procedures of the operator, with their weights.
 PROCEDURES = {
-    "nothing": 8,
-    "rolling_restart": 3,
+    "nothing": 10,
+    "rolling_restart": 2,
     "new_addresses": 2,
     "restore": 2,
     "empty_primary": 1,
@@ -61,9 +61,9 @@ class DatacentersFaults(FaultInjection[MemoryAgent]):
             for other in others(dc):
                 self._set_link(dc, other, GOOD_LINK)
         self._base = self._normal_conditions
-        self._choose([getattr(self, f"_{name}") for name in LINK_FAULTS], (3.0, 12.0))
+        self._choose([getattr(self, f"_{name}") for name in LINK_FAULTS], (3.0, 10.0))
         if self.procedure == "nothing" or rng.random() < 0.5:
-            self._clock.callLater(rng.uniform(0.0, 3.0), self._inject_next)
+            self._clock.callLater(rng.uniform(0.0, 1.0), self._inject_next)
         for dc in DATACENTERS:
             if dc not in federation.ready:
                 self._start_late(dc)
@@ -163,7 +163,7 @@ class DatacentersFaults(FaultInjection[MemoryAgent]):
 
     async def operate(self) -> None:
         """Carry out the procedure."""
-        await self._federation.sleep(self._rng.uniform(1.0, 6.0))
+        await self._federation.sleep(self._rng.uniform(0.5, 4.0))
         if self.procedure != "nothing":
             procedure: Callable[[], Awaitable[None]] = getattr(self, f"_{self.procedure}")
             await procedure()

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from itertools import permutations
 from random import Random
 from socket import inet_aton
 
@@ -36,6 +37,8 @@ _RULES = " ".join(
 TIMEOUT_SECONDS = 15.0
 #: How long an operator waits for anything, and how long the federation may take to converge.
 CONVERGENCE_SECONDS = 60.0
+#: The pause before an operator tries again.
+RETRY_SECONDS = 1.0
 
 
 class NoResponse(Exception):
@@ -134,7 +137,8 @@ class SimulatedFederation:
             self.archives[dc] = (await self.insist(dc, "GET", "/v1/snapshot")).body
         roots = (await self.insist(self.primary, "GET", "/v1/connect/ca/roots")).json()
         self.trust_domain, self.first_root = roots["TrustDomain"], roots["ActiveRootID"]
-        await self.eventually("federation_starts", self._check_members)
+        for _ in range(3):  # this opens the connections between all servers, so that no world pays for the handshakes
+            await self.eventually("federation_starts", self.check_federated, self.ready)
 
     async def _add_data(self, dc: str) -> None:
         """Register a local service and one for each other datacenter's failover, and create the prepared queries."""
@@ -145,11 +149,6 @@ class SimulatedFederation:
         for name, service in (("near", "near"), ("shop", f"shop-{dc}")):
             query = {"Name": name, "Service": {"Service": service, "Failover": failover}}
             await self.insist(dc, "POST", "/v1/query", query)
-
-    async def _check_members(self) -> None:
-        for dc in self.ready:
-            for other in self.ready:
-                await self.check_wan_members(dc, other)
 
     # ---- tokens ----
 
@@ -211,14 +210,15 @@ class SimulatedFederation:
         return responses[0]
 
     async def eventually(
-        self, invariant: str, attempt: Callable[..., Awaitable[object]], *arguments: object, pause: float = 0.5
+        self, invariant: str, attempt: Callable[..., Awaitable[object]], *arguments: object, since: float | None = None
     ) -> None:
         """
         Repeat an attempt while it raises L{NoResponse}.
 
+        @param since: when the time starts, by default now.
         @raise InvariantViolated: it still does after L{CONVERGENCE_SECONDS}.
         """
-        deadline = self.clock.now + CONVERGENCE_SECONDS
+        deadline = (self.clock.now if since is None else since) + CONVERGENCE_SECONDS
         while True:
             try:
                 await attempt(*arguments)
@@ -227,13 +227,21 @@ class SimulatedFederation:
                     raise InvariantViolated(invariant, f"after {CONVERGENCE_SECONDS:.0f} s: {error}") from None
             else:
                 return
-            await self.sleep(pause)
+            await self.sleep(RETRY_SECONDS)
 
-    async def check_wan_members(self, dc: str, other: str) -> None:
-        """@raise NoResponse: a server of C{dc} does not have one of C{other} as alive, at its present address."""
-        for server in self.servers[dc]:
-            if missing := missing_members(server, self.servers[other], wan=True):
+    async def check_federated(self, datacenters: Sequence[str] = ()) -> None:
+        """
+        @param datacenters: by default all that are not lost.
+        @raise NoResponse: a server lacks another one in the WAN pool, or an agent does not reach another datacenter.
+        """
+        datacenters = datacenters or self.living
+        servers = [server for dc in datacenters for server in self.servers[dc]]
+        for server in servers:
+            if missing := missing_members(server, servers, wan=True):
                 raise NoResponse(f"{server.name} misses {', '.join(missing)} in the WAN pool")
+        for dc, other in permutations(datacenters, 2):
+            for agent in self.agents[dc]:
+                await self.ask(agent, "GET", f"/v1/catalog/service/near?dc={other}")
 
 
 def others(dc: str) -> list[str]:

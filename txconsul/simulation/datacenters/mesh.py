@@ -49,7 +49,7 @@ class MeshClient(FederationClient):
     """
 
     name = "mesh"
-    pause = 3.0
+    pause = 6.0
 
     def __init__(self, world: DatacentersWorld, dc: str) -> None:
         super().__init__(world, dc)

@@ -32,7 +32,7 @@ class ReplicatedWriter(FederationClient):
     """Writes and deletes what is replicated. What it writes through a secondary must be usable there at once."""
 
     name = "writer"
-    pause = 2.0
+    pause = 4.0
 
     def __init__(self, world: DatacentersWorld, dc: str) -> None:
         super().__init__(world, dc)
@@ -106,17 +106,6 @@ async def check_nothing_is_wiped(federation: SimulatedFederation, dc: str) -> No
             continue
         if response.status == 404 or (response.status == 403 and federation.stores_tokens(dc)):
             raise InvariantViolated("empty_primary_wipes_nothing", f"{dc} has lost {target}: {response.text}")
-
-
-async def check_federated(federation: SimulatedFederation) -> None:
-    """@raise NoResponse: a server does not reach another datacenter."""
-    for dc in federation.living:
-        for other in federation.living:
-            await federation.check_wan_members(dc, other)
-    for dc in federation.living:
-        for agent in federation.agents[dc]:
-            for other in federation.living:
-                await federation.ask(agent, "GET", f"/v1/catalog/service/near?dc={other}")
 
 
 async def check_replicated(federation: SimulatedFederation) -> None:

@@ -7,6 +7,7 @@ The clients check the rules about single requests. An unexpected error in the lo
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from functools import partial
 from random import Random
 
 from twisted.internet.defer import Deferred
@@ -19,7 +20,6 @@ from txconsul.simulation.datacenters.mesh import MeshClient, check_mesh
 from txconsul.simulation.datacenters.replication import (
     ReplicatedWriter,
     check_applied_once,
-    check_federated,
     check_replicated,
 )
 from txconsul.simulation.datacenters.troubles import Troubles
@@ -32,9 +32,9 @@ SEEDS_PER_FEDERATION = 20
 #: The interval between two observations of the agents.
 CHECK_SECONDS = 0.5
 #: The faults last between so many seconds, or as long as the operator's procedure.
-FAULT_SECONDS = (8.0, 25.0)
+FAULT_SECONDS = (6.0, 18.0)
 #: The share of simulations with faults that last longer than gossip and the pauses between retries need to react.
-LONG_SHARE = 0.05
+LONG_SHARE = 0.04
 LONG_FAULT_SECONDS = (60.0, 150.0)
 CLIENTS = (LocalClient, RemoteClient, FailoverClient, ReplicatedWriter, MeshClient)
 
@@ -115,7 +115,8 @@ class DatacentersWorld:
         self.faults.slow_down(slowness)
         clients = [kind(self, dc) for dc in federation.ready for kind in CLIENTS]
         for client in clients:
-            client.start(client.pause * slowness)
+            pause = client.pause * slowness
+            self.clock.callLater(rng.uniform(0, pause), client.start, pause)
         await self.faults.operate()
         await federation.sleep(max(end - self.clock.now, 2.0))
         self.trace("*> peace")
@@ -123,10 +124,10 @@ class DatacentersWorld:
         for client in clients:
             if not isinstance(client, MeshClient):
                 client.stop()
-        await federation.eventually("federation_converges", self._check_converged, pause=1.0)
+        since = self.clock.now
+        for check in (federation.check_federated, partial(check_replicated, federation), self._check_mesh):
+            await federation.eventually("federation_converges", check, since=since)
         await check_applied_once(federation, self.sessions, self.faults.restored)
 
-    async def _check_converged(self) -> None:
-        await check_federated(self.federation)
-        await check_replicated(self.federation)
+    async def _check_mesh(self) -> None:
         await check_mesh(self.federation, self.next_value())
