@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import time
 
+import jwt
+
 from tests.agent.certificates.issued import BEHIND
 from tests.agent.cluster.job_statuses import statuses
 from tests.agent.cluster.mesh_trust import MeshTrust
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
+from tests.providers.jwt_keys import KEY, PUBLIC
 from tests.providers.vault.mock_vault import ROOT_TOKEN, MockVault
 from tests.transports.mesh_gateway.datacenters import SECRET, FederationTestCase
 from txconsul.leader.mesh import ca
@@ -275,6 +278,21 @@ class VaultTests(PromotionTestCase):
         self.restart(self.cluster["server1"])
         self.assert_new_root()
 
+    def test_leaderEndsWhileActivating(self):
+        """Vault has the intermediate certificate under the new root already, so the next leader does not wait again."""
+        self.begin(connect={"dc1": vault("dc1", "root1"), "dc2": vault("dc2", "root2")})
+        server = self.cluster["dc2-server1"]
+        self.lose()
+        self.restart(server)
+        self.vault.before = lambda request: request.path.endswith("auto-tidy") and server.kill()
+        self.cluster.until(lambda: not server.is_up, 60)
+        self.vault.before = lambda request: None
+        server.start()
+        self.leader()
+        self.cluster.advance(1)
+        self.trust.check(fresh=True)
+        self.assertNotIn(self.old, self.trust.active_roots())
+
     def test_sharedRoot(self):
         """The root stays, and the new primary signs intermediate certificates under it."""
         self.begin({"dc1": 1, "dc2": 1, "dc3": 1}, connect={"dc1": vault("dc1", "root"), "dc2": vault("dc2", "root")})
@@ -297,6 +315,33 @@ class PrimaryDutiesTests(PromotionTestCase):
         self.assertIn("no longer allowed (reset index", ask(server, "PUT", "acl/bootstrap", secret="").text)
         self.assertFalse(self.done(server, "PUT", "acl/token", {})["Local"])
         self.assertFalse(self.done(server, "GET", "acl/replication")["Enabled"])
+
+    def test_anonymousToken(self):
+        """Closing the bootstrap keeps its policies, and works although one of them is deleted."""
+        self.begin(acl=acl(enable_token_replication=True))
+        server, path = self.cluster["dc2-server1"], "acl/token/00000000-0000-0000-0000-000000000002"
+        ids = [self.done(server, "PUT", "acl/policy", {"Name": name})["ID"] for name in ("kept", "deleted")]
+        self.done(server, "PUT", path, {"Policies": [{"ID": id} for id in ids]})
+        self.cluster.advance(2)
+        self.done(server, "DELETE", f"acl/policy/{ids[1]}")
+        self.cluster.advance(2)
+        self.restart(server)
+        self.assertEqual(self.job_error("takeover"), "")
+        self.assertEqual([link["Name"] for link in self.done(server, "GET", path)["Policies"]], ["kept"])
+
+    def test_globalLogin(self):
+        """The old primary creates no global token as a secondary, since replication would delete it."""
+        self.begin(acl=acl(enable_token_replication=True))
+        old = self.cluster["server1"]
+        method = {"Name": "m", "Type": "jwt", "TokenLocality": "global", "Config": {"JWTValidationPubKeys": [PUBLIC]}}
+        method["Config"]["JWTSupportedAlgs"] = ["ES256"]
+        self.done(old, "PUT", "acl/auth-method", method)
+        self.done(old, "PUT", "acl/binding-rule", {"AuthMethod": "m", "BindType": "service", "BindName": "web"})
+        login = {"AuthMethod": "m", "BearerToken": jwt.encode({"nbf": 1, "exp": 2**32}, KEY, "ES256")}
+        self.assertEqual(ask(old, "POST", "acl/login", login, "").status, 200)
+        self.restart(self.cluster["dc2-server1"])
+        self.restart(old)
+        self.assertIn("only be used in the primary", ask(old, "POST", "acl/login", login, "").text)
 
     def test_peer(self):
         """The new root waits for a peer, which then accepts the server's new certificate."""

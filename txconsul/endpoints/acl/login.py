@@ -154,6 +154,10 @@ async def login(server: ServerContext, request: ACLLoginRequest, authorizer: Aut
     description = "token created via login"
     if auth.meta:
         description += f": {msgspec.json.encode(dict(sorted(auth.meta.items()))).decode()}"
+    if method.token_locality == "global":
+        if server.primary:  # this was the primary datacenter; replication would delete the token
+            raise InvalidRequest("TokenLocality 'global' can only be used in the primary datacenter")
+        server.check_shared_write()
     token = replace(
         token,
         description=description,
