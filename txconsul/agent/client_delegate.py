@@ -17,6 +17,7 @@ from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.requests.routing import Routing
+from txconsul.agent.requests.shared_tokens import SharedTokens
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import AgentStatus, DoorContext, RequestForwarder
@@ -84,6 +85,7 @@ class ClientDelegate(ReportingMultiService):
                 metrics=metrics,
                 budget=budget,
                 is_proxy_token=is_proxy_token,
+                shared=SharedTokens(routing.forwarder, routing.router.locals, configuration.node_name, network.clock),
             )
             if configuration.acl.enabled
             else None,

@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred, succeed
 
 from txconsul.errors import InvalidRequest
 from txconsul.records.acl.objects import ACLAuthMethod
-from txconsul.records.acl.requests import ACLReplicationStatus
+from txconsul.records.acl.requests import ACLReplicationStatus, ACLTokenResponse
 from txconsul.records.base import Record
 
 
@@ -48,6 +48,22 @@ class AuthMethodTypes(Protocol):
         """Verify a bearer token. It fails with L{InvalidRequest} if that is not valid."""
 
 
+class PrimaryTokenCache(Protocol):
+    """
+    The tokens that a server of a secondary datacenter has requested from the primary.
+    L{txconsul.agent.requests.remote_token_resolver.RemoteTokenResolver} implements it.
+    """
+
+    def cached(self, secret: str) -> tuple[ACLTokenResponse, float] | None:
+        """A token with its roles and policies, and the seconds since the primary returned it; None if it is unknown."""
+
+    async def refresh(self, secret: str) -> None:
+        """Request a token again now. Nothing changes if the primary cannot be reached."""
+
+    async def token_changed(self, accessor: str) -> None:
+        """Make all servers of this datacenter request a cached token again."""
+
+
 class _NoMethods:
     """The default for a server without types of auth methods: it refuses every method."""
 
@@ -72,6 +88,7 @@ class ACLContext:
     @ivar reset_index: the index with which an operator allows a second bootstrap; 0 for none.
     @ivar forget_reset: deletes that index, so that it works only once.
     @ivar methods: the types of auth methods.
+    @ivar primary_tokens: None in the primary datacenter.
     @ivar replication: returns the status of the replication from the primary datacenter.
     """
 
@@ -85,6 +102,7 @@ class ACLContext:
     forget_reset: Callable[[], Awaitable[None]] = lambda: succeed(None)
     methods: AuthMethodTypes = field(default_factory=_NoMethods)
     replication: Callable[[], ACLReplicationStatus] = ACLReplicationStatus
+    primary_tokens: PrimaryTokenCache | None = None
 
     @property
     def has_tokens(self) -> bool:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Any
+
 from msgspec.structs import replace
 from twisted.internet.defer import CancelledError
 from twisted.python.failure import Failure
@@ -47,12 +50,23 @@ class Forwarding:
             context = Context(source=context.source)
             if getattr(request, "token", ""):
                 request = replace(request, token="")
+        after = self._after_primary(endpoint, request) if where is _DATACENTER else None
+        if after is not None:  # it needs the decoded reply
+            context = Context(token=context.token, source=context.source)
         started = self._seconds()
         try:
             response = forwarder.send(where, endpoint.name, request, context)
         except TxconsulError as error:
             return self._on_forward_failed(Failure(error), endpoint, request, context, retry, where, started)
+        if after is not None:
+            response.addCallback(after, request, context.token)
         return response.addErrback(self._on_forward_failed, endpoint, request, context, retry, where, started)
+
+    def _after_primary(self, endpoint: Endpoint, request: Any) -> Callable[[Any, Any, str], object] | None:
+        server = as_server(self._agent)
+        if server is None or request.datacenter != server.primary:
+            return None
+        return server.after_primary.get(endpoint.name)
 
     def _is_local_token(self, secret: str) -> bool:
         server = as_server(self._agent)

@@ -49,6 +49,7 @@ COUNTED_MAX = 10_000
 _IMPORTANCE = {
     "Session.Renew": RENEWAL,
     "ACL.TokenRead": MAINTENANCE,
+    "ACL.CachedToken": MAINTENANCE,
     "ACL.PolicyResolve": MAINTENANCE,
     "ACL.RoleResolve": MAINTENANCE,
     "ConnectCA.Roots": MAINTENANCE,

@@ -4,7 +4,7 @@ What the door and the endpoints need of a server, beyond what every agent has.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import InitVar, dataclass, field
 from typing import Any, BinaryIO, ClassVar, Protocol
 
@@ -33,6 +33,7 @@ from txconsul.records.query import ReadRequest
 from txconsul.records.raft.log import Configuration
 from txconsul.state.catalog.overview import Overview
 from txconsul.state.commands import encode_command
+from txconsul.state.db.watches import Key
 from txconsul.state.kv_events.publisher import Feed
 from txconsul.state.store import Store
 
@@ -243,6 +244,8 @@ class ServerContext(DoorContext):
         what all datacenters share could be lost.
     @ivar changes_role: whether this server's C{primary_datacenter} gives its datacenter another role than the state.
     @ivar risks_promotion: whether this is a read replica, and its leader would promote it.
+    @ivar after_primary: by method: delays the result of a write that was sent to the primary datacenter. It is called
+        with that result, the request and its token.
     @ivar selections: the cached results of prepared queries.
     @ivar overview: the cached health of the whole catalog.
     """
@@ -263,6 +266,7 @@ class ServerContext(DoorContext):
     check_shared_write: Callable[[], None] = lambda: None
     changes_role: Callable[[], bool] = lambda: False
     risks_promotion: Callable[[], bool] = lambda: False
+    after_primary: Mapping[str, Callable[[Any, Any, str], Deferred[Any]]] = field(default_factory=dict)
     read_state: Callable[[str, ReadRequest, Authorizer], ReadResult | Deferred[ReadResult]] = field(init=False)
     mesh_authority: InitVar[MeshAuthority | None] = None
     peering_tokens: InitVar[PeeringTokenIssuer | None] = None
@@ -279,6 +283,13 @@ class ServerContext(DoorContext):
     def propose(self, command: Command, record: Record) -> Deferred[Any]:
         """Commit a command through Raft, and return its result."""
         return self.consensus.propose(encode_command(command, record), record)
+
+    def next_change(self, keys: Sequence[Key]) -> Deferred[None]:
+        """Fires when a write touches one of these watch keys, or the server stops."""
+        watches = self.store.watches
+        changed: Deferred[None] = Deferred(lambda _: watches.cancel(wait))
+        wait = watches.wait(keys, lambda: changed.callback(None))
+        return changed
 
     def read_response(self, index: int, value: T, view: View | None = None, hidden: bool = False) -> ReadResponse[T]:
         """Wrap the value of a read in a response with this server's freshness. The index is at least 1."""

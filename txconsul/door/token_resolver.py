@@ -21,7 +21,7 @@ from txconsul.door.door_context import NextHop
 from txconsul.errors import InvalidRequest, NotCaughtUp, NotYetWritten, PermissionDenied
 from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Metrics
-from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET
+from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET, MANAGEMENT
 from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
 from txconsul.records.acl.requests import BY_SECRET, ACLTokenGetRequest
 from txconsul.records.query import Context
@@ -32,12 +32,14 @@ from txconsul.state.db.watches import table
 from txconsul.state.schema.acl_tables import expires
 
 if TYPE_CHECKING:
+    from txconsul.door.acl_context import PrimaryTokenCache
     from txconsul.door.server_context import ServerContext
     from txconsul.state.store import Store
 
 #: Secrets that had a meaning in old versions.
 ROOT_SECRETS = frozenset({"allow", "deny", "manage"})
 _TOKENS = (table("acl-tokens"),)
+_MANAGEMENT_KEY = digits(MANAGEMENT)
 _NOT_BOOTSTRAPPED = (
     "ACL system must be bootstrapped before making any requests that require authorization: ACL not found"
 )
@@ -71,6 +73,34 @@ def require_initial_objects(store: Store) -> None:
     """@raise NotYetWritten: the first leader still writes the initial ACL objects. The anonymous token comes last."""
     if ANONYMOUS_SECRET not in store.tables.acl.tokens.rows:
         raise NotYetWritten()
+
+
+def has_replicated_policies(store: Store) -> bool:
+    """Whether a secondary datacenter has copied all policies at least once. The management policy comes last."""
+    return _MANAGEMENT_KEY in store.tables.acl.policies.rows
+
+
+def has_replicated_tokens(store: Store) -> bool:
+    """Whether it has copied all tokens and policies at least once. The anonymous token comes last."""
+    return ANONYMOUS_SECRET in store.tables.acl.tokens.rows and has_replicated_policies(store)
+
+
+def primary_tokens_in_use(server: ServerContext) -> PrimaryTokenCache | None:
+    """The cache of the primary's tokens; None if this server does not use it, since its state has the tokens."""
+    if not server.primary or (server.acl.replicates_tokens and has_replicated_tokens(server.store)):
+        return None
+    return server.acl.primary_tokens
+
+
+def is_in_replica(server: ServerContext, secret: str) -> bool:
+    """
+    In a datacenter that replicates tokens: whether its state decides about a secret, and not the primary's. A server
+    that has not caught up cannot know, and must leave the request to its leader.
+    """
+    if has_replicated_tokens(server.store) or not server.status.caught_up or not server.primary:
+        return True
+    token = server.store.tables.acl.tokens.rows.get(secret)
+    return token is not None and token.local
 
 
 class StateTokenResolver:
@@ -254,14 +284,7 @@ class NewTokens:
         request = ACLTokenGetRequest(datacenter=server.status.datacenter, token_id=secret, token_id_type=BY_SECRET)
         await server.forwarder.send(NextHop.LEADER, "ACL.TokenRead", request, Context(token=secret, source="acl"))
         while secret not in server.store.tables.acl.tokens.rows:
-            await self._next_token_change()
-
-    def _next_token_change(self) -> Deferred[None]:
-        """Fires when any token changes."""
-        watches = self._server.store.watches
-        changed: Deferred[None] = Deferred(lambda _: watches.cancel(wait))
-        wait = watches.wait(_TOKENS, lambda: changed.callback(None))
-        return changed
+            await server.next_change(_TOKENS)
 
     def _notify_waiters(self, result: object, secret: str) -> None:
         for waiter in self._waiting.pop(secret):

@@ -30,6 +30,8 @@ FOLLOWER_READS = "fr"
 LIMITS_AND_LOCALITY = "ll"
 #: The feature of servers that can store a replicated config entry without validating it against the others.
 UNCHECKED_ENTRIES = "ue"
+#: The feature of servers that have the method C{ACL.CachedToken}.
+CACHED_TOKENS = "ct"
 #: The feature of servers that have L{PRIMARY_TAG} whenever they have the setting.
 ANNOUNCES_PRIMARY = "pd"
 #: The tag with a server's C{primary_datacenter}, if its configuration has that key.

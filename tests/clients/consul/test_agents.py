@@ -68,6 +68,7 @@ _MANAGER = Context(token="4a8f2c11-7d3e-4b6a-9c55-0e1f2a3b4c5d")
 _OURS = frozenset(
     {
         "ACL.AuthorizeAny",
+        "ACL.CachedToken",
         "Catalog.NameWithSuffix",
         "Catalog.ReverseLookup",
         "ConfigEntry.ResolvedExportedServices",

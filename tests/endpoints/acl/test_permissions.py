@@ -246,6 +246,7 @@ FREE = {
     "ACL.Authorize": "it says what the asker may do",
     "ACL.AuthorizeAny": "it says what the asker may do",
     "ACL.BootstrapTokens": "it makes the first token, once",
+    "ACL.CachedToken": "it shows what the asker's own token stands for",
     "ACL.Login": "who logs in has no token yet",
     "ACL.Logout": "who shows a token may give it back",
     "ACL.PolicyResolve": "it shows what the asker's own token stands for",

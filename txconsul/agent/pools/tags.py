@@ -17,6 +17,7 @@ from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import (
     ANNOUNCES_PRIMARY,
+    CACHED_TOKENS,
     FOLLOWER_READS,
     LIMITS_AND_LOCALITY,
     PRIMARY_TAG,
@@ -39,6 +40,7 @@ FEATURES: tuple[str, ...] = (
     SIZED_SNAPSHOTS,
     UNCHECKED_ENTRIES,
     ANNOUNCES_PRIMARY,
+    CACHED_TOKENS,
 )
 #: The same for client agents.
 CLIENT_FEATURES: tuple[str, ...] = (LIMITS_AND_LOCALITY,)

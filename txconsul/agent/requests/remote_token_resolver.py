@@ -2,14 +2,15 @@
 The permissions of tokens, requested from servers: for client agents, and for servers of a secondary datacenter without
 tokens.
 
-Replies are cached for the configured time. If no server can be reached, C{down_policy} decides.
+Replies are cached for the configured time. If no server can be reached, C{down_policy} decides. If that extends
+the cache, a token that only other servers of this datacenter have cached counts too; see L{SharedTokens}.
 
 Source: Consul's documentation of C{acl.token_ttl}, C{policy_ttl}, C{role_ttl} and C{down_policy}.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from twisted.internet.defer import Deferred
@@ -19,12 +20,20 @@ from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.authorizer_cache import TOKEN_BYTES, AuthorizerCache
 from txconsul.acl.token_policies import policies_of
 from txconsul.agent.configuration.sections.cluster import ACL
+from txconsul.agent.requests.shared_tokens import SharedTokens
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl import queries, tokens
-from txconsul.errors import ACLDisabled, PermissionDenied, TooManyRequests, TxconsulError
+from txconsul.errors import (
+    ACLDisabled,
+    DatacenterUnreachable,
+    NoPathToDatacenter,
+    PermissionDenied,
+    TooManyRequests,
+    TxconsulError,
+)
 from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
@@ -35,12 +44,14 @@ from txconsul.records.acl.requests import (
     ACLPolicyBatchGetRequest,
     ACLRoleBatchGetRequest,
     ACLTokenGetRequest,
+    ACLTokenResponse,
 )
 from txconsul.records.memory_size import memory_size
 from txconsul.records.query import Context, QueryOptions
 from txconsul.records.secrets import same_secret
 from txconsul.sized_cache import Budget, SizedCache
 from txconsul.state.db.uuid_keys import digits
+from txconsul.state.db.watches import table
 from txconsul.state.schema.acl_tables import expires
 
 if TYPE_CHECKING:
@@ -56,21 +67,41 @@ SECONDS_MIN = 1.0
 DISABLED_SECONDS = 30.0
 #: The accessor ID while no server can be reached, as in Consul.
 UNKNOWN_ACCESSOR = "primary-dc-down"
+#: A server passes an unchanged token on to the others this often, since they may have been restarted.
+SHARE_SECONDS = 600.0
 _UNKNOWN_BYTES = 1500
+_EXTENDING = ("extend-cache", "async-cache")
 #: A follower may respond, too.
 _ANY_SERVER = QueryOptions(allow_stale=True)
+
+
+class _Original(NamedTuple):
+    """
+    A token with its linked objects. Only servers keep it.
+
+    @ivar read_at: when the primary datacenter returned it; C{shared_at}: when the other servers last requested it.
+    """
+
+    token: ACLToken
+    roles: tuple[ACLRole, ...]
+    policies: tuple[ACLPolicy, ...]
+    read_at: float
+    shared_at: float
 
 
 class _CachedToken(NamedTuple):
     """
     @ivar received_at: when the reply came; C{until}: when it must be requested again.
     @ivar expires_at: when the token expires, in ns since 1970.
+    @ivar policy_version: how often the replicated policies and roles had changed before.
     """
 
     authorizer: TokenAuthorizer
     received_at: float
     until: float
-    expires_at: int | None = None
+    expires_at: int | None
+    policy_version: int
+    original: _Original | None
 
 
 class _LinkCache(Generic[R]):
@@ -102,6 +133,11 @@ class _LinkCache(Generic[R]):
                 missing.append(id)
         return known, tuple(missing)
 
+    def newest(self, ids: Iterable[str], copies: Iterable[R]) -> tuple[R, ...]:
+        """Those with some IDs, without any request: the replicated ones, and copies in place of the others."""
+        by_id = {row.id: row for row in copies}
+        return _sorted_by_id({id: self._replicated(id) or by_id.get(id) for id in ids})
+
     def store(self, ids: Iterable[str], replies: Iterable[R], now: float) -> dict[str, R]:
         """Cache the reply to a request for some IDs, and return it by ID. Those that it lacks are cached as missing."""
         rows = {row.id: row for row in replies}
@@ -121,6 +157,7 @@ class RemoteTokenResolver:
     @param node: the name of this agent's node.
     @param seconds: monotonic; C{wall_ns}: the time of day, in ns since 1970.
     @param is_proxy_token: whether a registered proxy uses a token. Such a token is never evicted.
+    @param shared: the caches of the other servers.
     """
 
     def __init__(
@@ -136,6 +173,7 @@ class RemoteTokenResolver:
         metrics: Metrics | None = None,
         budget: Budget | None = None,
         is_proxy_token: Callable[[str], bool] = lambda token: False,
+        shared: SharedTokens | None = None,
     ) -> None:
         metrics, budget = metrics or Metrics(), budget or Budget()
         self._resolve_timer = metrics.sample("acl.ResolveToken")
@@ -173,6 +211,16 @@ class RemoteTokenResolver:
         self._decisions = AuthorizerCache(self._cache)
         self._recovery = ""
         self._disabled_until = 0.0
+        self._shared = shared
+        self._store = store
+        self._policy_version = 0
+        self._on_policy_change()
+
+    def _on_policy_change(self) -> None:
+        """A replicated policy or role takes effect at once, also for cached tokens."""
+        self._policy_version += 1
+        if self._store is not None:
+            self._store.derived.wait((table("acl-policies"), table("acl-roles")), self._on_policy_change)
 
     def recover_with(self, token: str) -> None:
         self._recovery = token
@@ -191,7 +239,7 @@ class RemoteTokenResolver:
         cached = self._cache.get(token)
         if cached is not None and cached.expires_at is not None and cached.expires_at <= self._wall_ns():
             raise ACLNotFound()
-        if cached is not None and now < cached.until:
+        if cached is not None and now < cached.until and cached.policy_version == self._policy_version:
             self._hits.count += 1
             self._cache.hits += 1
             return cached.authorizer
@@ -201,11 +249,11 @@ class RemoteTokenResolver:
             self._waiting[token].append(waiter)
         else:
             self._waiting[token] = [waiter]
-            resolution = Deferred.fromCoroutine(self._resolve(self._ask, token))
+            resolution = Deferred.fromCoroutine(self._renew(token))
             resolution.addErrback(self._on_resolve_failed, token).addBoth(self._notify_waiters, token, now)
         if cached is not None and self._settings.down_policy == "async-cache":
             waiter.addErrback(lambda _: None)
-            return cached.authorizer
+            return (self._cache.get(token) or cached).authorizer
         raise TokenUnresolved(waiter)
 
     def accessor_of(self, token: str) -> str | None:
@@ -219,12 +267,12 @@ class RemoteTokenResolver:
 
     def resolve_with(self, ask: Ask, token: str) -> Deferred[None]:
         """Request a token in another way than usual, and cache it. A failure changes nothing."""
-        return Deferred.fromCoroutine(self._resolve(ask, token))
+        return Deferred.fromCoroutine(self._resolve(ask, token, _ANY_SERVER))
 
     def without_servers(self, token: str) -> TokenAuthorizer:
         """The permissions that C{down_policy} gives to a token while no server can be reached."""
         cached, policy = self._cache.get(token), self._settings.down_policy
-        if cached is not None and policy in ("extend-cache", "async-cache"):
+        if cached is not None and policy in _EXTENDING:
             return cached.authorizer
         allowed = policy == "allow" or (policy != "deny" and self._settings.default_policy == "allow")
         return TokenAuthorizer(UNKNOWN_ACCESSOR, PolicyAuthorizer((), default=allowed), secret=token)
@@ -234,14 +282,97 @@ class RemoteTokenResolver:
         for waiter in self._waiting.pop(token):
             waiter.callback(result)  # type: ignore[arg-type]
 
-    async def _resolve(self, ask: Ask, presented: str) -> None:
-        """Request a token, with its roles and policies."""
+    # ---- see PrimaryTokenCache ----
+
+    def cached(self, secret: str) -> tuple[ACLTokenResponse, float] | None:
+        original = self._original(secret)
+        if original is None:
+            return None
+        original = self._with_replicated(original)
+        response = ACLTokenResponse(
+            token=original.token, expanded_roles=original.roles, expanded_policies=original.policies
+        )
+        return response, self._seconds() - original.read_at
+
+    async def refresh(self, secret: str) -> None:
+        try:
+            await self._resolve(self._ask, secret, QueryOptions(), share=False)  # a follower may lack the change
+        except TxconsulError as error:
+            if _is_refusal(error):
+                self._cache.pop(secret)
+
+    async def token_changed(self, accessor: str) -> None:
+        accessor = accessor.lower()
+        for secret in [secret for secret, cached in self._cache.items() if cached.authorizer.accessor == accessor]:
+            others = None if self._shared is None else self._shared.refresh(secret)
+            await self.refresh(secret)
+            if others is not None:
+                await others
+
+    # ---- requests ----
+
+    def _original(self, presented: str) -> _Original | None:
+        cached = self._cache.get(presented)
+        return None if cached is None else cached.original
+
+    def _with_replicated(self, original: _Original) -> _Original:
+        """A token with the replicated roles and policies, which may have changed since it was cached."""
+        roles = self._roles.newest([link.id for link in original.token.roles or ()], original.roles)
+        policies = self._policies.newest(_policy_ids(original.token, roles), original.policies)
+        return original._replace(roles=roles, policies=policies)
+
+    async def _renew(self, presented: str) -> None:
+        """Update a token that is not cached or is outdated."""
+        cached = self._cache.get(presented)
+        try:
+            if cached is not None and cached.original is not None and self._seconds() < cached.until:
+                original = cached.original  # only policies or roles have changed
+                roles, policies = await self._fetch_links(self._ask, original.token, presented)
+                if self._original(presented) is original:
+                    self._accept(presented, original._replace(roles=roles, policies=policies), cached.until)
+            else:
+                await self._resolve(self._ask, presented, _ANY_SERVER)
+        except TxconsulError as error:
+            is_known = cached is not None and cached.authorizer.accessor != UNKNOWN_ACCESSOR
+            if is_known and _is_refusal(error):
+                self._share(presented)
+            if is_known or not self._is_primary_down(error) or not await self._take_shared(presented):
+                raise
+
+    def _is_primary_down(self, error: TxconsulError) -> bool:
+        if self._store is not None:  # a server asks only the primary
+            return not _is_refusal(error) and ACLDisabled.text not in str(error)
+        return any(kind.text in str(error) for kind in (DatacenterUnreachable, NoPathToDatacenter))
+
+    async def _take_shared(self, presented: str) -> bool:
+        """Use a token that another server has cached, if C{down_policy} permits. @return: whether there is one."""
+        if self._shared is None or self._settings.down_policy not in _EXTENDING:
+            return False
+        found = await self._shared.find(presented)
+        if found is None or found.value.token is None:
+            return False
+        now, copy = self._seconds(), found.value
+        links = tuple(copy.expanded_roles or ()), tuple(copy.expanded_policies or ())
+        self._accept(
+            presented, self._with_replicated(_Original(found.value.token, *links, now - found.last_contact, now))
+        )
+        return True
+
+    def _share(self, presented: str) -> None:
+        if self._shared is not None and self._store is not None:
+            self._shared.refresh(presented)
+
+    async def _resolve(self, ask: Ask, presented: str, options: QueryOptions, share: bool = True) -> None:
+        """
+        Request a token, with its roles and policies.
+
+        @param share: whether the other servers request it too, if it is new here or has changed.
+        """
         secret = presented or ANONYMOUS_SECRET
         request = ACLTokenGetRequest(
-            datacenter=self._token_datacenter, token_id=secret, token_id_type=BY_SECRET, options=_ANY_SERVER
+            datacenter=self._token_datacenter, token_id=secret, token_id_type=BY_SECRET, options=options
         )
-        context = Context(token=presented, source="acl")
-        response = (await call_method(ask, tokens.token, request, context)).value
+        response = (await call_method(ask, tokens.token, request, Context(token=presented, source="acl"))).value
         token = response.token
         if token is None:
             raise ACLNotFound()
@@ -249,20 +380,37 @@ class RemoteTokenResolver:
             raise PermissionDenied(
                 f'Permission denied: This is a local token in datacenter "{response.source_datacenter}"'
             )
-        policies = await self._fetch_policies(ask, token, context)
-        decision = self._decisions.of(policies, default=self._settings.default_policy == "allow")
-        expires_at = unpack_time(token.expiration_time) if token.expiration_time and expires(token) else None
+        roles, policies = await self._fetch_links(ask, token, presented)
+        now, before = self._seconds(), self._original(presented)
+        original = _Original(token, roles, policies, now, now)
+        if before is not None and before[:3] == original[:3] and now < before.shared_at + SHARE_SECONDS:
+            original = original._replace(shared_at=before.shared_at)
+        elif share:
+            self._share(presented)
+        self._accept(presented, original)
+
+    def _accept(self, presented: str, original: _Original, until: float | None = None) -> None:
+        """Cache the permissions of a token, by default for C{token_ttl}."""
+        token = original.token
+        roles, policies = {row.id: row for row in original.roles}, {row.id: row for row in original.policies}
+        effective = tuple(policies_of(token, roles.get, policies.get, self._datacenter))
         authorizer = TokenAuthorizer(
             token.accessor_id,
-            decision,
+            self._decisions.of(effective, default=self._settings.default_policy == "allow"),
             secret=presented,
             description=token.description,
             key_lists=self._settings.enable_key_list_policy,
         )
-        self._cache_authorizer(presented, authorizer, self._settings.token_ttl, expires_at)
+        expires_at = unpack_time(token.expiration_time) if token.expiration_time and expires(token) else None
+        until = self._until(self._settings.token_ttl) if until is None else until
+        kept = None if self._store is None else original
+        self._put(presented, _CachedToken(authorizer, self._seconds(), until, expires_at, self._policy_version, kept))
 
-    async def _fetch_policies(self, ask: Ask, token: ACLToken, context: Context) -> tuple[ACLPolicy, ...]:
-        """Return all policies of a token. Roles and policies are requested unless they were cached recently."""
+    async def _fetch_links(
+        self, ask: Ask, token: ACLToken, presented: str
+    ) -> tuple[tuple[ACLRole, ...], tuple[ACLPolicy, ...]]:
+        """Return the roles and policies of a token. They are requested unless they were cached recently."""
+        context = Context(token=presented, source="acl")
         roles, ids = self._roles.look_up([link.id for link in token.roles or ()], self._seconds())
         if ids:
             role_request = ACLRoleBatchGetRequest(
@@ -270,31 +418,30 @@ class RemoteTokenResolver:
             )
             role_reply = await call_method(ask, queries.resolve_roles, role_request, context)
             roles |= self._roles.store(ids, role_reply.value, self._seconds())
-        holders: list[ACLToken | ACLRole] = [token, *filter(None, roles.values())]
-        linked = [link.id for holder in holders for link in holder.policies or ()]
-        policies, ids = self._policies.look_up(linked, self._seconds())
+        policies, ids = self._policies.look_up(_policy_ids(token, _sorted_by_id(roles)), self._seconds())
         if ids:
             request = ACLPolicyBatchGetRequest(
                 datacenter=self._token_datacenter, token=context.token, options=_ANY_SERVER, policy_ids=ids
             )
             reply = await call_method(ask, queries.resolve_policies, request, context)
             policies |= self._policies.store(ids, reply.value, self._seconds())
-        return tuple(policies_of(token, roles.get, policies.get, self._datacenter))
+        return _sorted_by_id(roles), _sorted_by_id(policies)
 
-    def _cache_authorizer(
-        self, presented: str, authorizer: TokenAuthorizer, seconds: float, expires_at: int | None = None
-    ) -> None:
-        now = self._seconds()
-        until = now + max(seconds if self._cache.budget.bytes_max else 0.0, SECONDS_MIN)
+    def _until(self, seconds: float) -> float:
+        return self._seconds() + max(seconds if self._cache.budget.bytes_max else 0.0, SECONDS_MIN)
+
+    def _put(self, presented: str, cached: _CachedToken) -> None:
         # Without servers, a token has an authorizer of its own, and may be any long text.
-        size = TOKEN_BYTES + len(presented) + (_UNKNOWN_BYTES if authorizer.accessor == UNKNOWN_ACCESSOR else 0)
-        self._cache.put(presented, _CachedToken(authorizer, now, until, expires_at), size)
+        size = TOKEN_BYTES + len(presented) + (_UNKNOWN_BYTES if cached.authorizer.accessor == UNKNOWN_ACCESSOR else 0)
+        if cached.original is not None:  # its roles and policies are shared with the state or the other caches
+            size += memory_size(cached.original.token)
+        self._cache.put(presented, cached, size)
 
     def _on_resolve_failed(self, reason: Failure, token: str) -> Failure | None:
         """Pass on the refusal of a token. If no server could be reached, apply C{down_policy} instead."""
         reason.trap(TxconsulError)
         message = str(reason.value)
-        if ACLNotFound.text in message or isinstance(reason.value, PermissionDenied):
+        if _is_refusal(reason.value):
             self._cache.pop(token)
             return Failure(ACLNotFound()) if ACLNotFound.text in message else reason
         if ACLDisabled.text in message:
@@ -305,8 +452,24 @@ class RemoteTokenResolver:
         cached, authorizer = self._cache.get(token), self.without_servers(token)
         if authorizer.accessor == UNKNOWN_ACCESSOR and isinstance(reason.value, TooManyRequests):
             return reason  # the servers are not down, and a flood must not give permissions to invented tokens
+        now, version = self._seconds(), self._policy_version
         if cached is None or authorizer.accessor == UNKNOWN_ACCESSOR:  # briefly: the token works when a server is back
-            self._cache_authorizer(token, authorizer, SECONDS_MIN)
+            self._put(token, _CachedToken(authorizer, now, self._until(SECONDS_MIN), None, version, None))
+        elif cached.original is not None:
+            self._accept(token, self._with_replicated(cached.original))
         else:
-            self._cache_authorizer(token, authorizer, self._settings.token_ttl, cached.expires_at)
+            self._put(token, cached._replace(received_at=now, until=self._until(self._settings.token_ttl)))
         return None
+
+
+def _is_refusal(error: BaseException | None) -> bool:
+    return isinstance(error, PermissionDenied) or ACLNotFound.text in str(error)
+
+
+def _policy_ids(token: ACLToken, roles: Iterable[ACLRole]) -> list[str]:
+    holders: list[ACLToken | ACLRole] = [token, *roles]
+    return [link.id for holder in holders for link in holder.policies or ()]
+
+
+def _sorted_by_id(rows: Mapping[str, R | None]) -> tuple[R, ...]:
+    return tuple([row for id in sorted(rows) if (row := rows[id]) is not None])

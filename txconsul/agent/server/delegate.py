@@ -20,6 +20,7 @@ from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.requests.routing import Routing
+from txconsul.agent.requests.shared_tokens import SharedTokens
 from txconsul.agent.server.acl_bootstrap_reset import BootstrapReset
 from txconsul.agent.server.bootstrap_expect import BootstrapExpect, MissingBootstrap
 from txconsul.agent.server.cluster_peering_port import PeerPort, call_peer
@@ -38,7 +39,6 @@ from txconsul.agent.snapshots.schedule import ArchiveNames, Archiving, Scheduled
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens import AgentTokens
 from txconsul.door.acl_context import ACLContext
-from txconsul.door.authorizer import TokenResolver
 from txconsul.door.door_context import Ask, RequestForwarder
 from txconsul.gossip.pool import GossipPool
 from txconsul.grpc.metrics import GRPCClientMetrics
@@ -119,7 +119,7 @@ class ServerDelegate(ReportingMultiService):
                 configuration, tokens, network, environment, stores, lambda: self.server.duties.acl_replication_status()
             ),
             acl_default_allow=configuration.acl.default_policy == "allow",
-            remote_tokens=_remote_tokens(configuration, network, environment, metrics, budget),
+            remote_tokens=_remote_tokens(configuration, routing, network, environment, metrics, budget),
             dial_peer=partial(call_peer, network, environment.now_utc, GRPCClientMetrics(metrics, "external")),
         )
         self.departing = ServerLeave(stores.node_id, self.server.consensus, network.clock)
@@ -280,10 +280,15 @@ def _acl_context(
 
 
 def _remote_tokens(
-    configuration: AgentConfiguration, network: INetwork, environment: Environment, metrics: Metrics, budget: Budget
-) -> Callable[[Ask, Store], TokenResolver] | None:
-    """Makes the resolver of a datacenter without tokens; None for one that has them."""
-    if configuration.datacenter == configuration.primary_datacenter or configuration.acl.enable_token_replication:
+    configuration: AgentConfiguration,
+    routing: Routing,
+    network: INetwork,
+    environment: Environment,
+    metrics: Metrics,
+    budget: Budget,
+) -> Callable[[Ask, Store], RemoteTokenResolver] | None:
+    """Makes the resolver that asks the primary datacenter; None in that datacenter."""
+    if configuration.datacenter == configuration.primary_datacenter:
         return None
     return lambda ask, store: RemoteTokenResolver(
         ask,
@@ -294,6 +299,7 @@ def _remote_tokens(
         environment.wall_ns,
         asked=configuration.primary_datacenter,
         store=store,
+        shared=SharedTokens(routing.forwarder, routing.router.locals, configuration.node_name, network.clock),
         metrics=metrics,
         budget=budget,
     )

@@ -7,6 +7,7 @@ Its clock, stores, transport and randomness are arguments, so that a whole serve
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 
 from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -14,11 +15,13 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.environment import Environment
+from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.server.datacenter_members import Alone
 from txconsul.agent.server.kv_history import EventRecorder
 from txconsul.agent.server.leader_duties import LeaderDuties
 from txconsul.agent.server.mesh_and_peering import make_mesh
 from txconsul.agent.server.raft_samples import RaftSamples
+from txconsul.agent.server.secondary_tokens import ReplicatedTokenResolver
 from txconsul.agent.server.settings import ServerSettings
 from txconsul.agent.server.snapshot_archives import SnapshotArchives
 from txconsul.agent.server.state_machine_metrics import MeasuredMachine
@@ -35,11 +38,12 @@ from txconsul.door.door_context import AgentStatus, Ask, RequestForwarder
 from txconsul.door.leader_context import LeaderContext, LockDelays
 from txconsul.door.method_registry import disable_feature
 from txconsul.door.server_context import ServerContext
-from txconsul.door.token_resolver import NewTokens, StateTokenResolver
+from txconsul.door.token_resolver import NewTokens, StateTokenResolver, is_in_replica
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.mesh.ca import ConnectDisabled
 from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.peering import PeeringDisabled
+from txconsul.endpoints.replicated_writes import REPLICATED_WRITES, wait_for_replication
 from txconsul.errors import Unavailable
 from txconsul.interfaces import IRaftTransport
 from txconsul.language.duration import SECOND
@@ -120,7 +124,7 @@ class ServerService(ReportingMultiService, Observer):
         wan_servers: Servers = tuple,
         acl: ACLContext | None = None,
         acl_default_allow: bool = True,
-        remote_tokens: Callable[[Ask, Store], TokenResolver] | None = None,
+        remote_tokens: Callable[[Ask, Store], RemoteTokenResolver] | None = None,
         dial_peer: Dial = lambda address, peering, call: fail(Unavailable("this server has no network")),
     ) -> None:
         """
@@ -133,7 +137,7 @@ class ServerService(ReportingMultiService, Observer):
         @param lan_servers: the servers of this datacenter; C{wan_servers}: those of all.
         @param acl: what the ACL methods need.
         @param acl_default_allow: whether C{acl.default_policy} is C{allow}, also while ACLs are disabled.
-        @param remote_tokens: makes the token resolver if another datacenter has the tokens; C{Ask} calls the door.
+        @param remote_tokens: makes the resolver that asks the primary datacenter; C{Ask} calls the door.
         @param dial_peer: opens a connection to a cluster peer.
         """
         super().__init__()
@@ -241,7 +245,7 @@ class ServerService(ReportingMultiService, Observer):
             peering_tokens=self.mesh.tokens,
             forwarder=forwarder,
             other_datacenters=other_datacenters,
-            token_resolver=self._make_token_resolver(environment.wall_ns, remote_tokens, metrics),
+            token_resolver=self._make_token_resolver(environment.wall_ns, remote_tokens, acl, metrics),
             acl=acl,
             acl_default_allow=acl_default_allow,
             kv_events=kv_events,
@@ -253,6 +257,9 @@ class ServerService(ReportingMultiService, Observer):
             risks_promotion=self._risks_promotion,
         )
         self._new_tokens = NewTokens(self.context)
+        self.context.after_primary = {
+            method: partial(wait_for_replication, self.context, method) for method in REPLICATED_WRITES
+        }
         methods = METHODS
         if settings.authority is None:
             methods = disable_feature(methods, "connect", ConnectDisabled)
@@ -293,14 +300,19 @@ class ServerService(ReportingMultiService, Observer):
         return not self._leaders.supports_replicas(consensus.leader_address)
 
     def _make_token_resolver(
-        self, wall_ns: Callable[[], int], remote: Callable[[Ask, Store], TokenResolver] | None, metrics: Metrics
+        self,
+        wall_ns: Callable[[], int],
+        remote: Callable[[Ask, Store], RemoteTokenResolver] | None,
+        acl: ACLContext,
+        metrics: Metrics,
     ) -> TokenResolver | None:
         settings = self._settings
         if not settings.access:
             return None
-        if remote is not None:
-            return remote(self._ask, self.store)
-        return StateTokenResolver(
+        primary = acl.primary_tokens = None if remote is None else remote(self._ask, self.store)
+        if primary is not None and not acl.replicates_tokens:
+            return primary
+        state = StateTokenResolver(
             self.store,
             settings.datacenter,
             settings.name,
@@ -315,6 +327,14 @@ class ServerService(ReportingMultiService, Observer):
             seconds=self._clock.seconds,
             metrics=metrics,
             budget=self._budget,
+        )
+        if primary is None:
+            return state
+        return ReplicatedTokenResolver(
+            state,
+            primary,
+            lambda secret: is_in_replica(self.context, secret),
+            settings.initial_token,
         )
 
     # ---- start and stop ----

@@ -16,18 +16,20 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Rows, Rule, server
 from txconsul.door.read_responses import ReadResponse
-from txconsul.door.token_resolver import ACLNotFound
-from txconsul.endpoints.acl.redirects import redirect_to_tokens, require_acls
+from txconsul.door.token_resolver import ACLNotFound, primary_tokens_in_use
+from txconsul.endpoints.acl.redirects import redirect_resolution, require_acls
 from txconsul.errors import BadRequest, PermissionDenied
 from txconsul.language.go.quote import quote
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET, TEMPLATES, Template
 from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLTemplatedPolicy, ACLToken
 from txconsul.records.acl.requests import (
     ACLAuthorizationResponse,
+    ACLCachedTokenRequest,
     ACLPolicyBatchGetRequest,
     ACLReplicationStatus,
     ACLRoleBatchGetRequest,
     ACLTemplatedPolicyRequest,
+    ACLTokenResponse,
     RemoteACLAuthorizationRequest,
 )
 from txconsul.records.catalog.requests import DCSpecificRequest
@@ -54,7 +56,7 @@ def _request_token(store: Store, secret: str) -> ACLToken:
     "ACL.PolicyResolve",
     ACLPolicyBatchGetRequest,
     Rule.READ,
-    redirect=redirect_to_tokens,
+    redirect=redirect_resolution,
     reply=Rows("Policies", ACLPolicy, True),
     reads_state=True,
 )
@@ -79,7 +81,7 @@ def resolve_policies(
     "ACL.RoleResolve",
     ACLRoleBatchGetRequest,
     Rule.READ,
-    redirect=redirect_to_tokens,
+    redirect=redirect_resolution,
     reply=Rows("Roles", ACLRole, True),
     reads_state=True,
 )
@@ -90,6 +92,22 @@ def resolve_roles(
     roles = _request_token(server.store, request.token).roles or ()
     roles_by_id = {link.id: server.store.acl_policies.role(link.id)[1] for link in roles}
     return server.read_response(1, _select_by_id(roles_by_id, request.role_ids))
+
+
+@server("ACL.CachedToken", ACLCachedTokenRequest, Rule.SERVER, checks_token=False, reply=ACLTokenResponse)
+async def cached_token(
+    server: ServerContext, request: ACLCachedTokenRequest, authorizer: Authorizer
+) -> ReadResponse[ACLTokenResponse]:
+    """
+    The caller's token with its roles and policies, as this server has cached it from the primary datacenter. Its age is
+    in C{last_contact}. Consul has no such method.
+    """
+    cache = primary_tokens_in_use(server)
+    if cache is not None and request.refresh:
+        await cache.refresh(request.token)
+    found = None if cache is None or request.refresh else cache.cached(request.token)
+    response, age = found or (ACLTokenResponse(), 0.0)
+    return ReadResponse(1, response, age, server.status.leader_known)
 
 
 def _select_by_id(by_id: dict[str, R | None], ids: tuple[str, ...] | None) -> list[R]:

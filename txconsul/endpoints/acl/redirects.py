@@ -6,7 +6,14 @@ from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
+from txconsul.door.token_resolver import is_in_replica
 from txconsul.errors import ACLDisabled, InvalidRequest
+from txconsul.records.acl.requests import (
+    BY_ACCESSOR,
+    ACLPolicyBatchGetRequest,
+    ACLRoleBatchGetRequest,
+    ACLTokenGetRequest,
+)
 from txconsul.records.query import ReadRequest, WriteRequest
 
 if TYPE_CHECKING:
@@ -14,6 +21,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 R = TypeVar("R", bound=ReadRequest | WriteRequest)
+Resolution = TypeVar("Resolution", bound=ACLTokenGetRequest | ACLPolicyBatchGetRequest | ACLRoleBatchGetRequest)
 
 
 def require_acls(request: T, server: ServerContext) -> T:
@@ -33,6 +41,23 @@ def redirect_to_tokens(request: R, server: ServerContext) -> R:
     if server.acl.has_tokens or request.datacenter == server.primary:
         return request
     return replace(request, datacenter=server.primary)
+
+
+def redirect_resolution(request: Resolution, server: ServerContext) -> Resolution:
+    """
+    Address a request for a token by its secret, or for its policies or roles, to the datacenter whose state this server
+    itself would use for that token.
+    """
+    if isinstance(request, ACLTokenGetRequest):
+        if request.token_id_type == BY_ACCESSOR:
+            return redirect_to_tokens(request, server)
+        secret = request.token_id
+    else:
+        secret = request.token
+    if not server.acl.replicates_tokens or request.datacenter not in ("", server.status.datacenter):
+        return redirect_to_tokens(request, server)
+    require_acls(request, server)
+    return request if is_in_replica(server, secret) else replace(request, datacenter=server.primary)
 
 
 def require_tokens(request: R, server: ServerContext) -> R:

@@ -20,7 +20,7 @@ from txconsul.door.method_registry import Method, Result, Rows, Rule, call_metho
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound, require_initial_objects
 from txconsul.endpoints.acl.objects import stub_of
-from txconsul.endpoints.acl.redirects import redirect_to_tokens, require_acls
+from txconsul.endpoints.acl.redirects import redirect_resolution, redirect_to_tokens, require_acls
 from txconsul.endpoints.acl.token_preparation import fresh_token_id, has_expired, prepare_create, prepare_update
 from txconsul.endpoints.acl.validation import failure_prefix, first_of
 from txconsul.errors import ACLDisabled, InvalidRequest, RequestRefused, TxconsulError
@@ -147,7 +147,7 @@ def _redact_secret(token: ACLToken, authorizer: Authorizer) -> ACLToken:
     "ACL.TokenRead",
     ACLTokenGetRequest,
     Rule.READ,
-    redirect=redirect_to_tokens,
+    redirect=redirect_resolution,
     reply=ACLTokenResponse,
     reads_state=True,
 )

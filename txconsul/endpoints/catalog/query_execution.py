@@ -1,14 +1,15 @@
 """
 PreparedQuery: run queries, and explain them.
 
-A query first runs in this datacenter, and if it finds nothing, in its failover targets, one after the other. The result
-is shuffled, to spread the load, or sorted by distance.
+A query first runs in this datacenter, and if it finds nothing, in its failover targets, in their order. The result is
+shuffled, to spread the load, or sorted by distance.
 
 Source: Consul's documentation of the prepared query HTTP API.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from msgspec.structs import replace
@@ -17,13 +18,14 @@ from twisted.logger import Logger
 
 from txconsul.caching.entry import CachedType
 from txconsul.door import long_reads
-from txconsul.door.authorizer import ALLOW_ALL, Authorizer
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
 from txconsul.door.door_context import DoorContext
 from txconsul.door.instance_selection import Instances
 from txconsul.door.method_registry import METHODS, Read, Rule, as_server, call_method, server
 from txconsul.door.read_responses import ReadResponse, ReadResult
 from txconsul.door.rtt_sort import distance_of, instance_node
 from txconsul.endpoints.acl import filters as acl_filters
+from txconsul.endpoints.catalog.failover_race import FailoverRace
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound, readable_query
 from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.errors import TxconsulError
@@ -293,29 +295,47 @@ async def _execute_elsewhere(
     response: Execution,
 ) -> Execution:
     """The result of the first target that finds something; C{response} is the result so far."""
-    failovers = 0
-    for target in targets:
-        failovers += 1
-        target_query = replace(query, service=replace(query.service, peer=target.peer))
-        datacenter = server.status.datacenter if target.peer else target.datacenter
-        try:
-            if query.service.failover.skip_local_datacenter and datacenter == server.status.datacenter:
-                local = _execute_here(server, request, target_query, authorizer)
-                response = await local if isinstance(local, Deferred) else local
-            else:
-                response = await _call_datacenter(server, request, target_query, datacenter, authorizer.secret)
-        except TxconsulError as error:
-            server.log.warn(
-                (query.service.service, datacenter),
-                "asking for {service} in {datacenter} failed: {error}",
-                service=query.service.service,
-                datacenter=datacenter,
-                error=error,
-            )
-        if response.value.nodes:
-            break
+
+    def ask(target: QueryFailoverTarget) -> Deferred[Execution | None]:
+        return Deferred.fromCoroutine(_execute_at(server, request, query, authorizer, target))
+
+    race = FailoverRace[Execution](
+        [partial(ask, target) for target in targets], lambda result: bool(result.value.nodes), server.clock
+    )
+    failovers, found = await race.done
+    response = response if found is None else found
     hidden = response.hidden and authorizer.reports_filtered  # the other datacenter may have seen the query's token
     return replace(response, value=replace(response.value, failovers=failovers), hidden=hidden)
+
+
+async def _execute_at(
+    server: ServerContext,
+    request: PreparedQueryExecuteRequest,
+    query: PreparedQuery,
+    authorizer: Authorizer,
+    target: QueryFailoverTarget,
+) -> Execution | None:
+    """The result of one failover target; None if it fails."""
+    query = replace(query, service=replace(query.service, peer=target.peer))
+    datacenter = server.status.datacenter if target.peer else target.datacenter
+    try:
+        if not (query.service.failover.skip_local_datacenter and datacenter == server.status.datacenter):
+            return await _call_datacenter(server, request, query, datacenter, authorizer.secret)
+        try:
+            local = _execute_here(server, request, query, authorizer)
+        except TokenUnresolved as unresolved:  # the query's own token
+            await unresolved.known
+            local = _execute_here(server, request, query, authorizer)
+        return await local if isinstance(local, Deferred) else local
+    except TxconsulError as error:
+        server.log.warn(
+            (query.service.service, datacenter),
+            "asking for {service} in {datacenter} failed: {error}",
+            service=query.service.service,
+            datacenter=datacenter,
+            error=error,
+        )
+        return None
 
 
 async def _call_datacenter(

@@ -28,6 +28,7 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.leader.replication import Change, ReplicationPaused, Replicator, call_datacenter
 from txconsul.records.acl import objects as acl
+from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
 from txconsul.records.acl.requests import (
     HIDDEN,
     ACLPolicyBatchGetRequest,
@@ -204,7 +205,8 @@ class _ReplicatedACLs(Generic[Item]):
         changes = [self._delete_command(map(self.key, items)) for items in _batches(gone)]
         #: The items whose present names no longer matter when the next command is applied.
         replaced = {self.key(item) for item in gone}
-        for listed in _batches(changed):
+        # the anonymous token and the management policy show that the first replication is complete
+        for listed in _batches(sorted(changed, key=lambda item: self.key(item) in (ANONYMOUS, MANAGEMENT))):
             items = await self._read(listed)
             if self._kind.name != _TOKENS.name:
                 items = [*self._rename_conflicts(items, replaced), *items]

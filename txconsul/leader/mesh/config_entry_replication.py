@@ -22,12 +22,11 @@ from txconsul.door.long_reads import in_steps
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.mesh import config_entries
+from txconsul.endpoints.replicated_writes import NOT_REPLICATED, is_same_entry
 from txconsul.errors import InvalidRequest
 from txconsul.leader.replication import Change, call_datacenter, may_read
 from txconsul.records.command import Command
-from txconsul.records.config_entry.api_gateway import BoundAPIGatewayConfigEntry
 from txconsul.records.config_entry.base import ConfigEntry
-from txconsul.records.config_entry.exported_services import ExportedServicesConfigEntry
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
 from txconsul.records.config_entry.kinds import KINDS
@@ -39,8 +38,7 @@ from txconsul.serf.server_members import UNCHECKED_ENTRIES
 from txconsul.state.machine import StateMachine
 from txconsul.steps import Steps
 
-#: Exported services belong to the primary datacenter only, and each leader computes the bound API gateways itself.
-_KINDS = KINDS.keys() - {ExportedServicesConfigEntry.KIND, BoundAPIGatewayConfigEntry.KIND}
+_KINDS = KINDS.keys() - NOT_REPLICATED
 _INGRESS, _INTENTIONS = "ingress-gateway", "service-intentions"
 #: The kinds that connect services, and so require them to have the same protocol.
 _ROUTING_KINDS = frozenset({*CHAIN_KINDS, _INGRESS})
@@ -52,20 +50,12 @@ def _key(entry: ConfigEntry) -> Key:
     return entry.KIND, entry.entry_name.lower()
 
 
-def _is_same(ours: ConfigEntry, theirs: ConfigEntry) -> bool:
-    """Compare everything but the indexes and the status, which each datacenter has for itself."""
-    local: dict[str, object] = {"create_index": ours.create_index, "modify_index": ours.modify_index}
-    if hasattr(ours, "status"):
-        local["status"] = ours.status
-    return replace(theirs, **local) == ours
-
-
 class ReplicatedConfigEntries:
     name = "config entries"
     metric = "config-entries"
     needs_token = False
     key = staticmethod(_key)
-    is_same = staticmethod(_is_same)
+    is_same = staticmethod(is_same_entry)
 
     def __init__(self, server: ServerContext) -> None:
         self._server = server
@@ -277,7 +267,7 @@ class _Trial:
             present, target = self._get_entry(*key), self._target.get(key)
             if target is None and present is not None:
                 requests.append(_delete_request(present))
-            elif target is not None and (present is None or not _is_same(present, target)):
+            elif target is not None and (present is None or not is_same_entry(present, target)):
                 requests.append(_upsert_request(target))
         return requests
 

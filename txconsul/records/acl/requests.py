@@ -52,6 +52,17 @@ class ACLTokenGetRequest(ReadRequest, frozen=True):
     token_id_type: str = ""
 
 
+class ACLCachedTokenRequest(ReadRequest, frozen=True):
+    """
+    Read the request's own token from a server's cache.
+
+    @ivar refresh: the server requests it from the primary datacenter first.
+    """
+
+    refresh: bool = False
+    token: str = ""
+
+
 class ACLTokenResponse(QueryMeta, frozen=True):
     """
     A token, and if requested, all linked objects.
