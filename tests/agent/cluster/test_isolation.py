@@ -1,0 +1,206 @@
+"""While another datacenter is silent, requests that need only local data and a known token succeed within a second."""
+
+from __future__ import annotations
+
+import base64
+import json
+from itertools import count, product
+
+from twisted.internet.protocol import Factory
+
+from tests import long_search
+from tests.agent.cluster.envoys import PATH, Calling
+from tests.agent.cluster.federated import NOTICE_SECONDS, FederationTestCase
+from tests.agent.cluster.secured import ROOT, ask
+from tests.api.route_samples import AGENT_DATA, DATA, RULES, SAMPLES, path, signing_variables
+from txconsul.grpc.client import SingleCall
+from txconsul.records.acl.builtin_policies import ANONYMOUS
+from txconsul.xds.envoy_protobuf import LISTENER
+
+#: Beginnings of the targets whose writes only the primary datacenter accepts.
+SHARED = ("config", "txconsul/config", "connect/intentions", "acl/token", "acl/policy", "acl/role")
+#: Those that a datacenter without tokens leaves to the primary, or refuses.
+TOKENS = ("acl/token", "acl/binding-rule", "acl/auth-method", "acl/log")
+#: Those that cover all datacenters.
+EVERYWHERE = ("operator/keyring", "operator/usage?global", "txconsul/diagnosis", "txconsul/promotion")
+#: Those that wait on purpose, or that change what later requests need.
+LEFT_OUT = ("txconsul/requests", "txconsul/kv/events", "agent/token")
+NAMES = (("web.service.consul", "A"), ("_web._tcp.service.consul", "SRV"), ("one.node.consul", "A"))
+NAMES += (("web.query.consul", "A"), ("web.connect.consul", "A"), ("web.virtual.consul", "A"), ("consul", "SOA"))
+READS = 'node_prefix "" { policy = "read" } service_prefix "" { policy = "read" } query_prefix "" { policy = "read" }'
+
+
+def needs_others(method, target, is_primary, has_tokens):
+    """Whether a request needs another datacenter."""
+    if is_primary:
+        return target.startswith(EVERYWHERE)
+    return (
+        target.startswith(EVERYWHERE)
+        or (method != "GET" and target.startswith(SHARED))
+        or (not has_tokens and target.startswith(TOKENS))
+    )
+
+
+class IsolationTests(FederationTestCase):
+    """dc2 has three servers and a client agent with C{auto_encrypt}. Tokens are cached for 30 s."""
+
+    def begin(self, here="dc2", replicates=True, **acl_keys):
+        """Write the data of the samples, and use each token once: only at the client agent."""
+        self.here, self.has_tokens = here, replicates
+        cluster = self.build(enable_token_replication=replicates, **acl_keys)
+        if here == "dc1":
+            self.has_tokens = True
+            for agent in cluster.agents.values():
+                agent.configuration["primary_datacenter"] = "dc2"
+        for agent in cluster.agents.values():
+            agent.configuration["encrypt"] = base64.b64encode(bytes(range(32))).decode()
+        self.use_tls()
+        self.start()
+        self.variables, self.numbers = signing_variables(), count(1)
+        leader, _, client = self.agents_of("dc2")
+        for request in DATA:
+            if self.has_tokens or not request[1].startswith(TOKENS):
+                target = request[1] + ("?dc=dc1" if "exported-services" in str(request) and here == "dc2" else "")
+                self.prepare(leader, (request[0], target, request[2]))
+        for agent, request in product(cluster.agents.values(), AGENT_DATA):
+            self.prepare(agent, request)
+        self.write(leader, "PUT", "acl/policy", {"Name": "limited", "Rules": RULES})
+        self.write(leader, "PUT", "acl/policy", {"Name": "reads", "Rules": READS})
+        self.write(leader, "PUT", "acl/role", {"Name": "limited", "Policies": [{"Name": "limited"}]})
+        self.write(leader, "PUT", f"acl/token/{ANONYMOUS}", {"Policies": [{"Name": "reads"}]})
+        tokens = [{"Roles": [{"Name": "limited"}]}, {"Policies": [{"Name": "limited"}], "Local": self.has_tokens}]
+        self.secrets = [self.write(leader, "PUT", "acl/token", token)["SecretID"] for token in tokens]
+        self.variables["$LIMITED"] = self.secrets[0]
+        for secret in (*self.secrets, ""):
+            self.write(client, "GET", "catalog/nodes", secret=secret)
+        cluster.advance(1)
+
+    def send(self, agent, request, secret):
+        method, target, body = request
+        body = json.dumps(body) if isinstance(body, dict | list) else body
+        for name, value in self.variables.items():
+            target, body = target.replace(name, value), body and body.replace(name, value)
+        return agent.ask(method, path(target), body, {"X-Consul-Token": secret})
+
+    def prepare(self, agent, request):
+        response = self.send(agent, request, ROOT)
+        self.assertEqual(response.status, 200, (request, response.text))
+        return response.json() if response.body else None
+
+    def samples(self):
+        for sample in SAMPLES:
+            requests = [sample[:2], *([sample.before[:2]] if sample.before else ())]
+            is_local = not any(needs_others(*request, self.here == "dc1", self.has_tokens) for request in requests)
+            if sample.status and is_local and not sample.target.startswith(LEFT_OUT):
+                yield sample._replace(target=sample.target.replace("-state/dc1", "-state/dc2"))
+
+    def run_sample(self, agent, sample, secret):
+        """@return: the status, and the seconds that it took."""
+        self.variables["$N"] = str(next(self.numbers))
+        created = None if sample.before is None else self.prepare(agent, sample.before)
+        if isinstance(created, dict):
+            self.variables["$ID"] = created.get("ID") or created.get("AccessorID") or created.get("PeeringToken", "")
+        response, seconds = self.timed(self.send, agent, sample[:3], secret)
+        return response.status, seconds
+
+    def check_routes(self, everywhere=False):
+        """Each sample has its status within a second: by turns at one agent with one token, or in all combinations."""
+        places, problems = [*product(self.agents_of("dc2"), self.secrets)], []
+        for number, sample in enumerate(self.samples()):
+            is_repeatable = "web-brief" not in sample.target and "/brief" not in sample.target
+            for agent, secret in places if everywhere and is_repeatable else [places[number % 6 * is_repeatable]]:
+                if "brief" in str(sample.body):
+                    agent, secret = places[0]
+                status, seconds = self.run_sample(agent, sample, secret)
+                expected = {"acl/bootstrap": 500}.get(sample.target) if self.here == "dc2" else None
+                if status != (expected or sample.status) or seconds > 1:
+                    problems.append(f"{sample.method} {sample.target} at {agent.name}: {status} after {seconds:.1f} s")
+        self.assertEqual(problems, [], "\n".join(problems))
+
+    def check_agent(self, agent):
+        """Reads with each token, DNS, a new certificate, the sync of a service, and the configuration of its proxy."""
+
+        def quickly(function, *arguments):
+            result, seconds = self.timed(function, *arguments)
+            self.assertLess(seconds, 1, (agent.name, arguments))
+            return result
+
+        for secret, mode in product((*self.secrets, ""), ("", "?stale", "?consistent", "?cached")):
+            self.assertTrue(quickly(self.write, agent, "GET", f"health/service/web{mode}", b"", secret), agent.name)
+        for name, kind in NAMES:
+            self.assertTrue(quickly(self.look_up, agent, name, kind), (agent.name, name))
+        name, secret = f"web-new{next(self.numbers)}", self.secrets[0]
+        quickly(self.write, agent, "GET", f"agent/connect/ca/leaf/{name}", b"", secret)
+        service = {"Name": name, "Port": 80, "Connect": {"SidecarService": {}}}
+        quickly(self.write, agent, "PUT", "agent/service/register", service, secret)
+        self.assertTrue(quickly(self.write, agent, "GET", f"catalog/service/{name}", b"", secret))
+        calling = Calling(f"{name}-sidecar-proxy", None)
+        call = SingleCall(PATH, "agent", calling.begin, [("x-consul-token", secret)])
+        self.cluster.client.connect(f"tcp:{agent.address}:8502", Factory.forProtocol(lambda: call))
+        self.cluster.until(lambda: bool(calling.envoy.has[LISTENER]), 1)
+        call.ended.addErrback(lambda _: None).cancel()
+
+    def check_agents(self):
+        for agent in self.agents_of("dc2"):
+            self.check_agent(agent)
+
+    def wait_once(self):
+        """A token that is no longer fresh waits once at each server, and not again for each hop, role and policy."""
+        for agent in (*self.cluster.clients, *self.cluster.servers[1:]):
+            _, seconds = self.timed(self.write, agent, "GET", "health/service/web?stale", b"", self.secrets[0])
+            self.assertLess(seconds, 1 if self.has_tokens else NOTICE_SECONDS, agent.name)
+
+    def check_outage(self, everywhere=False):
+        """Also with a new leader, and after restarts."""
+        cluster = self.cluster
+        cluster.advance(31)
+        self.silence("dc1")
+        if self.has_tokens:
+            self.check_agents()
+        self.wait_once()
+        self.check_routes(everywhere)
+        cluster.advance(31)
+        self.check_agents()
+        leader, _, client = self.agents_of("dc2")
+        leader.kill()
+        cluster.until(lambda: cluster.leader("dc2") is not None, 10)
+        _, seconds = self.timed(cluster.result, client.stop())
+        self.assertLess(seconds, 5)
+        leader.start()
+        client.start()
+        cluster.advance(15)
+        self.write(client, "POST", f"operator/raft/transfer-leader?id={leader.node_id}")
+        cluster.until(lambda: leader.leads, 1)
+        self.wait_once()
+        self.check_agents()
+        for agent in self.agents_of("dc2"):
+            for secret in ("invented", "00000000-1111-4111-8111-000000000000"):
+                self.assertEqual(ask(agent, "GET", "kv/shop/a", secret=secret).status, 403)
+
+    def test_withReplication(self):
+        """A secondary that replicates tokens."""
+        self.begin()
+        self.check_outage()
+
+    def test_withoutReplication(self):
+        """A secondary that caches tokens."""
+        self.begin(replicates=False)
+        self.check_outage()
+
+    @long_search
+    def test_primary(self):
+        """The primary, while a secondary is silent."""
+        self.begin("dc1")
+        self.check_outage(everywhere=True)
+
+    @long_search
+    def test_everywhereWithReplication(self):
+        """Every sample at every agent with every token."""
+        self.begin()
+        self.check_outage(everywhere=True)
+
+    @long_search
+    def test_everywhereWithoutReplication(self):
+        """Every sample at every agent with every token."""
+        self.begin(replicates=False)
+        self.check_outage(everywhere=True)
