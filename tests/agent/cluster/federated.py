@@ -29,6 +29,9 @@ class FederationTestCase(Files):
             cluster.add(server=server, datacenter="dc2")
         for agent in cluster.agents.values():
             agent.configuration["ports"] = {"dns": 8600, "grpc": 8502, "grpc_tls": 8503}
+            if agent.configuration["datacenter"] == "dc2":
+                servers_there = [one.name for one in cluster.servers if one.name.startswith("dc2") and one is not agent]
+                agent.configuration["retry_join"] = servers_there
         return cluster
 
     def use_tls(self):

@@ -111,7 +111,7 @@ class DialingTests(DialingTestCase):
         """No further gateway is tried."""
         self.gateway().kill(silent=True)
         other = self.gateway()
-        dialing = self.dial()
+        dialing = self.dial(NEXT_GATEWAY_SECONDS - 0.1)
         dialing.cancel()
         self.failureResultOf(dialing, CancelledError)
         self.clock.advance(DIAL_SECONDS)
@@ -144,7 +144,7 @@ class PacketTests(DialingTestCase):
 
     def test_stale(self) -> None:
         """A packet that has waited too long is dropped."""
-        for _ in range(7):
+        for _ in range(round(7 / NEXT_GATEWAY_SECONDS)):
             self.gateway().kill(silent=True)
         self.gateway()
         self.sender.send(ONE, b"old")

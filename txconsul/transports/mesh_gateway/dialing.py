@@ -31,8 +31,9 @@ from txconsul.net.tls.names import has_name
 from txconsul.net.tls.transport import TLSTransport
 from txconsul.transports.context import MutualTLS, ServerName, TransportContext
 
-#: Seconds after which the next gateway is tried too, while the earlier ones have neither succeeded nor failed.
-NEXT_GATEWAY_SECONDS = 1.0
+#: Seconds after which the next gateway is tried too, while the earlier ones have neither succeeded nor failed. The ping
+#: of a suspected server gives up after two seconds, and must get past several silent gateways before.
+NEXT_GATEWAY_SECONDS = 0.25
 #: Seconds for all attempts together.
 DIAL_SECONDS = 15.0
 #: In place of a node's name: any server of the datacenter.
