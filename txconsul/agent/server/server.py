@@ -16,12 +16,12 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.environment import Environment
 from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
+from txconsul.agent.requests.replicated_token_resolver import ReplicatedTokenResolver
 from txconsul.agent.server.datacenter_members import Alone
 from txconsul.agent.server.kv_history import EventRecorder
 from txconsul.agent.server.leader_duties import LeaderDuties
 from txconsul.agent.server.mesh_and_peering import make_mesh
 from txconsul.agent.server.raft_samples import RaftSamples
-from txconsul.agent.server.secondary_tokens import ReplicatedTokenResolver
 from txconsul.agent.server.settings import ServerSettings
 from txconsul.agent.server.snapshot_archives import SnapshotArchives
 from txconsul.agent.server.state_machine_metrics import MeasuredMachine
