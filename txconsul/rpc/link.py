@@ -114,7 +114,7 @@ class LinkMonitor(Protocol):
     def round_trip(self, peer: Peer) -> float:
         """The seconds of a round trip to a server; 0 if they are not known or do not matter."""
 
-    def on_response(self, peer: Peer, round_trip: float | None) -> None:
+    def on_response(self, link: Link, round_trip: float | None) -> None:
         """Data has arrived after a ping: after this many seconds, or too late for a measurement."""
 
     def on_slow(self, link: Link) -> None:
@@ -333,7 +333,7 @@ class Link(ABC):
         silence, monitor = self._silence, self._monitor
         seconds = None if silence.stage is Stage.STALLED else self._pool.clock.seconds() - silence.pinged_at
         silence.on_data(keeps_watching=monitor.pings_while_waiting)
-        monitor.on_response(self.peer, seconds)
+        monitor.on_response(self, seconds)
 
     def _on_progress(self, is_handshake: bool) -> None:
         self._connected_at = self._pool.clock.seconds()

@@ -33,6 +33,8 @@ PROBE_SECONDS = 1.0
 ROUND_TRIP_MAX = 3.0
 #: The shortest of this many round trips counts. The longer ones include retransmissions and long turns.
 _SAMPLES = 3
+#: If a round trip is this much longer than expected, it is measured again: the server may only have paused.
+_SURPRISE_SECONDS = 0.25
 
 
 class ServerMonitor:
@@ -98,9 +100,14 @@ class ServerMonitor:
             seconds = max(seconds, self._distance_to(server) or 0.0)
         return min(seconds, ROUND_TRIP_MAX)
 
-    def on_response(self, peer: Peer, round_trip: float | None) -> None:
+    def on_response(self, link: Link, round_trip: float | None) -> None:
+        peer = link.peer
         if round_trip is not None and self._is_remote(peer):
-            self._round_trips.setdefault(peer.datacenter, deque(maxlen=_SAMPLES)).append(round_trip)
+            samples = self._round_trips.setdefault(peer.datacenter, deque(maxlen=_SAMPLES))
+            is_surprising = round_trip > min(samples, default=0.0) + _SURPRISE_SECONDS
+            samples.append(round_trip)
+            if is_surprising:
+                link.probe()
         server = self._router.find(peer.datacenter, peer.address)
         if server is not None and self._router.is_suspected(server):
             self._router.clear_suspicion(server)

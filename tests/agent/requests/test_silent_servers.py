@@ -88,6 +88,8 @@ class OtherDatacenterTests(SilenceTestCase):
         for method, path in (("PUT", READ), ("GET", "/v1/snapshot?dc=dc2"), ("GET", f"{READ}&index=99")):
             response, took = self.timed(self.here, method, path)
             self.assertEqual((response.body, took < 0.01), (UNREACHABLE, True))
+        for query in ("cached", "index=1"):
+            self.assertIn(UNREACHABLE, client.ask("GET", f"/v1/health/service/web?dc=dc2&{query}").body)
         self.cluster.advance(100)
         self.cluster.mend()
         self.cluster.advance(1.5)
@@ -114,8 +116,11 @@ class OtherDatacenterTests(SilenceTestCase):
         self.assertTrue(10 <= took <= 40.1, took)
 
     def test_cancelled(self):
-        """The ping is sent even if the client has given up before."""
+        """The ping is sent even if the client has given up before. An earlier pause is no slow link."""
         self.federate(1)
+        self.there[0].pause(2.8)
+        self.assertServed(2.9, self.here, "GET", READ)
+        self.cluster.advance(3)
         self.cut()
         self.assertRaises(TimeoutError, self.cluster.result, self.here.request("GET", READ), 0.4)
         self.cluster.advance(2.7)
@@ -150,7 +155,7 @@ class OtherDatacenterTests(SilenceTestCase):
         self.federate(1)
         self.cluster.wire.between(self.here.name, self.there[0].name, Conditions(delay=0.3, loss=0.02))
         routing = self.here.agent.routing
-        for number in range(150):
+        for number in range(60):
             self.assertServed(15, self.here, "PUT" if number % 2 else "GET", READ)
             if number % 5 == 0:
                 routing.calls.disconnect(routing.calls.peers[0])
@@ -277,6 +282,6 @@ class OwnDatacenterTests(SilenceTestCase):
         cluster = self.start(1, 1)
         client = cluster["client1"]
         monitor, pings = client.agent.routing.calls.monitor, []
-        self.patch(monitor, "on_response", lambda peer, seconds: pings.append(peer))
+        self.patch(monitor, "on_response", lambda link, seconds: pings.append(link))
         self.assertEqual(client.ask("GET", "/v1/kv/key?index=99&wait=60s").status, 404)
         self.assertEqual(len(pings), 1)

@@ -42,7 +42,15 @@ from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog import reads as catalog
 from txconsul.endpoints.catalog import registration as catalog_writes
 from txconsul.endpoints.mesh import gateways
-from txconsul.errors import BadRequest, InvalidRequest, NoLeader, NoPathToDatacenter, RemoteError, Unavailable
+from txconsul.errors import (
+    BadRequest,
+    DatacenterUnreachable,
+    InvalidRequest,
+    NoLeader,
+    NoPathToDatacenter,
+    RemoteError,
+    Unavailable,
+)
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.go.strconv import parse_bool
@@ -388,9 +396,9 @@ def _reads_health(prepare: Prepare[ServiceSpecificRequest]) -> dict[str, Action]
 
 
 def _translate_stream_error(failure: Failure) -> Failure:
-    """Replace errors of an unreachable server. C{NoLeader} stays: a server returned it."""
+    """Replace errors of an unreachable server. Two stay, since a server returned them and they name the cause."""
     error = failure.value
-    if (isinstance(error, Unavailable) and not isinstance(error, NoLeader)) or (
+    if (isinstance(error, Unavailable) and not isinstance(error, NoLeader | DatacenterUnreachable)) or (
         isinstance(error, RemoteError) and str(error).endswith(NoPathToDatacenter.text)
     ):
         raise NoStreamingServer() from None
