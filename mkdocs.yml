@@ -38,6 +38,7 @@ nav:
       - docs/configuration.md
       - docs/operating.md
       - docs/backups.md
+      - docs/datacenters.md
       - docs/audit-log.md
       - docs/ui.md
       - docs/systems.md

@@ -174,8 +174,8 @@ class PauseTests(SourceTestCase):
 
     def test_tokenLost(self):
         """The documented policy is enough. A new cluster refuses the token, so only a mesh identifies it."""
-        page = Path(__file__).parents[2].joinpath("docs/acl.md").read_text()
-        rules = page.partition("## Several datacenters")[2].partition("```hcl")[2].partition("```")[0]
+        page = Path(__file__).parents[2].joinpath("docs/datacenters.md").read_text()
+        rules = page.partition("$ cat replication.hcl\n")[2].partition("$ ")[0]
         rules += 'key_prefix "g/" { policy = "read" }'
         for mesh in ({}, NO_MESH):
             self.federate(acl=acl(enable_token_replication=True), **mesh)

@@ -112,6 +112,21 @@ class PromotionCheckTests(LoggingTestCase):
         self.assertRegex(findings["unreplicated-tokens"], "^loss: [23] global tokens of dc1 would be lost")
         self.assertRegex(findings["replication"], "^loss: .*It fails: ")
 
+    def test_emptyPrimary(self):
+        """A primary that has lost its disk is no obstacle. The age of the replication survives a restart."""
+        self.federate(acl=acl(enable_token_replication=True))
+        primary, secondary = self.cluster["server1"], self.cluster["dc2-server1"]
+        primary.kill()
+        primary.rebuild(primary.node_id)
+        primary.start()
+        self.cluster.advance(130)
+        secondary.kill()
+        secondary.start()
+        self.cluster.advance(30)
+        check = self.check()
+        self.assertEqual((check["Ready"], check["PrimaryResponds"]), (True, True), check)
+        self.assertRegex(check["Findings"]["replication"], "2 minutes ago. dc1 is another cluster")
+
     def test_refusals(self):
         """It needs two permissions, and an agent of a secondary."""
         self.federate(acl=acl(enable_token_replication=True))

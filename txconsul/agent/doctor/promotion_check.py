@@ -134,7 +134,9 @@ class PromotionChecker:
         if authorizer is None:
             return assess_without_token(self._datacenter, primary, server.acl.replicates_tokens)
         responds = await self._primary_responds(server)
-        acls = await self._acls(server, responds) if configuration.acl.enabled else None
+        jobs = self._jobs()
+        paused = any((job.name, job.subject) == ("replication_source", primary) and job.failing_since for job in jobs)
+        acls = await self._acls(server, responds and not paused) if configuration.acl.enabled else None
         tables, federation = server.store.tables, self._federation()
         authority = tables.ca_config.rows.get("") if configuration.connect.enabled else None
         known = {one.id: one for one in self._servers()}
@@ -162,7 +164,8 @@ class PromotionChecker:
                     for name, servers in federation.items()
                     if name not in (primary, self._datacenter) and not all(map(_can_promote, servers))
                 ],
-                replication=[job for job in self._jobs() if _copies_from(job, primary)],
+                replication=[job for job in jobs if _is_needed(job)],
+                paused=paused,
                 acls=acls,
                 has_mesh=configuration.connect.enabled,
                 lacks_root=configuration.connect.enabled and not tables.ca_roots.rows,
@@ -201,9 +204,9 @@ class PromotionChecker:
             return False
         return True
 
-    async def _acls(self, server: ServerContext, primary_responds: bool) -> SecondaryACLs:
+    async def _acls(self, server: ServerContext, compare: bool) -> SecondaryACLs:
         in_primary = None
-        if primary_responds:
+        if compare:
             with suppress(TxconsulError):
                 in_primary = await within(LISTS_SECONDS, self._clock, Deferred.fromCoroutine(_only_in_primary(server)))
         return SecondaryACLs(
@@ -218,10 +221,8 @@ def _can_promote(server: ServerParts) -> bool:
     return ANNOUNCES_PRIMARY in server.flags
 
 
-def _copies_from(job: JobStatus, primary: str) -> bool:
-    """Whether a job is part of the replication of ACLs and config entries. Gateways announce themselves again."""
-    if job.name == "replication_source":
-        return job.subject == primary and job.is_failing
+def _is_needed(job: JobStatus) -> bool:
+    """Whether a job replicates what a new primary needs. Each datacenter sends it its federation state again."""
     return job.name == "replication" and job.subject != "federation states"
 
 

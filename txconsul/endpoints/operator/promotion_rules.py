@@ -54,7 +54,8 @@ class PromotionFacts:
     @ivar servers: the names of the servers of each datacenter, without those that have left.
     @ivar older_voters: those that cannot take part in a promotion, with their versions.
     @ivar older_datacenters: the other secondaries that have such servers.
-    @ivar replication: the leader's jobs that copy from the primary; None if this server is not the leader.
+    @ivar replication: the leader's jobs that copy from the primary; empty if this server is not the leader.
+    @ivar paused: replication is paused, because the primary is another cluster than before.
     @ivar acls: None if they are disabled.
     @ivar lacks_root: the mesh is enabled, but has no root certificate here.
     @ivar provider_error: why the CA provider cannot work in a primary datacenter.
@@ -69,7 +70,8 @@ class PromotionFacts:
     older_voters: Sequence[str] = ()
     failed_voters: Sequence[str] = ()
     older_datacenters: Sequence[str] = ()
-    replication: Sequence[JobStatus] | None = None
+    replication: Sequence[JobStatus] = ()
+    paused: bool = False
     acls: SecondaryACLs | None = None
     has_mesh: bool = False
     lacks_root: bool = False
@@ -80,7 +82,7 @@ class PromotionFacts:
 
 def assess_promotion(facts: PromotionFacts) -> PromotionCheck:
     """The consequences of a promotion, the most severe first, and its steps."""
-    replicated_at = min([job.last_success for job in facts.replication or ()], default=0)
+    replicated_at = min([job.last_success for job in facts.replication], default=0)
     findings = [
         *_check_voters(facts),
         *_check_mesh(facts),
@@ -223,9 +225,11 @@ def _check_replication(facts: PromotionFacts, replicated_at: int) -> PromotionFi
         never = [job.subject for job in facts.replication if not job.last_success]
         text = f"No replication of {join_names(never)} from {facts.primary} is known to have succeeded."
     errors = [job.last_error for job in facts.replication if job.failing_since]
-    if errors and facts.primary_responds:
+    if facts.paused:
+        text += f" {facts.primary} is another cluster since then, so its later changes are lost unless it is restored."
+    elif errors and facts.primary_responds:
         return _finding(LOSS, "replication", f"{text} It fails: {plain_error(errors[0])}. Repair that first.")
-    if not facts.primary_responds:
+    elif not facts.primary_responds:
         text += f" {facts.primary} does not respond, so later changes of its ACLs and config entries would be lost."
     return _finding(NOTE if replicated_at else LOSS, "replication", text)
 
@@ -238,7 +242,9 @@ def _steps(facts: PromotionFacts) -> Iterator[str]:
         names = facts.servers.get(datacenter)
         return f"the servers of {datacenter}" + (f" ({', '.join(names)})" if names else "")
 
-    if facts.primary_responds:
+    if facts.paused:
+        yield f"Decide between this promotion and restoring the snapshot of {old}."
+    elif facts.primary_responds:
         yield f"Stop changing ACLs, configuration entries and intentions, and save a snapshot of {old}."
     else:
         yield f"Make sure that {old} is lost, and not only the link to it. Restoring its snapshot is the alternative."
@@ -247,7 +253,10 @@ def _steps(facts: PromotionFacts) -> Iterator[str]:
     if facts.uses_gateways:
         setting += f" and primary_gateways to the mesh gateways of {new}"
     for other in sorted(facts.servers.keys() - {new, old}):
-        yield f"Set {setting} at {servers(other)}, and restart them one by one."
+        yield (
+            f"Set {setting} at {servers(other)}, check that their retry_join_wan or gateways lead to {new}, and "
+            "restart them one by one."
+        )
     if facts.acls is not None:
         setting += ", acl.enable_token_replication and acl.tokens.replication"
     if facts.primary_responds:
