@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 PROMPT_SECONDS = 1.0
 #: The time in which a silent server is noticed.
 NOTICE_SECONDS = 3.0
+#: What "a few round trips" may add to that on a slow link. On a good one, they are part of L{PROMPT_SECONDS}.
+ROUND_TRIPS_SECONDS = 6.0
 #: How long a DNS client waits by default (resolv.conf).
 DNS_SECONDS = 5.0
 #: The wait of blocking queries: longer than a silent server may go unnoticed.
@@ -251,10 +253,11 @@ class RemoteClient(FederationClient):
                 self._require_one_wait(invariant, outcome, target, changes)
 
     def _check_failure(self, outcome: RequestOutcome, agent: MemoryAgent, target: str, silent_since: float) -> None:
-        """The first call of a server may have to notice each silent server. Later ones fail at once."""
+        """The first call of a server must notice the silence. Later ones fail at once."""
         key, seconds = (agent.name, agent.runs, target), PROMPT_SECONDS
         if not agent.is_server or self._given_up.get(key) != silent_since:
-            seconds += NOTICE_SECONDS * len(self._federation.servers[target])
+            seconds += NOTICE_SECONDS
+            seconds += ROUND_TRIPS_SECONDS if self._troubles.had(0, Trouble.SLOW, self._dc, target) else 0
         self._given_up[key] = silent_since
         is_named = target in outcome.text or self._troubles.had(outcome.since, Trouble.UNJOINED, self._dc, target)
         holds = outcome.status >= 500 and is_named and outcome.seconds <= seconds

@@ -52,6 +52,8 @@ class DatacentersFaults(FaultInjection[MemoryAgent]):
         self._troubles = world.troubles
         self._wire = federation.cluster.wire
         (self.procedure,) = rng.choices(list(PROCEDURES), list(PROCEDURES.values()))
+        if self.procedure == "empty_primary" and federation.ready != DATACENTERS:
+            self.procedure = "restore"  # a late datacenter would know only the empty primary, and rightly keep to it
         self.restored = ""
         self.replaces_data = False
         self._moves = 0
