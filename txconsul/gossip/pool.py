@@ -44,7 +44,7 @@ from txconsul.swim.packet import Wrapping
 
 T = TypeVar("T")
 
-#: How long a restarted node waits for one member of its snapshot before it also tries the next.
+#: How long a joining node waits for one member, such as one of its snapshot, before it also tries the next.
 REJOIN_OVERLAP_SECONDS = 1.0
 
 _log = Logger()

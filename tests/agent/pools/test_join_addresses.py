@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from twisted.internet.defer import Deferred, fail, succeed
+from twisted.internet.defer import CancelledError, Deferred, fail, succeed
 from twisted.internet.error import ConnectionRefusedError, DNSLookupError
 from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.task import Clock
@@ -97,14 +97,14 @@ class JoinTests(SynchronousTestCase):
         All addresses of each name are tried, and the successful joins are counted, whatever happens to the others.
         """
         joined = Deferred.fromCoroutine(
-            join_all(self.network, ["db", "nowhere", "[fd00::9]:1", "10.0.0.2:7"], 8301, self.join)
+            join_all(self.network, ["db", "nowhere", "[fd00::9]:1", "10.0.0.2:7"], 8301, self.join, Clock())
         )
         self.assertEqual(self.successResultOf(joined), 2)
         self.assertEqual(self.tried, [("10.0.0.1", 8301), ("10.0.0.2", 8301), ("fd00::9", 1), ("10.0.0.2", 7)])
 
     def test_nobody(self) -> None:
         """If no join succeeds, each failure has its own line."""
-        joined = Deferred.fromCoroutine(join_all(self.network, ["fd00::9", "nowhere", "h:x"], 8301, self.join))
+        joined = Deferred.fromCoroutine(join_all(self.network, ["fd00::9", "nowhere", "h:x"], 8301, self.join, Clock()))
         failure = self.failureResultOf(joined, CannotJoin)
         self.assertEqual(
             failure.getErrorMessage(),
@@ -114,9 +114,28 @@ class JoinTests(SynchronousTestCase):
             '\t* Failed to resolve h:x: strconv.ParseUint: parsing "x": invalid syntax\n\n',
         )
 
+    def test_silent(self) -> None:
+        """A silent address delays the next one by a second. A cancelled join tries no more."""
+        clock, silent = Clock(), Deferred()
+
+        def join(host, port):
+            return silent if host == "10.0.0.9" else self.join(host, port)
+
+        joined = Deferred.fromCoroutine(join_all(self.network, ["10.0.0.9", "10.0.0.2"], 8301, join, clock))
+        self.assertEqual(self.tried, [])
+        clock.advance(1)
+        self.assertEqual(self.tried, [("10.0.0.2", 8301)])
+        silent.errback(ValueError("timeout"))
+        self.assertEqual(self.successResultOf(joined), 1)
+        silent = Deferred()
+        joined = Deferred.fromCoroutine(join_all(self.network, ["10.0.0.9", "10.0.0.2"], 8301, join, clock))
+        joined.cancel()
+        self.failureResultOf(joined, CancelledError)
+        self.assertEqual((len(self.tried), clock.getDelayedCalls()), (1, []))
+
     def test_none(self) -> None:
         """Without addresses, there is no failure."""
-        self.assertEqual(self.successResultOf(join_all(self.network, [], 8301, self.join)), 0)
+        self.assertEqual(self.successResultOf(join_all(self.network, [], 8301, self.join, Clock())), 0)
 
 
 class Nameserver(Protocol):

@@ -9,12 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 
+from twisted.internet.defer import Deferred, DeferredList
 from twisted.internet.error import DNSLookupError
+from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from txconsul.agent.pools.dns_over_tcp import Nameserver, resolve_over_tcp
 from txconsul.errors import TxconsulError, Unavailable, several
 from txconsul.gossip.addresses import BadAddress, address_of, parse
+from txconsul.gossip.pool import REJOIN_OVERLAP_SECONDS
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import join_address
 
@@ -59,11 +62,13 @@ async def join_all(
     addresses: Sequence[str],
     default_port: int,
     join: Callable[[str, int], Awaitable[object]],
+    clock: IReactorTime,
     *,
     nameserver: Nameserver | None = None,
 ) -> int:
     """
-    Join through all given addresses, one after the other, to learn the members that each of them knows.
+    Join through all given addresses, one after the other, to learn the members that each of them knows. An attempt
+    that takes long goes on beside the next one, so that the servers of a lost datacenter do not each cost a timeout.
 
     @param addresses: see L{parse}.
     @param join: joins through the agent at an IP address and a port; its failure gives the reason.
@@ -72,6 +77,18 @@ async def join_all(
     """
     joined = 0
     problems: list[str] = []
+
+    async def attempt(host: str, port: int) -> None:
+        nonlocal joined
+        try:
+            await join(host, port)
+        except Exception as error:  # for any error, the other addresses are still tried
+            problems.append(f"Failed to join {join_address(host, port)}: {error}")
+            _log.info("{problem}", problem=problems[-1])
+        else:
+            joined += 1
+
+    attempts: list[Deferred[None]] = []
     for address in addresses:
         try:
             resolved = await resolve(network, address, default_port, nameserver=nameserver)
@@ -80,13 +97,23 @@ async def join_all(
             _log.warn("{problem}", problem=problems[-1])
             continue
         for host, port in resolved:
-            try:
-                await join(host, port)
-            except Exception as error:  # for any error, the other addresses are still tried
-                problems.append(f"Failed to join {join_address(host, port)}: {error}")
-                _log.info("{problem}", problem=problems[-1])
-            else:
-                joined += 1
+            attempts.append(Deferred.fromCoroutine(attempt(host, port)))
+            await _end_or_overlap(attempts[-1], clock)
+    await DeferredList(attempts)
     if not joined and problems:
         raise CannotJoin(several(problems))
     return joined
+
+
+def _end_or_overlap(attempt: Deferred[None], clock: IReactorTime) -> Deferred[None]:
+    """Fire when an attempt has ended, or when it is time to start the next one beside it."""
+    waiting: Deferred[None] = Deferred(lambda _: timer.cancel())
+    timer = clock.callLater(REJOIN_OVERLAP_SECONDS, waiting.callback, None)
+
+    def on_end(_: None) -> None:
+        if timer.active():
+            timer.cancel()
+            waiting.callback(None)
+
+    attempt.addCallback(on_end)
+    return waiting

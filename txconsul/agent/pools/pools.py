@@ -319,6 +319,7 @@ class Pools(ReportingMultiService):
             addresses,
             port,
             lambda host, port: pool.join(host, port, ignore_old=True),
+            pool.clock,
             nameserver=self._nameserver(),
         )
 
