@@ -12,6 +12,7 @@ from tests.agent.cluster.job_statuses import statuses
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.leader.cluster_identity import ClusterIdentity, SeenIdentity, UnknownIdentity, is_same_cluster
+from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.testing import MemoryCluster
 
 DENY = {"Kind": "service-intentions", "Name": "db", "Sources": [{"Name": "web", "Action": "deny"}]}
@@ -235,6 +236,7 @@ class RestoreTests(SourceTestCase):
         token = f"acl/token/{self.token('')['AccessorID']}"
         self.put(self.primary, "config", DENY)
         self.put(self.primary, "kv/g/b", "2")
+        self.put(self.primary, f"acl/token/{ANONYMOUS}", {"Description": "it still identifies the cluster"})
         self.put(self.primary, "connect/ca/configuration", {"Provider": "consul", "Config": {"PrivateKeyBits": 384}})
         self.put(self.secondary, "agent/service/register", {"Kind": "mesh-gateway", "Name": "edge", "Port": 8443})
         self.cluster.advance(5)
