@@ -204,3 +204,105 @@ class IsolationTests(FederationTestCase):
         """Every sample at every agent with every token."""
         self.begin(replicates=False)
         self.check_outage(everywhere=True)
+
+
+class CachedTokenTests(FederationTestCase):
+    """dc2 does not replicate tokens. A token may read keys, and was used only at the leader."""
+
+    def begin(self, **acl_keys):
+        self.build(**acl_keys)
+        self.start()
+        self.primary, self.leader = self.cluster["server1"], self.cluster.leader("dc2")
+        rules = 'key_prefix "" { policy = "read" } agent_prefix "" { policy = "read" }'
+        self.policy = self.write(self.primary, "PUT", "acl/policy", {"Name": "reads", "Rules": rules})
+        self.write(self.leader, "PUT", "kv/a", "1")
+        self.token = self.used_token()
+
+    def used_token(self, **fields):
+        token = self.write(self.primary, "PUT", "acl/token", {"Policies": [{"Name": "reads"}], **fields})
+        self.cluster.advance(0.2)
+        self.write(self.leader, "GET", "kv/a", secret=token["SecretID"])
+        self.cluster.advance(1)
+        return token
+
+    def statuses(self, token):
+        """At the leader, a follower and the client agent, each of which checks the token itself."""
+        return [ask(agent, "GET", "agent/self", secret=token["SecretID"]).status for agent in self.agents_of("dc2")]
+
+    def test_nothingFailsOpen(self):
+        """A token that one server saw revoked, an expired one and a withdrawn permission do not return in an outage."""
+        self.begin()
+        revoked, expiring = self.used_token(), self.used_token(ExpirationTTL="1m")
+        self.write(self.primary, "DELETE", f"acl/token/{revoked['AccessorID']}")
+        self.cluster.advance(31)
+        self.assertEqual(ask(self.leader, "GET", "kv/a", secret=revoked["SecretID"]).status, 403)
+        rules = 'agent_prefix "" { policy = "read" }'
+        self.write(self.primary, "PUT", f"acl/policy/{self.policy['ID']}", {"Name": "reads", "Rules": rules})
+        self.cluster.advance(2)
+        self.silence("dc1")
+        self.assertEqual(self.statuses(self.token), [200] * 3)
+        self.assertEqual(self.statuses(revoked), [403] * 3)
+        for agent in self.agents_of("dc2"):
+            self.assertEqual(ask(agent, "GET", "kv/a?stale", secret=self.token["SecretID"]).status, 403)
+        self.cluster.advance(30)
+        self.assertEqual(self.statuses(expiring), [403] * 3)
+
+    def test_downPolicyDeny(self):
+        """No agent takes a token from the cache of another."""
+        self.begin(down_policy="deny")
+        self.silence("dc1")
+        self.assertEqual(self.statuses(self.token), [200, 200, 403])
+        self.cluster.advance(31)
+        self.assertEqual(self.statuses(self.token), [403] * 3)
+
+    def test_othersAreNotHeldUp(self):
+        """Requests with unknown tokens, and those for the silent datacenter, wait alone."""
+        self.begin()
+        self.silence("dc1")
+        agents, waiting = self.agents_of("dc2"), []
+        for agent, number in product(agents, range(20)):
+            waiting.append(agent.request("GET", "/v1/kv/a", b"", {"X-Consul-Token": f"unknown{number}"}))
+            waiting.append(agent.request("GET", "/v1/kv/a?dc=dc1", b"", {"X-Consul-Token": ROOT}))
+        for agent in agents * 3:
+            _, seconds = self.timed(self.write, agent, "GET", "kv/a", b"", self.token["SecretID"])
+            self.assertLess(seconds, 0.1)
+            self.cluster.advance(0.3)
+        statuses = [self.cluster.result(response, NOTICE_SECONDS).status for response in waiting]
+        self.assertEqual(statuses, [403, 500] * 60)
+
+    def test_waitsOnce(self):
+        """A request that is checked by a client agent and then by a server waits only once, whichever server it is."""
+        self.begin()
+        client, seconds = self.agents_of("dc2")[2], {}
+        of_query = self.used_token(Policies=[{"Name": "global-management"}])["SecretID"]
+        self.write(client, "POST", "query", {"Name": "q", "Token": of_query, "Service": {"Service": "consul"}})
+        for method, target, body in (
+            ("GET", "agent/connect/ca/leaf/web", b""),
+            ("GET", "health/service/consul?cached", b""),
+            ("GET", "health/service/consul?stale&index=1", b""),
+            ("GET", "query/q/execute?stale", b""),
+            ("PUT", "agent/service/register", {"Name": "web"}),
+            ("POST", "agent/connect/authorize", {"Target": "web", "ClientCertURI": "spiffe://a/ns/default/dc/a/svc/b"}),
+        ):
+            secret = self.used_token(Policies=[{"Name": "global-management"}])["SecretID"]
+            self.cluster.advance(31)
+            self.silence("dc1")
+            seconds[target] = self.timed(self.write, client, method, target, body, secret)[1]
+            self.cluster.mend()
+            self.cluster.advance(3)
+        self.assertLess(max(seconds.values()), NOTICE_SECONDS, seconds)
+
+    def test_stopAndStart(self):
+        """Servers leave, stop, start and elect a leader without waiting for the silent datacenter."""
+        self.begin(enable_token_replication=True)
+        cluster = self.cluster
+        self.silence("dc1")
+        for server in cluster.servers[1:]:
+            self.assertLess(self.timed(cluster.result, server.stop())[1], 1, server.name)
+        for server in cluster.servers[1:]:
+            server.start()
+        cluster.until(lambda: cluster.leader("dc2") is not None, 5)
+        cluster.advance(1)
+        for agent in self.agents_of("dc2")[:2]:
+            for target in ("kv/a", "agent/connect/ca/leaf/web", "catalog/datacenters", "operator/autopilot/state"):
+                self.assertLess(self.timed(self.write, agent, "GET", target)[1], 1, target)
