@@ -52,7 +52,7 @@ class FederationTestCase(Files):
         """Start the agents, and wait until all servers vote."""
         self.cluster.start()
         self.addCleanup(self.cluster.stop)
-        self.cluster.advance(25)
+        self.cluster.advance(15)
 
     def agents_of(self, datacenter):
         """The leader, a follower and a client agent, as far as a datacenter has them."""

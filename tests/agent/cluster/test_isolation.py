@@ -27,6 +27,8 @@ EVERYWHERE = ("operator/keyring", "operator/usage?global", "txconsul/diagnosis",
 LEFT_OUT = ("txconsul/requests", "txconsul/kv/events", "agent/token")
 NAMES = (("web.service.consul", "A"), ("_web._tcp.service.consul", "SRV"), ("one.node.consul", "A"))
 NAMES += (("web.query.consul", "A"), ("web.connect.consul", "A"), ("web.virtual.consul", "A"), ("consul", "SOA"))
+#: C{acl.token_ttl} in seconds.
+TTL = 5
 READS = 'node_prefix "" { policy = "read" } service_prefix "" { policy = "read" } query_prefix "" { policy = "read" }'
 
 
@@ -42,12 +44,12 @@ def needs_others(method, target, is_primary, has_tokens):
 
 
 class IsolationTests(FederationTestCase):
-    """dc2 has three servers and a client agent with C{auto_encrypt}. Tokens are cached for 30 s."""
+    """dc2 has three servers and a client agent with C{auto_encrypt}."""
 
-    def begin(self, here="dc2", replicates=True, **acl_keys):
+    def begin(self, here="dc2", replicates=True):
         """Write the data of the samples, and use each token once: only at the client agent."""
         self.here, self.has_tokens = here, replicates
-        cluster = self.build(enable_token_replication=replicates, **acl_keys)
+        cluster = self.build(enable_token_replication=replicates, token_ttl=f"{TTL}s")
         if here == "dc1":
             self.has_tokens = True
             for agent in cluster.agents.values():
@@ -153,13 +155,13 @@ class IsolationTests(FederationTestCase):
     def check_outage(self, everywhere=False):
         """Also with a new leader, and after restarts."""
         cluster = self.cluster
-        cluster.advance(31)
+        cluster.advance(TTL + 1)
         self.silence("dc1")
         if self.has_tokens:
             self.check_agents()
         self.wait_once()
         self.check_routes(everywhere)
-        cluster.advance(31)
+        cluster.advance(TTL + 1)
         self.check_agents()
         leader, _, client = self.agents_of("dc2")
         leader.kill()
@@ -168,7 +170,7 @@ class IsolationTests(FederationTestCase):
         self.assertLess(seconds, 5)
         leader.start()
         client.start()
-        cluster.advance(15)
+        cluster.advance(10)
         self.write(client, "POST", f"operator/raft/transfer-leader?id={leader.node_id}")
         cluster.until(lambda: leader.leads, 1)
         self.wait_once()
@@ -210,7 +212,7 @@ class CachedTokenTests(FederationTestCase):
     """dc2 does not replicate tokens. A token may read keys, and was used only at the leader."""
 
     def begin(self, **acl_keys):
-        self.build(**acl_keys)
+        self.build(token_ttl=f"{TTL}s", **acl_keys)
         self.start()
         self.primary, self.leader = self.cluster["server1"], self.cluster.leader("dc2")
         rules = 'key_prefix "" { policy = "read" } agent_prefix "" { policy = "read" }'
@@ -234,7 +236,7 @@ class CachedTokenTests(FederationTestCase):
         self.begin()
         revoked, expiring = self.used_token(), self.used_token(ExpirationTTL="1m")
         self.write(self.primary, "DELETE", f"acl/token/{revoked['AccessorID']}")
-        self.cluster.advance(31)
+        self.cluster.advance(TTL + 1)
         self.assertEqual(ask(self.leader, "GET", "kv/a", secret=revoked["SecretID"]).status, 403)
         rules = 'agent_prefix "" { policy = "read" }'
         self.write(self.primary, "PUT", f"acl/policy/{self.policy['ID']}", {"Name": "reads", "Rules": rules})
@@ -244,7 +246,7 @@ class CachedTokenTests(FederationTestCase):
         self.assertEqual(self.statuses(revoked), [403] * 3)
         for agent in self.agents_of("dc2"):
             self.assertEqual(ask(agent, "GET", "kv/a?stale", secret=self.token["SecretID"]).status, 403)
-        self.cluster.advance(30)
+        self.cluster.advance(50)
         self.assertEqual(self.statuses(expiring), [403] * 3)
 
     def test_downPolicyDeny(self):
@@ -252,7 +254,7 @@ class CachedTokenTests(FederationTestCase):
         self.begin(down_policy="deny")
         self.silence("dc1")
         self.assertEqual(self.statuses(self.token), [200, 200, 403])
-        self.cluster.advance(31)
+        self.cluster.advance(TTL + 1)
         self.assertEqual(self.statuses(self.token), [403] * 3)
 
     def test_othersAreNotHeldUp(self):
@@ -270,6 +272,7 @@ class CachedTokenTests(FederationTestCase):
         statuses = [self.cluster.result(response, NOTICE_SECONDS).status for response in waiting]
         self.assertEqual(statuses, [403, 500] * 60)
 
+    @long_search
     def test_waitsOnce(self):
         """A request that is checked by a client agent and then by a server waits only once, whichever server it is."""
         self.begin()
@@ -285,20 +288,21 @@ class CachedTokenTests(FederationTestCase):
             ("POST", "agent/connect/authorize", {"Target": "web", "ClientCertURI": "spiffe://a/ns/default/dc/a/svc/b"}),
         ):
             secret = self.used_token(Policies=[{"Name": "global-management"}])["SecretID"]
-            self.cluster.advance(31)
+            self.cluster.advance(TTL + 1)
             self.silence("dc1")
             seconds[target] = self.timed(self.write, client, method, target, body, secret)[1]
             self.cluster.mend()
             self.cluster.advance(3)
         self.assertLess(max(seconds.values()), NOTICE_SECONDS, seconds)
 
+    @long_search
     def test_stopAndStart(self):
         """Servers leave, stop, start and elect a leader without waiting for the silent datacenter."""
         self.begin(enable_token_replication=True)
         cluster = self.cluster
         self.silence("dc1")
         for server in cluster.servers[1:]:
-            self.assertLess(self.timed(cluster.result, server.stop())[1], 1, server.name)
+            self.assertLess(self.timed(cluster.result, server.stop())[1], 1.5, server.name)  # a leader hands over
         for server in cluster.servers[1:]:
             server.start()
         cluster.until(lambda: cluster.leader("dc2") is not None, 5)

@@ -85,10 +85,14 @@ class WriteTests(FederationTestCase):
 
         policy = self.change(agent, "PUT", "acl/policy", {"Name": "p", "Rules": READS})
         self.write(agent, "GET", "acl/policy/name/p")
-        role = self.change(agent, "PUT", "acl/role", {"Name": "r", "Policies": [{"Name": "p"}]})
+        other = self.change(agent, "PUT", "acl/policy", {"Name": "x", "Rules": ""})
+        role = self.change(agent, "PUT", "acl/role", {"Name": "r", "Policies": [{"Name": "p"}, {"Name": "x"}]})
         self.write(agent, "GET", "acl/role/name/r")
-        token = self.change(agent, "PUT", "acl/token", {"Roles": [{"Name": "r"}]})
+        token = self.change(agent, "PUT", "acl/token", {"Roles": [{"Name": "r"}], "Policies": [{"Name": "x"}]})
         expect(ALLOWED)
+        self.change(agent, "DELETE", f"acl/policy/{other['ID']}")  # the token and its role keep links to it
+        expect(ALLOWED)
+        role["Policies"], token["Policies"] = [{"Name": "p"}], []
         for path, original, powerless in (
             (f"acl/policy/{policy['ID']}", policy, {"Name": "p", "Rules": ""}),
             (f"acl/role/{role['ID']}", role, {"Name": "r"}),

@@ -133,6 +133,10 @@ class _LinkCache(Generic[R]):
                 missing.append(id)
         return known, tuple(missing)
 
+    def has_all(self, ids: Iterable[str]) -> bool:
+        """Whether all those with some IDs are replicated."""
+        return all(self._replicated(id) is not None for id in ids)
+
     def newest(self, ids: Iterable[str], copies: Iterable[R]) -> tuple[R, ...]:
         """Those with some IDs, without any request: the replicated ones, and copies in place of the others."""
         by_id = {row.id: row for row in copies}
@@ -206,7 +210,8 @@ class RemoteTokenResolver:
             "acl_roles",
             budget,
             settings.role_ttl,
-            lambda id: store.tables.acl.roles.rows.get(digits(id)) if store else None,
+            # without links to deleted policies: the primary refuses a request for those
+            lambda id: store.acl_policies.role(id)[1] if store else None,
         )
         self._decisions = AuthorizerCache(self._cache)
         self._recovery = ""
@@ -317,21 +322,20 @@ class RemoteTokenResolver:
 
     def _with_replicated(self, original: _Original) -> _Original:
         """A token with the replicated roles and policies, which may have changed since it was cached."""
-        roles = self._roles.newest([link.id for link in original.token.roles or ()], original.roles)
+        roles = self._roles.newest(_role_ids(original.token), original.roles)
         policies = self._policies.newest(_policy_ids(original.token, roles), original.policies)
         return original._replace(roles=roles, policies=policies)
 
     async def _renew(self, presented: str) -> None:
         """Update a token that is not cached or is outdated."""
         cached = self._cache.get(presented)
+        if cached is not None and cached.original is not None and self._seconds() < cached.until:
+            current = self._with_replicated(cached.original)  # only policies or roles have changed
+            if self._roles.has_all(_role_ids(current.token)) and self._policies.has_all(_policy_ids(*current[:2])):
+                self._accept(presented, current, cached.until)
+                return
         try:
-            if cached is not None and cached.original is not None and self._seconds() < cached.until:
-                original = cached.original  # only policies or roles have changed
-                roles, policies = await self._fetch_links(self._ask, original.token, presented)
-                if self._original(presented) is original:
-                    self._accept(presented, original._replace(roles=roles, policies=policies), cached.until)
-            else:
-                await self._resolve(self._ask, presented, _ANY_SERVER)
+            await self._resolve(self._ask, presented, _ANY_SERVER)
         except TxconsulError as error:
             is_known = cached is not None and cached.authorizer.accessor != UNKNOWN_ACCESSOR
             if is_known and _is_refusal(error):
@@ -411,7 +415,7 @@ class RemoteTokenResolver:
     ) -> tuple[tuple[ACLRole, ...], tuple[ACLPolicy, ...]]:
         """Return the roles and policies of a token. They are requested unless they were cached recently."""
         context = Context(token=presented, source="acl")
-        roles, ids = self._roles.look_up([link.id for link in token.roles or ()], self._seconds())
+        roles, ids = self._roles.look_up(_role_ids(token), self._seconds())
         if ids:
             role_request = ACLRoleBatchGetRequest(
                 datacenter=self._token_datacenter, token=context.token, options=_ANY_SERVER, role_ids=ids
@@ -464,6 +468,10 @@ class RemoteTokenResolver:
 
 def _is_refusal(error: BaseException | None) -> bool:
     return isinstance(error, PermissionDenied) or ACLNotFound.text in str(error)
+
+
+def _role_ids(token: ACLToken) -> list[str]:
+    return [link.id for link in token.roles or ()]
 
 
 def _policy_ids(token: ACLToken, roles: Iterable[ACLRole]) -> list[str]:
