@@ -93,6 +93,12 @@ class PromotionCheckTests(LoggingTestCase):
         self.assertEqual((check["Limited"], check["Ready"]), (True, False))
         self.assertEqual([*check["Findings"]], ["unchecked-token", "no-management-token", "unreplicated-tokens"])
         self.assertNotIn("server1", str(check))
+        server = self.cluster["dc2-server1"]
+        server.kill()
+        server.configuration |= {"primary_datacenter": "dc2", "acl": acl()}  # the advice: an initial management token
+        server.start()
+        self.cluster.advance(30)
+        self.assertEqual(ask(server, "PUT", "acl/token", {}).status, 200)
 
     def test_failingReplication(self):
         """What the primary has, and the secondary lacks, is named."""

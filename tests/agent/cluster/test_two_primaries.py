@@ -55,6 +55,9 @@ class PrimaryTests(LoggingTestCase):
         self.assertEqual(self.lines("primary datacenters"), 2 * [f"{finding['Cause']} {finding['Action']}"])
         self.change("dc2-server1", "dc1")
         self.assertEqual([self.finding(agent) for agent in self.cluster.agents], [None, None])
+        roots = [ask(agent, "GET", "connect/ca/roots").json() for agent in self.cluster.servers]
+        self.assertEqual(*[(one["TrustDomain"], one["ActiveRootID"]) for one in roots])
+        self.assertEqual(ask(self.cluster["dc2-server1"], "GET", "agent/connect/ca/leaf/web").status, 200)
 
     def test_default(self):
         """Datacenters without ACLs and without the setting only get a warning. A client agent shows it too."""
