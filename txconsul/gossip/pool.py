@@ -368,9 +368,9 @@ class GossipPool(Service):
             if joined or self.core.is_leaving:
                 return
             attempt = self.join(host_of(addr), port, name=name)
-            attempts.append(attempt.addCallbacks(on_joined, on_failed, (name,), None, (name,)))
+            attempts.append(attempt.addCallbacks(on_joined, on_failed, (name,), {}, (name,)))
             pause = self._rejoin_pause = deferLater(self.clock, REJOIN_OVERLAP_SECONDS)
-            attempt.addCallback(lambda _, pause=pause: pause.cancel())
+            attempt.addCallback(lambda _, waiting: waiting.cancel(), pause)
             with suppress(CancelledError):
                 yield pause
             if self._rejoin_pause is None:  # the service has stopped
