@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from math import inf
 from random import Random
@@ -57,6 +58,7 @@ class DatacentersFaults(FaultInjection[MemoryAgent]):
         self.restored = ""
         self.replaces_data = False
         self._moves = 0
+        self._cuts: Counter[tuple[str, str]] = Counter()
         #: Since when each link drops everything, and since when each datacenter is without power.
         self._silent: dict[frozenset[str], float] = {}
         for dc in DATACENTERS:
@@ -105,19 +107,28 @@ class DatacentersFaults(FaultInjection[MemoryAgent]):
             return
         near, far = self._names(dc), self._names(*targets)
         cuts = {(name, other) for name in near for other in far} if one_way else self._links(near, far)
-        cuts -= self._wire.cuts
-        self._wire.cuts |= cuts
         for link in links:
             self._troubles.begin(Trouble.CUT, *link)
             self._silent[link] = self._clock.now
 
         def end() -> None:
-            self._wire.cuts -= cuts
-            self._troubles.changes += 1
             for link in links:
                 del self._silent[link]
 
-        self._start_fault(self.cut_seconds, f"{dc} {'-/->' if one_way else '<-/->'} {'+'.join(targets)}", end)
+        self._drop(f"{dc} {'-/->' if one_way else '<-/->'} {'+'.join(targets)}", cuts, end)
+
+    def _drop(self, text: str, cuts: set[tuple[str, str]], on_end: Callable[[], None] = lambda: None) -> None:
+        """Cut pairs of hosts for a while. A pair is connected again when the last of its faults ends."""
+        self._cuts.update(cuts)
+        self._wire.cuts = set(self._cuts)
+
+        def end() -> None:
+            self._cuts -= Counter(cuts)
+            self._wire.cuts = set(self._cuts)
+            self._troubles.changes += 1
+            on_end()
+
+        self._start_fault(self.cut_seconds, text, end)
 
     def _silent_link(self) -> None:
         dc, other = self._rng.sample(DATACENTERS, 2)
@@ -159,7 +170,7 @@ class DatacentersFaults(FaultInjection[MemoryAgent]):
             self._troubles.begin(Trouble.UNHEALTHY, dc)
             if server.leads:
                 self._troubles.begin(Trouble.LEADERLESS, dc)
-        self._cut(text, self._links([server.name], names), self.cut_seconds)
+        self._drop(text, self._links([server.name], names))
 
     # ---- the operator ----
 

@@ -1,0 +1,160 @@
+"""Simulated federations with faults, and planted errors that their rules must find."""
+
+from __future__ import annotations
+
+from unittest.mock import patch
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import long_search, seeds
+from txconsul.door import token_resolver
+from txconsul.endpoints import replicated_writes
+from txconsul.endpoints.catalog import failover_race
+from txconsul.leader.mesh.primary_ca import PrimaryAuthority
+from txconsul.leader.replication import Replicator
+from txconsul.leader.replication_sources import VerifiedSource
+from txconsul.rpc import silence
+from txconsul.rpc.router import Router
+from txconsul.rpc_api.remote_requests import RemoteRequest
+from txconsul.simulation.datacenters import faults, federation, world
+from txconsul.simulation.datacenters.clients import FailoverClient, LocalClient, RemoteClient
+from txconsul.simulation.datacenters.mesh import MeshClient
+from txconsul.simulation.datacenters.replication import ReplicatedWriter
+from txconsul.simulation.invariants import InvariantViolated
+from txconsul.simulation.seeds import simulate, simulate_all
+from txconsul.swim.moves import MoveChecks
+
+
+class DatacentersTests(SynchronousTestCase):
+    """No rule is violated in any federation."""
+
+    def test_seeds(self) -> None:
+        """Federations with random faults."""
+        for seed in seeds("datacenters", 6):
+            report = simulate(seed, kind="datacenters")
+            if report is not None:
+                self.fail("\n" + report)
+
+    def test_sharedStart(self) -> None:
+        """A seed gives the same run alone as in a copy of a federation that was started for several seeds."""
+        run = world.DatacentersWorld.run
+
+        def report_transcript(simulation, until=None):
+            run(simulation, simulation.clock.now + 4)
+            raise InvariantViolated("transcript", f"{simulation.transcript.count} {simulation.transcript.hash}")
+
+        self.patch(world.DatacentersWorld, "run", report_transcript)
+        first, second = (report for report, _ in simulate_all("datacenters", [20, 21], 1, 1))
+        self.assertEqual(second, simulate(21, 1, kind="datacenters"))
+        self.assertRegex(second, r"FAILED: \d\d+ ")
+        self.assertNotEqual(first.splitlines()[0], second.splitlines()[0])
+
+
+class MistakeTests(SynchronousTestCase):
+    """Each rule finds a planted error. The worlds have only the clients and faults that matter for it."""
+
+    def assertFinds(self, rule, clients, procedure="nothing", fault="slow_link", servers=1, **shares) -> None:
+        """One of a few worlds violates a rule. @param shares: constants of L{federation}."""
+        with (
+            patch.multiple(world, CLIENTS=clients, SEEDS_PER_FEDERATION=1),
+            patch.multiple(faults, PROCEDURES={procedure: 1}, LINK_FAULTS=(fault,)),
+            patch.multiple(federation, **{"LATE_SHARE": 0.0, "ACL_SHARE": 1.0, "TOKEN_REPLICATION_SHARE": 1, **shares}),
+        ):
+            reports = (simulate(seed, servers, kind="datacenters") or "" for seed in range(30))
+            self.assertTrue(any(f"({rule})" in report for report in reports), "nothing was found")
+
+    def test_noWaitForReplication(self) -> None:
+        """A secondary that responds to a write before it has replicated it."""
+        self.patch(replicated_writes, "WAIT_SECONDS", 0.0)
+        self.assertFinds("writes_are_usable_at_once", [ReplicatedWriter])
+
+    @long_search
+    def test_tokensFromPrimary(self) -> None:
+        """A secondary that asks the primary about tokens although it replicates them."""
+        self.patch(token_resolver, "has_replicated_tokens", lambda store: False)
+        self.assertFinds("datacenters_are_isolated", [LocalClient], fault="silent_datacenter")
+
+    @long_search
+    def test_latePings(self) -> None:
+        """Links that wait too long before a ping."""
+        self.patch(silence, "QUIET_SECONDS", 3.0)
+        self.assertFinds("silent_datacenters_fail_fast", [RemoteClient], fault="silent_link")
+        self.assertFinds("silent_servers_are_avoided", [RemoteClient], fault="silent_server", servers=3)
+        self.assertFinds("cached_tokens_wait_once", [LocalClient], fault="silent_datacenter", TOKEN_REPLICATION_SHARE=0)
+
+    @long_search
+    def test_impatientPings(self) -> None:
+        """Links that take a slow server for a silent one."""
+        with patch.multiple(silence, QUIET_SECONDS=0.1, SLOW_SECONDS=0.1, STALLED_SECONDS=0.1, STALLED_ROUND_TRIPS=0):
+            self.assertFinds("remote_requests_succeed", [RemoteClient])
+
+    @long_search
+    def test_forgottenSuspicion(self) -> None:
+        """Servers that send new calls to a suspected server."""
+        self.patch(Router, "is_suspected", lambda router, server: False)
+        self.assertFinds("silent_datacenters_fail_fast", [RemoteClient], fault="silent_link")
+
+    @long_search
+    def test_repeatedWrite(self) -> None:
+        """Servers that send a write to another server when the first one is silent."""
+        on_failure = RemoteRequest.on_failure
+
+        def repeat(request, failure, server):
+            request._reads = True
+            on_failure(request, failure, server)
+
+        self.patch(RemoteRequest, "on_failure", repeat)
+        self.assertFinds("writes_are_applied_once", [RemoteClient] * 3, fault="silent_server", servers=3)
+
+    @long_search
+    def test_serialFailover(self) -> None:
+        """Prepared queries that wait for each datacenter in turn, also for one without a leader."""
+        with patch.multiple(failover_race, HEAD_START_SECONDS=60.0, PREFERENCE_SECONDS=60.0):
+            self.assertFinds("queries_fail_over", [FailoverClient] * 3, "rolling_restart", servers=3)
+
+    @long_search
+    def test_refusedAddress(self) -> None:
+        """Servers that take a member's new address for a conflict."""
+        self.patch(MoveChecks, "start", lambda checks, known, other, now: False)
+        self.assertFinds("federation_converges", [], "new_addresses")
+
+    @long_search
+    def test_noDeletions(self) -> None:
+        """Secondaries that keep what a restore has removed from the primary."""
+
+        async def nothing(replicator, unlisted):
+            return []
+
+        self.patch(Replicator, "_without_unreadable", nothing)
+        self.assertFinds("federation_converges", [ReplicatedWriter], "restore")
+
+    @long_search
+    def test_anyPrimary(self) -> None:
+        """Secondaries that replicate from any cluster with the primary's name."""
+
+        async def is_known(source, seen):
+            return True
+
+        self.patch(VerifiedSource, "_is_known", is_known)
+        self.assertFinds("empty_primary_wipes_nothing", [], "empty_primary")
+        self.assertFinds("trust_domain_is_kept", [MeshClient], "empty_primary", ACL_SHARE=0.0)
+
+    @long_search
+    def test_undistributedRoot(self) -> None:
+        """A new primary that signs with its root before the others have it."""
+
+        async def is_distributed(authority, root):
+            return True
+
+        self.patch(PrimaryAuthority, "_is_distributed", is_distributed)
+        self.assertFinds("certificates_are_trusted", [MeshClient] * 3, "promotion")
+
+    @long_search
+    def test_noTakeover(self) -> None:
+        """A new primary that never activates a root of its own."""
+
+        async def is_distributed(authority, root):
+            return False
+
+        self.patch(PrimaryAuthority, "_is_distributed", is_distributed)
+        self.assertFinds("federation_converges", [], "promotion")
