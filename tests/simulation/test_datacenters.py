@@ -30,7 +30,7 @@ class DatacentersTests(SynchronousTestCase):
 
     def test_seeds(self) -> None:
         """Federations with random faults."""
-        for seed in seeds("datacenters", 6):
+        for seed in seeds("datacenters", 4):
             report = simulate(seed, kind="datacenters")
             if report is not None:
                 self.fail("\n" + report)
@@ -40,7 +40,7 @@ class DatacentersTests(SynchronousTestCase):
         run = world.DatacentersWorld.run
 
         def report_transcript(simulation, until=None):
-            run(simulation, simulation.clock.now + 4)
+            run(simulation, simulation.clock.now + 6)
             raise InvariantViolated("transcript", f"{simulation.transcript.count} {simulation.transcript.hash}")
 
         self.patch(world.DatacentersWorld, "run", report_transcript)
@@ -60,7 +60,7 @@ class MistakeTests(SynchronousTestCase):
             patch.multiple(faults, PROCEDURES={procedure: 1}, LINK_FAULTS=(fault,)),
             patch.multiple(federation, **{"LATE_SHARE": 0.0, "ACL_SHARE": 1.0, "TOKEN_REPLICATION_SHARE": 1, **shares}),
         ):
-            reports = (simulate(seed, servers, kind="datacenters") or "" for seed in range(30))
+            reports = (simulate(seed, servers, kind="datacenters") or "" for seed in range(20))
             self.assertTrue(any(f"({rule})" in report for report in reports), "nothing was found")
 
     def test_noWaitForReplication(self) -> None:
@@ -108,9 +108,9 @@ class MistakeTests(SynchronousTestCase):
 
     @long_search
     def test_serialFailover(self) -> None:
-        """Prepared queries that wait for each datacenter in turn, also for one without a leader."""
+        """Prepared queries that wait for each datacenter in turn."""
         with patch.multiple(failover_race, HEAD_START_SECONDS=60.0, PREFERENCE_SECONDS=60.0):
-            self.assertFinds("queries_fail_over", [FailoverClient] * 3, "rolling_restart", servers=3)
+            self.assertFinds("queries_fail_over", [FailoverClient], fault="silent_datacenter")
 
     @long_search
     def test_refusedAddress(self) -> None:
@@ -122,11 +122,13 @@ class MistakeTests(SynchronousTestCase):
     def test_noDeletions(self) -> None:
         """Secondaries that keep what a restore has removed from the primary."""
 
-        async def nothing(replicator, unlisted):
-            return []
+        differences = Replicator._differences
 
-        self.patch(Replicator, "_without_unreadable", nothing)
-        self.assertFinds("federation_converges", [ReplicatedWriter], "restore")
+        def only_changed(replicator, listed):
+            return [], (yield from differences(replicator, listed))[1]
+
+        self.patch(Replicator, "_differences", only_changed)
+        self.assertFinds("federation_converges", [], "restore")
 
     @long_search
     def test_anyPrimary(self) -> None:

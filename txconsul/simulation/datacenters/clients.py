@@ -32,8 +32,8 @@ PROMPT_SECONDS = 1.0
 NOTICE_SECONDS = 3.0
 #: What "a few round trips" may add to that on a slow link. On a good one, they are part of L{PROMPT_SECONDS}.
 ROUND_TRIPS_SECONDS = 6.0
-#: How long a DNS client waits by default (resolv.conf).
-DNS_SECONDS = 5.0
+#: How long a DNS client waits. It is too short to wait until a silent datacenter is noticed.
+DNS_SECONDS = 3.0
 #: The wait of blocking queries: longer than a silent server may go unnoticed.
 WAIT_SECONDS = 4
 

@@ -254,9 +254,10 @@ class DatacentersFaults(FaultInjection[MemoryAgent]):
         self._kill(federation.servers[dc], silent=False)
         for server in federation.servers[dc]:
             server.rebuild(str(UUID(bytes=self._rng.randbytes(16), version=4)))
+        await federation.sleep(self._rng.choice((0.0, 1.0, 3.0)))  # without a pause, blocking queries go on waiting
         self._start(federation.servers[dc])
         await federation.insist(dc, "GET", "/v1/catalog/nodes")
-        await federation.sleep(self._rng.uniform(3.0, 15.0))
+        await federation.sleep(self._rng.choice((3.0, 8.0, 8.0, 15.0, 50.0)))
         for other in federation.ready[1:]:
             await check_nothing_is_wiped(federation, other)
         await self._restore(dc)

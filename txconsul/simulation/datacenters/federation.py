@@ -135,10 +135,21 @@ class SimulatedFederation:
             for agent in self.agents[dc]:
                 await self.eventually("federation_starts", self.cache_token, agent)
             self.archives[dc] = (await self.insist(dc, "GET", "/v1/snapshot")).body
+        await self._change_data()
         roots = (await self.insist(self.primary, "GET", "/v1/connect/ca/roots")).json()
         self.trust_domain, self.first_root = roots["TrustDomain"], roots["ActiveRootID"]
         for _ in range(3):  # this opens the connections between all servers, so that no world pays for the handshakes
             await self.eventually("federation_starts", self.check_federated, self.ready)
+
+    async def _change_data(self) -> None:
+        """Change replicated data after the snapshots, so that each restore has something to undo."""
+        for name in ("first", "later"):
+            entry = {"Kind": "service-defaults", "Name": name, "Meta": {"value": "later"}}
+            await self.insist(self.primary, "PUT", "/v1/config", entry)
+            await self.insist(self.primary, "PUT", f"/v1/kv/shared/{name}", "later")
+        if self.has_acls:
+            await self.insist(self.primary, "PUT", "/v1/acl/policy", {"Name": "later"})
+            await self.insist(self.primary, "PUT", "/v1/acl/token", {"Policies": [{"Name": "later"}]})
 
     async def _add_data(self, dc: str) -> None:
         """Register a local service and one for each other datacenter's failover, and create the prepared queries."""
