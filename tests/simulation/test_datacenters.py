@@ -30,10 +30,18 @@ class DatacentersTests(SynchronousTestCase):
 
     def test_seeds(self) -> None:
         """Federations with random faults."""
-        for seed in seeds("datacenters", 4):
+        for seed in seeds("datacenters", 5):
             report = simulate(seed, kind="datacenters")
             if report is not None:
                 self.fail("\n" + report)
+
+    @long_search
+    def test_layouts(self) -> None:
+        """A few worlds in each of several federations, since consecutive seeds have the same one."""
+        tried = [number * world.SEEDS_PER_FEDERATION + rest for number in seeds("federations", 2) for rest in range(5)]
+        reports = [report for report, _ in simulate_all("datacenters", tried, None, 1) if report]
+        if reports:
+            self.fail("\n" + "\n".join(reports))
 
     def test_sharedStart(self) -> None:
         """A seed gives the same run alone as in a copy of a federation that was started for several seeds."""

@@ -86,8 +86,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
             reported_at = now
             print(f"{done} of {count} seeds, {failed} failed, {now - started_at:.0f} s", flush=True)
     seconds = time.monotonic() - started_at
-    histories = f"{checked} histories are linearizable, " if checked else ""
-    print(f"{count} seeds from {first}: {failed} failed, {histories}{seconds:.0f} s")
+    linearizable = f"{checked} histories are linearizable, " if checked else ""
+    print(f"{count} seeds from {first}: {failed} failed, {linearizable}{seconds:.0f} s")
     return 1 if failed else 0
 
 

@@ -11,6 +11,7 @@ from twisted.internet.defer import TimeoutError as DeferredTimeout
 from twisted.internet.protocol import DatagramProtocol
 
 from txconsul.dns import message
+from txconsul.net.memory_ports import DatagramPort
 from txconsul.simulation.agents_clients import WorkloadClient
 from txconsul.simulation.datacenters.federation import (
     TIMEOUT_SECONDS,
@@ -86,6 +87,7 @@ class FederationClient(WorkloadClient):
         since = clock.now
         port = await self._federation.cluster.client.datagrams("udp:0", receiver)
         query = message.Message(id=1, questions=[message.Question(message.make_name(name), message.A)])
+        assert isinstance(port, DatagramPort)
         port.write(message.encode(query), (agent.address, 8600))
         try:
             response = message.decode(await receiver.received.addTimeout(TIMEOUT_SECONDS, clock))
