@@ -179,7 +179,7 @@ class LocalClient(FederationClient):
             return
         if troubles.had(since, Trouble.EMPTY, primary):  # it says that the token does not exist
             return
-        is_slow = troubles.had(since, Trouble.SLOW, dc, primary)
+        is_slow = troubles.had(since, Trouble.SLOW, dc, primary) or (dc, primary) in self._faults.still_heard
         seconds = TIMEOUT_SECONDS if is_slow else NOTICE_SECONDS + PROMPT_SECONDS
         if self._federation.down_policy == "deny":
             holds = outcome.status != 0 and outcome.seconds <= seconds
@@ -257,7 +257,9 @@ class RemoteClient(FederationClient):
     def _check_failure(self, outcome: RequestOutcome, agent: MemoryAgent, target: str, silent_since: float) -> None:
         """The first call of a server must notice the silence. Later ones fail at once."""
         key, seconds = (agent.name, agent.runs, target), PROMPT_SECONDS
-        if not agent.is_server or self._given_up.get(key) != silent_since:
+        if (self._dc, target) in self._faults.still_heard:
+            seconds = TIMEOUT_SECONDS
+        elif not agent.is_server or self._given_up.get(key) != silent_since:
             seconds += NOTICE_SECONDS
             seconds += ROUND_TRIPS_SECONDS if self._troubles.had(0, Trouble.SLOW, self._dc, target) else 0
         self._given_up[key] = silent_since

@@ -43,6 +43,8 @@ class DatacentersFaults(FaultInjection[MemoryAgent]):
     @ivar procedure: the name of the operator's procedure.
     @ivar restored: the datacenter in which a snapshot was restored, if any.
     @ivar replaces_data: whether a restore or a promotion has begun, after which replication starts anew.
+    @ivar still_heard: pairs of datacenters where the first could not send, but received from the second. Each byte
+        counts as a sign of life, so the first may notice the cut later, and more than once.
     """
 
     cut_seconds = 15.0
@@ -57,6 +59,7 @@ class DatacentersFaults(FaultInjection[MemoryAgent]):
             self.procedure = "restore"  # a late datacenter would know only the empty primary, and rightly keep to it
         self.restored = ""
         self.replaces_data = False
+        self.still_heard: set[tuple[str, str]] = set()
         self._moves = 0
         self._cuts: Counter[tuple[str, str]] = Counter()
         #: Since when each link drops everything, and since when each datacenter is without power.
@@ -110,6 +113,8 @@ class DatacentersFaults(FaultInjection[MemoryAgent]):
         for link in links:
             self._troubles.begin(Trouble.CUT, *link)
             self._silent[link] = self._clock.now
+        if one_way:
+            self.still_heard.update((dc, target) for target in targets)
 
         def end() -> None:
             for link in links:
