@@ -262,7 +262,8 @@ class RemoteClient(FederationClient):
         elif not agent.is_server or self._given_up.get(key) != silent_since:
             seconds += NOTICE_SECONDS
             seconds += ROUND_TRIPS_SECONDS if self._troubles.had(0, Trouble.SLOW, self._dc, target) else 0
-        self._given_up[key] = silent_since
+        if target in outcome.text:  # otherwise it has restarted, and has yet to hear of these servers
+            self._given_up[key] = silent_since
         is_named = target in outcome.text or self._troubles.had(outcome.since, Trouble.UNJOINED, self._dc, target)
         holds = outcome.status >= 500 and is_named and outcome.seconds <= seconds
         self._require("silent_datacenters_fail_fast", holds, outcome, f"it must name {target} within {seconds:g} s")
