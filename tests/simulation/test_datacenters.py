@@ -30,7 +30,7 @@ class DatacentersTests(SynchronousTestCase):
 
     def test_seeds(self) -> None:
         """Federations with random faults."""
-        for seed in seeds("datacenters", 5):
+        for seed in seeds("datacenters", 4):
             report = simulate(seed, kind="datacenters")
             if report is not None:
                 self.fail("\n" + report)

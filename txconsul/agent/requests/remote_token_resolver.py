@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.acl.authorizer import PolicyAuthorizer
@@ -33,6 +34,7 @@ from txconsul.errors import (
     PermissionDenied,
     TooManyRequests,
     TxconsulError,
+    Unavailable,
 )
 from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Metrics
@@ -58,7 +60,10 @@ if TYPE_CHECKING:
     from txconsul.state.store import Store
 
 R = TypeVar("R", ACLPolicy, ACLRole)
+T = TypeVar("T")
 
+#: How long requests at a secondary's server wait for the renewal of a cached token: as long as for a silent primary.
+RENEWAL_SECONDS = 3.7
 #: So many bytes of tokens are kept for C{down_policy}, whatever the budget: more than Consul's 1,024 tokens.
 TOKENS_BYTES_MIN = 4 << 20
 #: A reply is valid for at least this time, so that the requests that waited for it can use it.
@@ -162,6 +167,7 @@ class RemoteTokenResolver:
     @param seconds: monotonic; C{wall_ns}: the time of day, in ns since 1970.
     @param is_proxy_token: whether a registered proxy uses a token. Such a token is never evicted.
     @param shared: the caches of the other servers.
+    @param clock: with it, requests wait at most L{RENEWAL_SECONDS} for a token that was cached.
     """
 
     def __init__(
@@ -178,6 +184,7 @@ class RemoteTokenResolver:
         budget: Budget | None = None,
         is_proxy_token: Callable[[str], bool] = lambda token: False,
         shared: SharedTokens | None = None,
+        clock: IReactorTime | None = None,
     ) -> None:
         metrics, budget = metrics or Metrics(), budget or Budget()
         self._resolve_timer = metrics.sample("acl.ResolveToken")
@@ -217,6 +224,9 @@ class RemoteTokenResolver:
         self._recovery = ""
         self._disabled_until = 0.0
         self._shared = shared
+        self._clock = clock
+        #: Tokens whose renewal goes on, although requests no longer wait for it.
+        self._overdue: set[str] = set()
         self._store = store
         self._policy_version = 0
         self._on_policy_change()
@@ -248,6 +258,8 @@ class RemoteTokenResolver:
             self._hits.count += 1
             self._cache.hits += 1
             return cached.authorizer
+        if cached is not None and token in self._overdue and cached.policy_version == self._policy_version:
+            return cached.authorizer
         self._misses.add()
         waiter: Deferred[None] = Deferred()
         if token in self._waiting:
@@ -256,6 +268,9 @@ class RemoteTokenResolver:
             self._waiting[token] = [waiter]
             resolution = Deferred.fromCoroutine(self._renew(token))
             resolution.addErrback(self._on_resolve_failed, token).addBoth(self._notify_waiters, token, now)
+            if cached is not None and self._clock is not None and token in self._waiting:
+                timer = self._clock.callLater(RENEWAL_SECONDS, self._on_overdue, token)
+                resolution.addBoth(self._on_renewal_end, timer)
         if cached is not None and self._settings.down_policy == "async-cache":
             waiter.addErrback(lambda _: None)
             return (self._cache.get(token) or cached).authorizer
@@ -283,9 +298,24 @@ class RemoteTokenResolver:
         return TokenAuthorizer(UNKNOWN_ACCESSOR, PolicyAuthorizer((), default=allowed), secret=token)
 
     def _notify_waiters(self, result: Failure | None, token: str, started: float) -> None:
+        self._overdue.discard(token)
         self._resolve_timer.add((self._seconds() - started) * 1000)
         for waiter in self._waiting.pop(token):
             waiter.callback(result)  # type: ignore[arg-type]
+
+    def _on_overdue(self, token: str) -> None:
+        """Let C{down_policy} decide until the renewal ends: a primary without a leader holds the call for long."""
+        self._on_resolve_failed(Failure(Unavailable("the primary datacenter has not responded in time")), token)
+        self._overdue.add(token)
+        waiters, self._waiting[token] = self._waiting[token], []
+        for waiter in waiters:
+            waiter.callback(None)
+
+    @staticmethod
+    def _on_renewal_end(result: T, timer: IDelayedCall) -> T:
+        if timer.active():
+            timer.cancel()
+        return result
 
     # ---- see PrimaryTokenCache ----
 

@@ -302,4 +302,5 @@ def _remote_tokens(
         shared=SharedTokens(routing.forwarder, routing.router.locals, configuration.node_name, network.clock),
         metrics=metrics,
         budget=budget,
+        clock=network.clock,
     )
