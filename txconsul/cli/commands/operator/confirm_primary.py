@@ -21,16 +21,16 @@ def run(call: Call) -> None:
     """
     Usage: txconsul operator datacenter confirm-primary [options]
 
-      Replication pauses when the primary datacenter is another cluster than before,
-      for example after it has lost its disks. It continues by itself when the primary
-      is restored from its snapshot.
+      Replication pauses when the primary datacenter is another cluster than
+      before, for example after it has lost its disks. It continues by itself
+      when the primary is restored from its snapshot.
 
-      If there is no snapshot, run this command in each secondary datacenter. It lists
-      the copies that the new cluster lacks. With -yes, replication continues, and
-      deletes them. Save a snapshot of the secondary before.
+      If there is no snapshot, run this command in each secondary datacenter. It
+      lists the copies that the new cluster lacks. With -yes, replication
+      continues, and deletes them. Save a snapshot of the secondary before.
 
-      The token needs operator:write and acl:write. With token replication, use one of
-      the former primary; without, the management token of the new one.
+      The token needs operator:write and acl:write. With token replication, use one
+      of the former primary; without, the management token of the new one.
     """
     call.limit_arguments(0)
     confirms, source = call.flags["yes"], call.flags["source"]
