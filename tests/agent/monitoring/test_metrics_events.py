@@ -281,6 +281,15 @@ class DatacenterTests(MetricsTestCase):
         self.ask("GET", "query/q/explain", agent="dc2-server1")
         self.assertEqual(len(self.ask("GET", "query/q/execute", agent="dc2-server1").json()["Nodes"]), 1)
 
+    @changes("rpc.suspected_servers")
+    def test_silent(self) -> None:
+        """One stops responding to the other."""
+        self.begin(1, datacenters=("dc1", "dc2"), primary_datacenter="dc1")
+        self.cluster.advance(5)
+        self.cluster.part(["server1"], ["dc2-server1"])
+        self.assertEqual(self.cluster["server1"].ask("GET", "/v1/catalog/nodes?dc=dc2").status, 500)
+        self.assertEqual(self.value("rpc.suspected_servers", "server1", datacenter="dc2"), 1)
+
     @changes(
         "peering.healthy peering.exported_services",
         "grpc.client.connection.count grpc.client.connections grpc.client.request.count",
