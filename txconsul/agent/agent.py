@@ -105,6 +105,7 @@ class Agent(ReportingMultiService):
         self._serving = serving = ServingParts(basic, cluster, requests, local, self.reloading, self.leaving)
 
         self.local, self.tokens, self.budget = basic.local, basic.tokens, basic.budget
+        self.stored = basic.stored
         self.pools, self.tls, self.routing = cluster.pools, cluster.tls, cluster.routing
         self.delegate, self.door, self.context = requests.delegate, requests.door, requests.context
         self.cache, self.leaves = requests.cache, requests.leaves
@@ -243,6 +244,7 @@ class Agent(ReportingMultiService):
     async def _open(self) -> None:
         if not self._configuration.telemetry.retry_failed_connection:
             await self._basic.telemetry.connect()
+        await self._basic.stored.when_loaded()
         await self.pools.when_open()
         if self._certificate is not None:
             await self._certificate.first
@@ -250,6 +252,7 @@ class Agent(ReportingMultiService):
             return
         configuration = self.reloading.current
         self._local_parts.registrations.loader.load(configuration.services, configuration.checks)
+        self._basic.stored.follow_services(lambda id: self.local.service(id) is not None)
         self._loaded.callback(None)
         await self.listeners.open()
         self._basic.cache_budget.measure()

@@ -158,6 +158,7 @@ class LocalState:
     @ivar discard_output: store no output of checks.
     @ivar services: by id, including those that still have to be removed from the catalog; likewise C{checks}.
     @ivar node_in_sync: the catalog has the node's own addresses and metadata.
+    @ivar on_service_removed: called after the removal of a service.
     """
 
     def __init__(self, output_interval: float, discard_output: bool, rng: Random) -> None:
@@ -169,6 +170,7 @@ class LocalState:
         self.services: LocalEntries[LocalService] = LocalEntries(lambda entry: "")
         self.checks: LocalEntries[LocalCheck] = LocalEntries(lambda entry: entry.check.service_id)
         self.node_in_sync = False
+        self.on_service_removed: Callable[[], object] = lambda: None
         self._sends_at_once = False
 
     # ---- reading ----
@@ -216,6 +218,7 @@ class LocalState:
         if entry is not None and not entry.deleted:
             entry.deleted, entry.in_sync = True, False
             self._notify(id)
+            self.on_service_removed()
 
     def add_check(self, check: HealthCheck, now: float, token: str = "", configured: bool = False) -> None:
         """Add or replace a check. An identical one is not sent to the catalog again."""

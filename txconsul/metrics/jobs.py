@@ -170,6 +170,7 @@ KINDS = {
     "session_expiry": JobKind(EXPIRY, "Destroying expired sessions", _WRITES),
     "tombstones": JobKind(EXPIRY, "Reaping the tombstones of deleted keys", _WRITES),
     "kv_history": JobKind(AGENT, "Writing the history of keys", _DISK),
+    "stored_data": JobKind(AGENT, "Storing data for a restart without servers", _DISK, time_limit=30),
     "server_metadata": JobKind(AGENT, "Writing server_metadata.json", _DISK),
     "audit_log": JobKind(AGENT, "Writing the audit log", "Check the space and the permissions of the audit sink."),
     "metric_sink": JobKind(AGENT, "Sending metrics", "Check the sink's address in telemetry, and that it runs."),

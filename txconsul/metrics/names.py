@@ -62,6 +62,11 @@ _TABLE = """
     cache.peered-upstreams.* | counter | | Hits, misses and fetches of cached results of this type
     cache.prepared-query.* | counter | | Hits, misses and fetches of cached results of this type
     cache.service-gateways.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.stored.age | gauge | | While a client agent runs on stored data: seconds since its last contact with a server
+    cache.stored.bytes | gauge | | Size of what a client agent has stored for a restart without servers
+    cache.stored.in_use | gauge | | Stored items that the agent uses although no server has confirmed them
+    cache.stored.items | gauge | | Certificates, permissions and responses that the agent has stored
+    cache.stored.written_bytes | counter | | Bytes written to the files of stored items
     catalog.connect.query | counter | service | Queries for a service's instances, mesh instances or ingress gateways
     catalog.connect.query-tags | counter | service tag | Queries for a service with a tag
     catalog.connect.not-found | counter | service | Queries for a service without a result

@@ -39,6 +39,10 @@ class RoutableServer(Protocol):
         """Its name in the gossip pool."""
 
     @property
+    def id(self) -> str:
+        """Its node ID."""
+
+    @property
     def datacenter(self) -> str:
         """The datacenter of the server."""
 

@@ -57,6 +57,7 @@ class DataDirectory:
     @ivar snapshots: the directory of the snapshots.
     @ivar serf: the directory of the gossip pools' files.
     @ivar kv_events: the directory of the history of the keys' changes. Only a server with this history has it.
+    @ivar cache: the directory of what a client agent stores for a restart without servers.
     @ivar node_id: the file with the node's UUID.
     @ivar format: the version of the layout, after L{open}.
     """
@@ -71,6 +72,7 @@ class DataDirectory:
         self.snapshots = self.raft / "snapshots"
         self.serf = self.path / "serf"
         self.kv_events = self.path / "kv-events"
+        self.cache = self.path / "cache"
         self.node_id = self.path / "node-id"
         self.format = FORMAT
         self._lock: int | None = None

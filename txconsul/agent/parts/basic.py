@@ -16,6 +16,7 @@ from txconsul.agent.monitoring.metric_sinks import sinks_for
 from txconsul.agent.monitoring.telemetry import Telemetry, metrics_for
 from txconsul.agent.requests.cache_settings import CacheBudget
 from txconsul.agent.server.stores import Stores
+from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens import AgentTokens, token_file
 from txconsul.interfaces import INetwork
@@ -31,6 +32,7 @@ class BasicParts:
     @ivar parent: starts and stops the services of all groups.
     @ivar configuration: that of the start. A reload does not change it.
     @ivar budget: the memory for all caches.
+    @ivar stored: what a client agent keeps in its data directory for a restart without servers.
     """
 
     def __init__(
@@ -69,5 +71,18 @@ class BasicParts:
         self.budget = self.cache_budget.budget
         self.rng = environment.fork_random()
         self.local = LocalState(configuration.check_update_interval, configuration.discard_check_output, self.rng)
+        self.stored = stored = StoredItems(
+            stores.cache,
+            clock,
+            environment.now_utc,
+            configuration.datacenter,
+            configuration.cache.persist_max_age,
+            is_enabled=configuration.cache.persist and not configuration.server,
+        )
+        stored.setServiceParent(parent)
+        self.local.on_service_removed = stored.on_service_removed
+        metrics.gauges(stored.gauges)
+        if stored.is_enabled:
+            metrics.counted("cache.stored.written_bytes", lambda: stored.bytes_written)
         file = token_file(configuration.data_dir, configuration.acl.enable_token_persistence)
         self.tokens = AgentTokens(configuration.acl.tokens, file, self.file_writer)

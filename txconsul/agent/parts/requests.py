@@ -17,6 +17,7 @@ from txconsul.agent.requests.cache_settings import agent_cache, measure
 from txconsul.agent.requests.proxy_tokens import ProxyTokens
 from txconsul.agent.requests.query_coalescing import QueryCoalescer
 from txconsul.agent.server.last_seen import LastSeen, last_seen_file
+from txconsul.agent.stored.cluster_check import ClusterCheck
 from txconsul.agent.streaming.health_streams import HealthStreams
 
 if TYPE_CHECKING:
@@ -50,6 +51,17 @@ class RequestParts:
         basic.metrics.gauges(self.delegate.gauges)
         if (path := last_seen_file(configuration)) is not None:
             LastSeen(path, environment.now_utc, clock, basic.stores.worker).setServiceParent(basic.parent)
+
+        if basic.stored.is_enabled:
+            check = ClusterCheck(
+                basic.stored,
+                self.delegate.door.call,
+                lambda: [server.id for server in cluster.routing.router.locals()],
+                configuration.datacenter,
+                clock,
+            )
+            check.setServiceParent(basic.parent)
+            cluster.pools.listen(check.on_event)
 
         self.cache = agent_cache(configuration, self.door, clock, basic.rng, budget, self.proxy_tokens.has)
         measure(self.cache, basic.metrics)

@@ -17,12 +17,14 @@ from twisted.logger import Logger
 
 from txconsul.agent.server.peers_file import INFO_NAME, find_peers_file
 from txconsul.agent.snapshots.archive_verification import Verify, verify_in_child, verify_in_process
+from txconsul.agent.stored.files import CacheDirectory
 from txconsul.errors import Corrupt
 from txconsul.interfaces import IHistoryStore, ILogStore, IMetricSink, ISnapshotStore, IStableStore
 from txconsul.net.interfaces import IReactor
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.directory import DataDirectory, DirectoryRefused, load_node_id, store_node_id
 from txconsul.storage.disk_thread import DiskThread, Inline, Worker
+from txconsul.storage.file_system import Files
 from txconsul.storage.log_metrics import LogCounts
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 
@@ -55,6 +57,7 @@ class Stores(NamedTuple):
     @ivar audit: writes the audit log, likewise.
     @ivar votes: writes term and vote to C{stable}.
     @ivar plugins: runs what blocks for the plugin of the certificate authority, which may hang.
+    @ivar cache: where a client agent stores what its services need without servers; None for nowhere.
     """
 
     node_id: str
@@ -75,6 +78,7 @@ class Stores(NamedTuple):
     audit: Worker = Inline()
     votes: Worker = Inline()
     plugins: Worker = Inline()
+    cache: CacheDirectory | None = None
 
 
 class _Threads:
@@ -88,10 +92,11 @@ class _Threads:
         self.configuration = DiskThread(reactor, "configuration")
         self.audit = DiskThread(reactor, "audit")
         self.plugins = DiskThread(reactor, "plugins")
+        self.cache = DiskThread(reactor, "cache")
 
     async def close_file_threads(self) -> None:
         """Close all but C{signing}. Only C{files} must finish its work; the others' storage may not respond."""
-        for thread in (self.archives, self.configuration, self.audit, self.plugins):
+        for thread in (self.archives, self.configuration, self.audit, self.plugins, self.cache):
             with suppress(DeferredTimeout):
                 await thread.close().addTimeout(ARCHIVES_SECONDS, self._clock)
         await self.files.close()
@@ -170,6 +175,7 @@ def on_disk(
         history = _open_history(directory, reactor) if kv_events else None
         if not kv_events:
             _delete_history(directory)
+        uses_cache = backend is None or directory.cache.exists()  # a server deletes what it stored as a client
         on_error.pop_all()
 
     async def close() -> None:
@@ -203,6 +209,7 @@ def on_disk(
         threads.audit,
         vote_thread,
         threads.plugins,
+        CacheDirectory(str(directory.cache), Files(), threads.cache) if uses_cache else None,
     )
 
 

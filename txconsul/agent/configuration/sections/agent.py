@@ -128,6 +128,14 @@ class CacheLimits(Section, frozen=True, kw_only=True):
         "Maximum number of fetches per second for one cache entry.", "Cache.EntryFetchRate", otherwise="no limit"
     )
     entry_fetch_max_burst: int = setting("Burst size for `entry_fetch_rate`.", "Cache.EntryFetchMaxBurst", 2)
+    persist: bool = setting(
+        "A client agent stores certificates, keys and cached responses in its data directory, for a restart without"
+        " servers. `false` deletes them.",
+        default=True,
+    )
+    persist_max_age: SecondOrMore = setting(
+        "How long after the last contact with a server the stored data is used.", default="72h"
+    )
 
     @staticmethod
     def derive_fields(values: MergedValues) -> dict[str, object]:

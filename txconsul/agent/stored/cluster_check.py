@@ -1,0 +1,98 @@
+"""Find out whether a client agent has contact with a server, and whether its stored items are of that cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+
+from txconsul.agent.stored.items import ClusterMarks, StoredItems
+from txconsul.agent.timers import cancel, in_background
+from txconsul.door.door_context import Ask
+from txconsul.door.method_registry import call_method
+from txconsul.driver import Alarm
+from txconsul.endpoints.mesh import ca
+from txconsul.errors import TxconsulError
+from txconsul.gossip.pool import GossipPool
+from txconsul.metrics.jobs import NoJob
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.query import Context, QueryOptions
+from txconsul.serf.outputs import Event, EventKind, MemberEvent
+from txconsul.serf.server_members import server_of
+
+#: Seconds between two checks; and after one that failed while a server was known.
+CHECK_SECONDS, RETRY_SECONDS = 300.0, 3.0
+
+
+class ClusterCheck(Service):
+    """Asks a server for the roots of the mesh: when one joins, and at intervals. Without items, it asks nothing."""
+
+    jobs = NoJob("a failure means that no server responds, which other jobs report")
+    _log = Logger("txconsul.cache")
+
+    def __init__(
+        self, stored: StoredItems, ask: Ask, server_ids: Callable[[], list[str]], datacenter: str, clock: IReactorTime
+    ) -> None:
+        """@param server_ids: returns the node IDs of the servers that are alive."""
+        self._stored = stored
+        self._ask = ask
+        self._server_ids = server_ids
+        self._datacenter = datacenter
+        self._clock = clock
+        self._alarm = Alarm(clock, self._start_check)
+        self._check: Deferred[None] | None = None
+        #: When the first server joined after the last check.
+        self._met_at: float | None = None
+        stored.on_first_item = self._check_soon
+
+    def on_event(self, pool: GossipPool, event: Event) -> None:
+        """Check when a server joins or changes, since it may be of another cluster."""
+        if (
+            isinstance(event, MemberEvent)
+            and event.kind in (EventKind.JOIN, EventKind.UPDATE)
+            and server_of(event.member)
+        ):
+            self._met_at = self._clock.seconds() if self._met_at is None else self._met_at
+            self._check_soon()
+
+    def startService(self) -> None:
+        super().startService()
+        self._check_soon()
+
+    def stopService(self) -> None:
+        super().stopService()
+        self._alarm.cancel()
+        cancel(self._check)
+
+    def _check_soon(self) -> None:
+        if self.running and len(self._stored):
+            self._alarm.start(0.0)
+
+    def _start_check(self) -> None:
+        cancel(self._check)
+        self._check = in_background(self._run_check(), self._log, "Checking the cluster of the stored data failed")
+
+    async def _run_check(self) -> None:
+        pause = min(CHECK_SECONDS, self._stored.max_age / 10)
+        if not self._server_ids():
+            self._stored.drop_expired()
+        elif (roots := await self._read_roots()) is None:
+            self._stored.drop_expired()
+            pause = min(pause, RETRY_SECONDS)
+        else:
+            met_at, self._met_at = self._clock.seconds() if self._met_at is None else self._met_at, None
+            self._stored.note_cluster(ClusterMarks(roots, tuple(sorted(self._server_ids()))), met_at)
+        if self.running and len(self._stored):
+            self._alarm.start(pause)
+
+    async def _read_roots(self) -> tuple[str, ...] | None:
+        """Return the IDs of the roots, which are none without a mesh; None if no server has them yet."""
+        request = DCSpecificRequest(datacenter=self._datacenter, options=QueryOptions(allow_stale=True))
+        try:
+            roots = (await call_method(self._ask, ca.roots, request, Context())).value.roots
+        except TxconsulError as error:
+            return () if ca.ConnectDisabled.text in str(error) else None
+        return tuple(sorted([root.id for root in roots])) if roots else None

@@ -1,0 +1,163 @@
+"""
+The files of stored items: their format, and the blocking work that reads and changes them.
+
+A file has a magic text, the version of the format (one byte), the SHA-256 of the rest, and a L{FileContent} as msgpack.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+from hashlib import sha256
+from typing import NamedTuple
+
+import msgspec
+
+from txconsul.storage.disk_thread import Worker
+from txconsul.storage.file_system import Files, open_descriptor, write_all
+
+MAGIC = b"txconsul cache\n"
+#: It increases when older programs would misread a file. Files of other versions are dropped.
+VERSION = 1
+_HEAD_BYTES = len(MAGIC) + 1 + sha256().digest_size
+#: The suffix of a file while it is written.
+_NEW = ".new"
+
+
+class FileContent(msgspec.Struct, frozen=True):
+    """
+    One item, with what limits its use.
+
+    @ivar contact: the agent's last contact with a server when it wrote the file, in seconds since 1970.
+    """
+
+    kind: str
+    key: str
+    data: bytes
+    owners: tuple[str, ...]
+    datacenter: str
+    contact: float
+
+
+def file_name(kind: str, key: str) -> str:
+    """The name of an item's file."""
+    return f"{kind}-{sha256(key.encode('utf-8', 'surrogatepass')).hexdigest()[:32]}"
+
+
+def encode_file(content: FileContent) -> bytes:
+    """The bytes of a file."""
+    body = msgspec.msgpack.encode(content)
+    return b"".join([MAGIC, bytes([VERSION]), sha256(body).digest(), body])
+
+
+def decode_file(data: bytes) -> FileContent:
+    """@raise ValueError: the file is damaged, or has another version."""
+    if len(data) < _HEAD_BYTES or not data.startswith(MAGIC):
+        raise ValueError("it is incomplete, or not a file of the cache")
+    if data[len(MAGIC)] != VERSION:
+        raise ValueError(f"its format has version {data[len(MAGIC)]}, and this program reads version {VERSION}")
+    body = memoryview(data)[_HEAD_BYTES:]
+    if sha256(body).digest() != data[len(MAGIC) + 1 : _HEAD_BYTES]:
+        raise ValueError("its checksum is wrong")
+    try:
+        return msgspec.msgpack.decode(body, type=FileContent)
+    except msgspec.DecodeError as error:
+        raise ValueError(str(error)) from None
+
+
+class DirectoryContent(NamedTuple):
+    """@ivar errors: by name, why a file cannot be used."""
+
+    files: dict[str, FileContent]
+    errors: dict[str, str]
+
+
+class ChangeResult(NamedTuple):
+    """@ivar errors: by name, why a file was not changed as requested."""
+
+    bytes_written: int
+    errors: dict[str, str]
+
+
+class CacheDirectory(NamedTuple):
+    """
+    The directory of the items. Its methods block, so they must run in C{worker}.
+
+    @ivar path: it is created with the first file.
+    """
+
+    path: str
+    files: Files
+    worker: Worker
+
+    def read(self, file_bytes_max: int) -> DirectoryContent:
+        """
+        Read all files.
+
+        @raise OSError: the directory cannot be listed.
+        """
+        found = DirectoryContent({}, {})
+        for name in self.files.list(self.path) if self.files.is_directory(self.path) else ():
+            path = os.path.join(self.path, name)
+            try:
+                if name.endswith(_NEW):  # the agent ended while it wrote this
+                    self.files.unlink(path)
+                    continue
+                with open_descriptor(self.files, path, os.O_RDONLY | os.O_NONBLOCK) as descriptor:
+                    data = self.files.read(descriptor, min(self.files.size(descriptor), file_bytes_max), 0)
+                content = decode_file(data)
+                if file_name(content.kind, content.key) != name:
+                    raise ValueError("it has the content of another file")
+                found.files[name] = content
+            except (OSError, ValueError) as error:
+                found.errors[name] = _reason(error)
+        return found
+
+    def change(self, changes: Mapping[str, FileContent | None], sync_contents: bool) -> ChangeResult:
+        """
+        Replace files, or delete them (None). A file that cannot be replaced is deleted. Afterwards, the old contents do
+        not return even after a power failure.
+
+        @param sync_contents: otherwise a power failure may leave the new files damaged. That needs only one sync.
+        """
+        written, errors = 0, {}
+        for name, content in changes.items():
+            path = os.path.join(self.path, name)
+            try:
+                if content is None:
+                    self._delete(path)
+                else:
+                    written += self._write(path, encode_file(content), sync_contents)
+            except OSError as error:
+                errors[name] = _reason(error)
+                for unusable in (path, path + _NEW):
+                    with suppress(OSError):
+                        self._delete(unusable)
+        try:
+            if self.files.is_directory(self.path):
+                self.files.sync_directory(self.path)
+        except OSError as error:
+            errors = dict.fromkeys(changes, _reason(error)) | errors
+        return ChangeResult(written, errors)
+
+    def _delete(self, path: str) -> None:
+        with suppress(FileNotFoundError, NotADirectoryError):
+            self.files.unlink(path)
+
+    def _write(self, path: str, data: bytes, sync_contents: bool) -> int:
+        files = self.files
+        if not files.is_directory(self.path):
+            files.make_directory(self.path)
+            files.sync_directory(os.path.dirname(self.path))
+        self._delete(path + _NEW)
+        with open_descriptor(files, path + _NEW, os.O_WRONLY | os.O_CREAT | os.O_EXCL) as descriptor:
+            write_all(files, descriptor, data, 0)
+            if sync_contents:
+                files.sync(descriptor)
+        files.rename(path + _NEW, path)
+        return len(data)
+
+
+def _reason(error: Exception) -> str:
+    return getattr(error, "strerror", None) or str(error)

@@ -1,0 +1,509 @@
+"""
+The items that a client agent stores in its data directory: certificates, permissions and cached responses.
+
+All of them are also in memory, as bytes, so only changes wait for the disk. docs/internals/caching.md has the rules.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from hashlib import sha256
+from math import inf
+
+import msgspec
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.agent.stored.files import CacheDirectory, DirectoryContent, FileContent, file_name
+from txconsul.agent.stored.write_queue import StoredFileQueue
+from txconsul.driver import Alarm, TimeSlicer
+from txconsul.metrics.jobs import Job
+from txconsul.metrics.metrics import Gauge
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.steps import Steps, finish
+
+#: Seconds for which the changes of L{StoredItems.put_later} are collected.
+LAZY_SECONDS = 5.0
+#: Seconds between two notes of the contact with a server.
+CONTACT_SECONDS = 3600.0
+#: Seconds that the clock may be before the last contact. Beyond that, the age of the items is unknown.
+CLOCK_ERROR_SECONDS = 600.0
+#: Seconds that the start waits for the files, and that the stop waits for the last writes.
+LOAD_SECONDS, STOP_SECONDS = 10.0, 3.0
+#: The most bytes of all items together.
+BYTES_MAX = 128 << 20
+
+_CONTACT = "contact"
+_CONTACT_FILE = file_name(_CONTACT, "")
+
+
+def secret_hash(secret: str) -> str:
+    """What stands for the secret of a token in stored items."""
+    return sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()
+
+
+class ClusterMarks(msgspec.Struct, frozen=True):
+    """
+    What a client agent can learn about its cluster without a token.
+
+    @ivar roots: the IDs of the root certificates of the mesh.
+    @ivar servers: the node IDs of the servers.
+    """
+
+    roots: tuple[str, ...] = ()
+    servers: tuple[str, ...] = ()
+
+    def is_same_cluster(self, other: ClusterMarks) -> bool:
+        """Compare the roots, which survive a restore on new servers; without a mesh, the servers."""
+        if self.roots and other.roots:
+            return not set(self.roots).isdisjoint(other.roots)
+        return not set(self.servers).isdisjoint(other.servers)
+
+
+class _ContactNote(msgspec.Struct, frozen=True):
+    """@ivar outdated: L{StoredItem.outdated_since}, by the names of files."""
+
+    cluster: ClusterMarks | None = None
+    outdated: dict[str, float] = {}
+
+
+@dataclass(slots=True, eq=False)
+class StoredItem:
+    """
+    One item.
+
+    @ivar owners: the IDs of the services that need it; empty if the agent does.
+    @ivar put_at: when it came from a server, by the reactor's clock; minus infinity if it was loaded.
+    @ivar outdated_since: the time of day since which the agent has not followed its changes; None if it does.
+    """
+
+    kind: str
+    key: str
+    data: bytes
+    owners: frozenset[str]
+    put_at: float = -inf
+    outdated_since: float | None = None
+
+
+class StoredItems(Service):
+    """
+    Stores and loads the items. Each has a kind, which is a word, and a key. Neither they nor the data may have a token.
+
+    @ivar is_enabled: otherwise nothing is stored, and existing files are deleted at the start.
+    @ivar loaded: whether the files have been read.
+    @ivar on_first_item: called when there is an item after there was none.
+    """
+
+    _log = Logger("txconsul.cache")
+
+    def __init__(
+        self,
+        directory: CacheDirectory | None,
+        clock: IReactorTime,
+        now_utc: Callable[[], float],
+        datacenter: str,
+        max_age: float,
+        is_enabled: bool = True,
+    ) -> None:
+        """
+        @param directory: None if the agent has no data directory.
+        @param max_age: seconds after the last contact with a server at which all items are dropped.
+        """
+        self.is_enabled = is_enabled and directory is not None
+        self.loaded = not self.is_enabled
+        self.max_age = max_age
+        self.on_first_item: Callable[[], object] = lambda: None
+        self._directory = directory
+        self._clock = clock
+        self._now_utc = now_utc
+        self._datacenter = datacenter
+        self._job = Job("stored_data", clock.seconds)
+        self._queue = None if directory is None else StoredFileQueue(directory, clock, self._content_of, self._job)
+        self._throttled = ThrottledLog(clock, "txconsul.cache")
+        self._items: dict[str, StoredItem] = {}
+        self._bytes = 0
+        self._in_use: set[str] = set()
+        self._listeners: dict[str, list[Callable[[StoredItem], object]]] = {}
+        self._waiting_for_load: list[Deferred[None]] = []
+        self._changed_before_load: set[str] = set()
+        self._lazy: dict[str, tuple[StoredItem, Callable[[], Steps[bytes]]]] = {}
+        self._encoding: Deferred[None] | None = None
+        self._is_registered: Callable[[str], bool] | None = None
+        self._cluster: ClusterMarks | None = None
+        #: The last contact with a server: by the time of day, by the reactor's clock, and as the disk has it.
+        self._contact_utc, self._contact_at, self._noted_utc = -inf, -inf, -inf
+        self._slices = TimeSlicer(clock)
+        self._load_alarm = Alarm(clock, self._on_slow_load)
+        self._lazy_alarm = Alarm(clock, self._start_encoding)
+        self._age_alarm = Alarm(clock, self.drop_expired)
+        self._owner_alarm = Alarm(clock, self._delete_ownerless)
+
+    @property
+    def jobs(self) -> list[Job]:
+        """The job of writing, once there is something to write."""
+        return [self._job] if self._items or self._cluster is not None else []
+
+    def __len__(self) -> int:
+        return len(self._items)
+
+    def __bool__(self) -> bool:
+        return True
+
+    # ---- reading ----
+
+    def when_loaded(self) -> Deferred[None]:
+        """Return a Deferred that fires when the files have been read. It does not fail."""
+        if self.loaded:
+            return succeed(None)
+        self._waiting_for_load.append(Deferred())
+        return self._waiting_for_load[-1]
+
+    def get(self, kind: str, key: str) -> StoredItem | None:
+        """Return an item, unless it is too old."""
+        item = self._items.get(file_name(kind, key)) if self._items else None
+        return item if item is not None and self.age(item) <= self.max_age else None
+
+    def items(self, kind: str) -> list[StoredItem]:
+        """Return the items of a kind that are not too old."""
+        return [item for item in self._items.values() if item.kind == kind and self.age(item) <= self.max_age]
+
+    def age(self, item: StoredItem | None = None) -> float:
+        """Seconds since the last contact with a server, or since an item is outdated if that is longer."""
+        now = self._now_utc()
+        age = max(self._clock.seconds() - self._contact_at, now - self._contact_utc)
+        return age if item is None or item.outdated_since is None else max(age, now - item.outdated_since)
+
+    def on_dropped(self, kind: str, callback: Callable[[StoredItem], object]) -> None:
+        """Call back for each item of a kind that must not be used any more: it is too old, or of another cluster."""
+        self._listeners.setdefault(kind, []).append(callback)
+
+    def set_in_use(self, kind: str, key: str, is_in_use: bool) -> None:
+        """Note whether the agent uses an item that no server has confirmed. Storing or deleting it ends that too."""
+        self._set_in_use(file_name(kind, key), is_in_use)
+
+    @property
+    def in_use(self) -> int:
+        """The number of items that the agent uses although no server has confirmed them."""
+        return len(self._in_use)
+
+    def gauges(self) -> Iterator[Gauge]:
+        """The size of the items, and whether the agent runs on them."""
+        if self.is_enabled:
+            yield Gauge("cache.stored.items", len(self._items))
+            yield Gauge("cache.stored.bytes", self._bytes)
+            yield Gauge("cache.stored.in_use", len(self._in_use))
+            yield Gauge("cache.stored.age", self.age() if self._in_use else 0)
+
+    @property
+    def bytes_written(self) -> int:
+        """The bytes of all files that were written since the start."""
+        return 0 if self._queue is None else self._queue.bytes_written
+
+    def _set_in_use(self, name: str, is_in_use: bool) -> None:
+        before = len(self._in_use)
+        if is_in_use and name in self._items:
+            self._in_use.add(name)
+        else:
+            self._in_use.discard(name)
+        if self._in_use and not before:
+            self._throttled.warn(
+                "used",
+                "Running on stored data until a server replaces it: last_contact={age}s ago max_age={max_age}s",
+                age=round(self.age()),
+                max_age=round(self.max_age),
+            )
+        elif before and not self._in_use:
+            self._throttled.info("used", "No longer running on stored data")
+
+    # ---- changing ----
+
+    def put(self, kind: str, key: str, data: bytes, owners: Iterable[str] = ()) -> Deferred[None]:
+        """
+        Store what a server has just sent, before it is applied.
+
+        @return: a Deferred that fires when the item is durable, or its old file is deleted, or after a second.
+        """
+        if not self.is_enabled:
+            return succeed(None)
+        name = file_name(kind, key)
+        self._lazy.pop(name, None)
+        self.note_contact()
+        self._set_in_use(name, False)
+        is_changed = self._set(name, StoredItem(kind, key, data, frozenset(owners), self._clock.seconds()))
+        return self._write_now(name, is_changed)
+
+    def put_later(self, kind: str, key: str, encode: Callable[[], Steps[bytes]], owners: Iterable[str] = ()) -> None:
+        """Store what a server has just sent within some seconds. Only the last version of that time is encoded."""
+        if self.is_enabled and self.running:
+            name = file_name(kind, key)
+            self.note_contact()
+            self._set_in_use(name, False)
+            if not self._lazy and self._encoding is None:
+                self._lazy_alarm.start(LAZY_SECONDS if name in self._items else 0.0)
+            elif name not in self._items and name not in self._lazy:
+                self._lazy_alarm.start(0.0)
+            self._lazy[name] = StoredItem(kind, key, b"", frozenset(owners), self._clock.seconds()), encode
+
+    def delete(self, kind: str, key: str) -> Deferred[None]:
+        """
+        Delete an item, before a refusal is applied.
+
+        @return: as L{put}.
+        """
+        if not self.is_enabled:
+            return succeed(None)
+        name = file_name(kind, key)
+        self._lazy.pop(name, None)
+        return self._write_now(name, self._remove(name))
+
+    def drop_damaged(self, kind: str, key: str, error: object) -> None:
+        """Delete an item whose data cannot be decoded, with a warning."""
+        self._warn_damaged(file_name(kind, key), error)
+        self.delete(kind, key)
+
+    def set_owners(self, kind: str, key: str, owners: Iterable[str]) -> None:
+        """Replace the owners of an item, if it exists."""
+        name, owners = file_name(kind, key), frozenset(owners)
+        if name in self._lazy:
+            self._lazy[name][0].owners = owners
+        item = self._items.get(name)
+        if item is not None and item.owners != owners and self._queue is not None:
+            item.owners = owners
+            self._queue.write(name)
+
+    def set_outdated(self, kind: str, key: str, is_outdated: bool = True) -> None:
+        """Note whether the agent has stopped following an item's changes. If so, it ages in spite of other contacts."""
+        name = file_name(kind, key)
+        for item in (self._items.get(name), self._lazy[name][0] if name in self._lazy else None):
+            if item is not None and is_outdated != (item.outdated_since is not None):
+                item.outdated_since = self._contact_utc if is_outdated else None
+
+    def _write_now(self, name: str, is_changed: bool) -> Deferred[None]:
+        if not self.loaded:
+            self._changed_before_load.add(name)
+        assert self._queue is not None
+        if is_changed or not self.loaded or self._queue.is_pending(name):
+            return self._queue.write_now(name)
+        return succeed(None)
+
+    def _set(self, name: str, item: StoredItem) -> bool:
+        """Set an item in memory, and return whether its file must change."""
+        old = self._items.get(name)
+        size = self._bytes + len(item.data) - (0 if old is None else len(old.data))
+        if size > BYTES_MAX:
+            self._throttled.warn("limit", "More than {limit} bytes cannot be stored for a restart", limit=BYTES_MAX)
+            return self._remove(name)
+        self._items[name], self._bytes = item, size
+        if item.owners and self._is_registered is not None and not any(map(self._is_registered, item.owners)):
+            self._owner_alarm.start(0.0)
+        if old is None and len(self._items) == 1:
+            self.on_first_item()
+        return old is None or (old.data, old.owners) != (item.data, item.owners)
+
+    def _remove(self, name: str) -> bool:
+        item = self._items.pop(name, None)
+        if item is not None:
+            self._bytes -= len(item.data)
+            self._set_in_use(name, False)
+        return item is not None
+
+    def _content_of(self, name: str) -> FileContent | None:
+        if name == _CONTACT_FILE and self._cluster is not None:
+            outdated = {name: item.outdated_since for name, item in self._items.items() if item.outdated_since}
+            data = msgspec.msgpack.encode(_ContactNote(self._cluster, outdated))
+            return FileContent(_CONTACT, "", data, (), self._datacenter, self._contact_utc)
+        item = self._items.get(name)
+        if item is None:
+            return None
+        owners = tuple(sorted(item.owners))
+        return FileContent(item.kind, item.key, item.data, owners, self._datacenter, self._contact_utc)
+
+    def _start_encoding(self) -> None:
+        if self._encoding is None:
+            self._encoding = self._slices.queue(self._encode_lazy())
+            self._encoding.addErrback(self._on_encoding_failed).addCallback(self._on_encoded)
+
+    def _encode_lazy(self) -> Steps[None]:
+        for name in [*self._lazy]:
+            if (lazy := self._lazy.get(name)) is None:
+                continue
+            item, encode = lazy
+            item.data = yield from encode()
+            latest = self._lazy.get(name)
+            if latest is lazy:
+                del self._lazy[name]
+            if latest is not None and self._set(name, item) and self._queue is not None:
+                self._queue.write(name)
+            yield
+
+    def _on_encoding_failed(self, failure: Failure) -> None:
+        if self.running:
+            self._log.failure("Cannot encode data for a restart without servers", failure)
+            self._lazy.clear()
+
+    def _on_encoded(self, _: None) -> None:
+        self._encoding = None
+        if self._lazy and self.running:
+            self._lazy_alarm.start(LAZY_SECONDS)
+
+    # ---- the limits of their use ----
+
+    def note_contact(self) -> None:
+        """A server has responded. The disk learns that once an hour."""
+        if not self.is_enabled or not self.running:
+            return
+        self._contact_utc, self._contact_at = self._now_utc(), self._clock.seconds()
+        self._age_alarm.start(self.max_age + 0.001)
+        if self._items and abs(self._contact_utc - self._noted_utc) >= min(CONTACT_SECONDS, self.max_age / 10):
+            self._write_contact()
+
+    def note_cluster(self, cluster: ClusterMarks, met_at: float) -> None:
+        """
+        A server has shown which cluster it belongs to. Drop the items that may be of another one.
+
+        @param met_at: since when the agent has talked to this cluster at least, by the reactor's clock.
+        """
+        known, self._cluster = self._cluster, cluster
+        if known is None:
+            self._drop([item for item in self._items.values() if item.put_at == -inf], "its cluster is not known")
+        elif not known.is_same_cluster(cluster):
+            self._lazy = {name: lazy for name, lazy in self._lazy.items() if lazy[0].put_at >= met_at}
+            self._drop([item for item in self._items.values() if item.put_at < met_at], "it is of another cluster")
+        if known != cluster:
+            self._write_contact()
+        self.note_contact()
+        self.drop_expired()
+
+    def drop_expired(self) -> None:
+        """Drop the items that are older than the maximum age."""
+        expired = [item for item in self._items.values() if self.age(item) > self.max_age]
+        self._drop(expired, "it is older than cache.persist_max_age")
+
+    def follow_services(self, is_registered: Callable[[str], bool]) -> None:
+        """The agent has loaded its services. From now on, delete the items whose owners are not registered."""
+        self._is_registered = is_registered
+        self._delete_ownerless()
+
+    def on_service_removed(self) -> None:
+        """Delete the items of a deregistered service, after this turn: it may only be replaced."""
+        if self.running and (self._items or self._lazy):
+            self._owner_alarm.start(0.0)
+
+    def _delete_ownerless(self) -> None:
+        if (is_registered := self._is_registered) is not None:
+            for item in [*self._items.values(), *[item for item, _ in self._lazy.values()]]:
+                if item.owners and not any(map(is_registered, item.owners)):
+                    self.delete(item.kind, item.key)
+
+    def _write_contact(self) -> None:
+        if self._cluster is not None and self._queue is not None:
+            self._noted_utc = self._contact_utc
+            self._queue.write(_CONTACT_FILE)
+
+    def _drop(self, items: list[StoredItem], reason: str) -> None:
+        if not items or self._queue is None:
+            return
+        self._log.warn("Stored data is deleted, since {reason}: items={count}", reason=reason, count=len(items))
+        names = [file_name(item.kind, item.key) for item in items]
+        for name in names:
+            self._remove(name)
+        self._queue.write_now(*names)
+        for item in items:
+            for callback in self._listeners.get(item.kind, ()):
+                callback(item)
+
+    # ---- starting and stopping ----
+
+    def startService(self) -> None:
+        """Read the files in the background."""
+        super().startService()
+        if self._directory is not None:
+            if not self.loaded:
+                self._load_alarm.start(LOAD_SECONDS)
+            reading = self._directory.worker.run(self._directory.read, 2 * BYTES_MAX)
+            reading.addErrback(self._on_read_failed).addCallback(self._on_read)
+
+    def _on_read_failed(self, failure: Failure) -> DirectoryContent:
+        self._log.warn("Cannot read the stored data: {error}", error=failure.value)
+        return DirectoryContent({}, {})
+
+    def _on_slow_load(self) -> None:
+        self._log.warn("Starting without the stored data, since the disk does not respond")
+        self._finish_load()
+
+    def _on_read(self, found: DirectoryContent) -> None:
+        if not self.running or self._queue is None:
+            return
+        if not self.loaded:
+            for name, error in found.errors.items():
+                self._warn_damaged(name, error)
+            self._load(found.files)
+        unused = [name for name in (*found.files, *found.errors) if name not in self._items]
+        if self._cluster is not None and _CONTACT_FILE in unused:
+            unused.remove(_CONTACT_FILE)
+        if unused:
+            self._queue.write_now(*unused)
+        self._finish_load()
+
+    def _load(self, files: dict[str, FileContent]) -> None:
+        if not files:
+            return
+        contact = max(content.contact for content in files.values())
+        age = self._now_utc() - contact
+        if any(content.datacenter != self._datacenter for content in files.values()):
+            self._log.warn("Stored data is deleted, since it is of another datacenter")
+        elif age < -CLOCK_ERROR_SECONDS:
+            self._log.warn("Stored data is deleted, since the clock went back by {age}s or more", age=round(-age))
+        elif age > self.max_age:
+            self._log.warn("Stored data is deleted, since it is older than cache.persist_max_age")
+        else:
+            self._noted_utc = contact
+            if self._contact_at == -inf:
+                self._contact_utc, self._contact_at = contact, self._clock.seconds() - max(age, 0.0)
+                self._age_alarm.set(self._contact_at + self.max_age + 0.001)
+            note = self._read_note(files.get(_CONTACT_FILE))
+            self._cluster = note.cluster
+            for name, file in files.items():
+                if name != _CONTACT_FILE and name not in self._changed_before_load:
+                    item = StoredItem(file.kind, file.key, file.data, frozenset(file.owners))
+                    if name in note.outdated:  # the file may be newer than the note
+                        item.outdated_since = max(note.outdated[name], file.contact)
+                    self._set(name, item)
+
+    def _read_note(self, file: FileContent | None) -> _ContactNote:
+        try:
+            return _ContactNote() if file is None else msgspec.msgpack.decode(file.data, type=_ContactNote)
+        except msgspec.DecodeError as error:
+            self._warn_damaged(_CONTACT_FILE, error)
+            return _ContactNote()
+
+    def _warn_damaged(self, name: str, error: object) -> None:
+        self._throttled.warn(
+            name, "A damaged file of the cache is dropped: file={name}: {error}", name=name, error=error
+        )
+
+    def _finish_load(self) -> None:
+        self.loaded = True
+        self._load_alarm.cancel()
+        self._changed_before_load.clear()
+        waiting, self._waiting_for_load = self._waiting_for_load, []
+        for done in waiting:
+            done.callback(None)
+
+    def stopService(self) -> Deferred[None]:
+        """Write what is pending, and the time of the last contact."""
+        super().stopService()
+        if self._encoding is not None:
+            self._encoding.cancel()
+        finish(self._encode_lazy())
+        if self._items:
+            self._write_contact()
+        self.is_enabled = False
+        self._finish_load()
+        for alarm in (self._lazy_alarm, self._age_alarm, self._owner_alarm):
+            alarm.cancel()
+        return succeed(None) if self._queue is None else self._queue.close(STOP_SECONDS)

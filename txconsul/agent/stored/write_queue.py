@@ -1,0 +1,179 @@
+"""
+The changes of stored files that wait for the disk.
+
+Rule 1: there is at most one waiting change for each file, so a hanging disk costs no more memory.
+Rule 2: urgent changes go first, and all together. The others go one by one, so that they delay no urgent one for long.
+Rule 3: a change that failed is repeated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.python.failure import Failure
+
+from txconsul.agent.stored.files import CacheDirectory, ChangeResult, FileContent
+from txconsul.agent.timers import cancel
+from txconsul.driver import Alarm
+from txconsul.metrics.jobs import Job
+from txconsul.net.throttled_log import ThrottledLog
+
+#: Seconds that an urgent change waits for the disk.
+DISK_SECONDS = 1.0
+#: Seconds after which a failed change is repeated.
+RETRY_SECONDS = 10.0
+#: With more urgent files, a sync for each would take too long. They are written without, and later again.
+SYNCED_FILES_MAX = 2
+
+
+class StoredFileQueue:
+    """
+    Makes the files equal to the items in memory.
+
+    @ivar bytes_written: since the start.
+    """
+
+    def __init__(
+        self, directory: CacheDirectory, clock: IReactorTime, content_of: Callable[[str], FileContent | None], job: Job
+    ) -> None:
+        """@param content_of: returns the present content for a file's name; None if the file must be deleted."""
+        self.bytes_written = 0
+        self._directory = directory
+        self._clock = clock
+        self._content_of = content_of
+        self._job = job
+        self._log = ThrottledLog(clock, "txconsul.cache")
+        self._urgent: dict[str, None] = {}
+        self._other: dict[str, None] = {}
+        self._failed: dict[str, None] = {}
+        self._writing: dict[str, FileContent | None] = {}
+        #: The callers that wait for the next urgent write, and those that wait for the running one.
+        self._waiting: dict[Deferred[None], IDelayedCall] = {}
+        self._waiting_for_running: dict[Deferred[None], IDelayedCall] = {}
+        self._flushing: dict[Deferred[None], IDelayedCall] = {}
+        self._retry = Alarm(clock, self._repeat_failed)
+        self._is_draining = False
+        self._is_closed = False
+
+    def is_pending(self, name: str) -> bool:
+        """Whether an older content may still be on the disk."""
+        return name in self._urgent or name in self._other or name in self._writing or name in self._failed
+
+    def write_now(self, *names: str) -> Deferred[None]:
+        """
+        Change files before all others.
+
+        @return: a Deferred that fires when their old contents are gone, or after L{DISK_SECONDS}.
+        """
+        if self._is_closed:
+            return succeed(None)
+        for name in names:
+            self._other.pop(name, None)
+            self._urgent[name] = None
+        done = self._wait(self._waiting, DISK_SECONDS)
+        self._drain()
+        return done
+
+    def write(self, name: str) -> None:
+        """Change a file when the disk has time."""
+        if name not in self._urgent:
+            self._other[name] = None
+            self._drain()
+
+    def close(self, seconds: float) -> Deferred[None]:
+        """Make the waiting changes, for so many seconds at most, and then no more."""
+        done = self._wait(self._flushing, seconds)
+        self._repeat_failed()
+        return done.addCallback(self._on_closed)
+
+    def _on_closed(self, _: None) -> None:
+        self._is_closed = True
+        self._retry.cancel()
+        _release(self._waiting_for_running)
+        _release(self._waiting)
+
+    def _wait(self, waiting: dict[Deferred[None], IDelayedCall], seconds: float) -> Deferred[None]:
+        done: Deferred[None] = Deferred()
+        waiting[done] = self._clock.callLater(seconds, self._on_timeout, waiting, done)
+        return done
+
+    def _on_timeout(self, waiting: dict[Deferred[None], IDelayedCall], done: Deferred[None]) -> None:
+        del waiting[done]
+        self._log.warn(
+            "slow",
+            "The disk does not respond in time. After a restart, older data may be used: path={path}",
+            path=self._directory.path,
+        )
+        if not done.called:
+            done.callback(None)
+
+    def _repeat_failed(self) -> None:
+        self._other |= self._failed
+        self._drain()
+
+    def _drain(self) -> None:
+        """Start the next write. This is a loop, since the worker may finish within the call."""
+        if self._is_draining:
+            return
+        self._is_draining = True
+        try:
+            while not (self._writing or self._is_closed) and (self._urgent or self._other):
+                self._start_write()
+        finally:
+            self._is_draining = False
+        if not self._writing:
+            _release(self._flushing)
+
+    def _start_write(self) -> None:
+        if self._urgent:
+            names, self._urgent = [*self._urgent], {}
+            self._waiting_for_running, self._waiting = self._waiting, {}
+        else:
+            names = [next(iter(self._other))]
+            del self._other[names[0]]
+        changes = self._writing = {name: self._content_of(name) for name in names}
+        contents = [name for name, content in changes.items() if content is not None]
+        sync_contents = len(contents) <= SYNCED_FILES_MAX
+        if not sync_contents:
+            self._other |= dict.fromkeys(contents)
+        self._job.started()
+        work = self._directory.worker.run(self._directory.change, changes, sync_contents)
+        work.addErrback(partial(self._on_internal_error, names)).addCallback(self._on_written)
+
+    def _on_internal_error(self, names: list[str], failure: Failure) -> ChangeResult:
+        self._log.logger.failure("Cannot write the files of the cache", failure)
+        return ChangeResult(0, dict.fromkeys(names, failure.getErrorMessage()))
+
+    def _on_written(self, result: ChangeResult) -> None:
+        self.bytes_written += result.bytes_written
+        for name in self._writing:
+            self._failed.pop(name, None)
+        for name, error in result.errors.items():
+            self._failed[name] = None
+            self._job.failed(error, lasting=True)
+            self._log.error(
+                error,
+                "Cannot store data for a restart without servers: path={path} file={name}: {error}",
+                path=self._directory.path,
+                name=name,
+                error=error,
+            )
+        if not self._failed:
+            self._job.succeeded()
+        elif result.errors and not self._is_closed:
+            self._retry.start(RETRY_SECONDS)
+        waiting, self._waiting_for_running, self._writing = self._waiting_for_running, {}, {}
+        _release(waiting)
+        self._drain()
+
+
+def _release(waiting: dict[Deferred[None], IDelayedCall]) -> None:
+    """Fire Deferreds in the order in which they were made."""
+    while waiting:
+        done = next(iter(waiting))
+        cancel(waiting.pop(done))
+        if not done.called:
+            done.callback(None)
