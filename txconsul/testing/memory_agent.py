@@ -26,6 +26,7 @@ from txconsul.net.http.http1 import Response
 from txconsul.net.memory import MemoryNetwork
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
+from txconsul.testing.cache_disk import CacheDisk
 from txconsul.testing.clock import ProcessClock
 
 if TYPE_CHECKING:
@@ -50,6 +51,7 @@ class MemoryAgent:
     @ivar address: its IP address. A restart may change it.
     @ivar disk: survives restarts. For faults, set L{MemoryDisk}'s C{full}, C{failing} and C{sync_seconds}.
     @ivar events_disk: the same for the history of the keys' changes (C{kv_events}).
+    @ivar cache_disk: for what a client agent stores for a restart without servers; with None, it stores nothing.
     @ivar wall_offset: the error of its wall clock, in seconds.
     @ivar agent: the running agent; None if there is none, or while it waits for C{auto_config}.
     @ivar failure: the error with which the agent ended by itself, if it did.
@@ -70,6 +72,7 @@ class MemoryAgent:
         self.failure: Failure | None = None
         self.disk = MemoryDisk(sync_seconds=lambda: 0.0)
         self.events_disk = MemoryDisk(sync_seconds=lambda: self.disk.sync_seconds())
+        self.cache_disk: CacheDisk | None = None
         self._cluster = cluster
         self._clock = ProcessClock(cluster.clock)
         self._network: MemoryNetwork | None = None
@@ -127,6 +130,7 @@ class MemoryAgent:
             signing=Inline(),
             close=lambda: succeed(None),
             kv_events=MemoryLogStore(self.events_disk) if configuration.kv_events.enabled else None,
+            cache=None if self.cache_disk is None else self.cache_disk.mount(clock),
         )
         environment = Environment(
             random=Random(f"{self._cluster.seed} {self.name} {self.runs}"),
@@ -170,6 +174,8 @@ class MemoryAgent:
         self._network.kill(silent)
         self.disk.crash(loses)
         self.events_disk.crash(loses)
+        if self.cache_disk is not None:
+            self.cache_disk.interrupt(loses or Random(self.runs), loses_power=silent)
 
     def rebuild(self, node_id: str) -> None:
         """
@@ -182,6 +188,7 @@ class MemoryAgent:
         self.node_id = node_id
         self.disk = MemoryDisk(sync_seconds=self.disk.sync_seconds)
         self.events_disk = MemoryDisk(sync_seconds=self.events_disk.sync_seconds)
+        self.cache_disk = None if self.cache_disk is None else CacheDisk(self.cache_disk.seconds)
 
     @property
     def node_name(self) -> str:
