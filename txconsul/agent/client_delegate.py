@@ -18,6 +18,7 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.requests.shared_tokens import SharedTokens
+from txconsul.agent.requests.stored_tokens import StoredTokens
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import AgentStatus, DoorContext, RequestForwarder
@@ -54,6 +55,7 @@ class ClientDelegate(ReportingMultiService):
         metrics: Metrics,
         budget: Budget,
         is_proxy_token: Callable[[str], bool],
+        stored_tokens: StoredTokens | None,
     ) -> None:
         super().__init__()
         self._pools = pools
@@ -85,6 +87,7 @@ class ClientDelegate(ReportingMultiService):
                 metrics=metrics,
                 budget=budget,
                 is_proxy_token=is_proxy_token,
+                stored=stored_tokens,
                 shared=SharedTokens(routing.forwarder, routing.router.locals, configuration.node_name, network.clock),
             )
             if configuration.acl.enabled

@@ -158,7 +158,7 @@ class LocalState:
     @ivar discard_output: store no output of checks.
     @ivar services: by id, including those that still have to be removed from the catalog; likewise C{checks}.
     @ivar node_in_sync: the catalog has the node's own addresses and metadata.
-    @ivar on_service_removed: called after the removal of a service.
+    @ivar on_service_added: called after the registration of a service; C{on_service_removed}: after its removal.
     """
 
     def __init__(self, output_interval: float, discard_output: bool, rng: Random) -> None:
@@ -170,6 +170,7 @@ class LocalState:
         self.services: LocalEntries[LocalService] = LocalEntries(lambda entry: "")
         self.checks: LocalEntries[LocalCheck] = LocalEntries(lambda entry: entry.check.service_id)
         self.node_in_sync = False
+        self.on_service_added: Callable[[], object] = lambda: None
         self.on_service_removed: Callable[[], object] = lambda: None
         self._sends_at_once = False
 
@@ -210,6 +211,7 @@ class LocalState:
                 entry.service, entry.in_sync = same, before.in_sync
         if before is not None and before.withdrawn:
             entry.withdrawn, entry.in_sync = True, False
+        self.on_service_added()
         self._notify(service.id)
 
     def remove_service(self, id: str) -> None:

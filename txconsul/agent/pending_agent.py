@@ -20,7 +20,7 @@ from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.links import make_links
 from txconsul.agent.logs.file import LogFile
-from txconsul.agent.mesh.leaf_certificates import SigningContext
+from txconsul.agent.mesh.leaf_requests import SigningContext
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import cancel
 from txconsul.interfaces import INetwork

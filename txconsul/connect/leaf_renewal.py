@@ -23,6 +23,18 @@ EARLIEST_SHARE, LATEST_SHARE = 0.6, 0.9
 SPREAD_SECONDS = 30.0
 #: The pauses after failed requests.
 RETRY = Backoff(1.0, 60.0, jitter=0.5)
+#: After an outage, this many agents per second may ask for certificates; the CA signs 50 by default.
+AGENTS_PER_SECOND = 25
+
+
+def outage_spread(agents: int) -> float:
+    """
+    Return the seconds over which agents spread their requests after a failure. A small cluster needs none.
+
+    >>> outage_spread(25), outage_spread(5000)
+    (0.0, 199.0)
+    """
+    return max(agents / AGENTS_PER_SECOND - 1, 0.0)
 
 
 class RequestLeaf(Struct, frozen=True):
@@ -72,6 +84,10 @@ class Leaf:
         soonest = now if now < ends else now + RETRY.longest
         earliest = max(starts + (ends - starts) * EARLIEST_SHARE, soonest)
         self._due = earliest + self._rng.random() * max(latest - earliest, 0.0)
+
+    def discard(self) -> None:
+        """The certificate must not be used any more."""
+        self._signer, self._due = "", None
 
     def moved(self, seconds: float) -> None:
         """The wall clock was changed: the certificate expires this much later, or earlier, on the driver's clock."""

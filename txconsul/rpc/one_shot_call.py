@@ -24,18 +24,25 @@ _SEQUENCE = 1
 
 
 def one_shot_call(
-    dialer: Dialer, clock: IReactorTime, peer: Peer, method: str, body: bytes, timeout: float
+    dialer: Dialer,
+    clock: IReactorTime,
+    peer: Peer,
+    method: str,
+    body: bytes,
+    timeout: float,
+    kind: FirstByte = FirstByte.TLS_INSECURE,
 ) -> Deferred[bytes]:
     """
-    Call a method that is allowed without a client certificate.
+    Call a method.
 
     @param body: the request in msgpack.
     @param timeout: in seconds, including the connection.
+    @param kind: by default, the method must be one that is allowed without a client certificate.
     @return: a Deferred of the response's body. It fails with the errors of L{txconsul.rpc.pool}. Cancelling it aborts
         the call.
     """
     pending_call = _LoneCall(method, body)
-    pending_call.connecting = dialer.dial(peer, FirstByte.TLS_INSECURE, pending_call)
+    pending_call.connecting = dialer.dial(peer, kind, pending_call)
     pending_call.connecting.addErrback(pending_call.fail)
     return pending_call.response.addTimeout(timeout, clock, _raise_timeout)
 

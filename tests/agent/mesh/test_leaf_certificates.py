@@ -14,13 +14,8 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.connect.making import CLUSTER, NOW, TRUST, authority
-from txconsul.agent.mesh.leaf_certificates import (
-    IN_USE_SECONDS,
-    UNUSED_SECONDS_MAX,
-    LeafCertificates,
-    SigningContext,
-    Subject,
-)
+from txconsul.agent.mesh.leaf_certificates import IN_USE_SECONDS, UNUSED_SECONDS_MAX, LeafCertificates
+from txconsul.agent.mesh.leaf_requests import SigningContext, Subject
 from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import nanoseconds, read_certificate, read_key, root_record
 from txconsul.connect.leaf_signing_requests import read_leaf_subject

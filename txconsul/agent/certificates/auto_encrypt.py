@@ -1,8 +1,7 @@
 """
 C{auto_encrypt}: client agents get their certificates from the servers, so that only servers need certificate files.
 
-A client stores nothing on disk: after a restart, it requests a new certificate. Servers accept every certificate that
-the service mesh CA has issued.
+Servers accept every certificate that the service mesh CA has issued.
 
 Source: C{auto_encrypt} in Consul's "Agent configuration file reference"; docs/internals/wire/rpc.md, section 9.
 """
@@ -67,10 +66,10 @@ class AutoEncryptRequest:
         return replace(signed, issued_cert=replace(signed.issued_cert, private_key_pem=key))
 
     def stored(self) -> None:
-        """Nothing is stored."""
+        """It has no file of its own."""
 
     def store(self, signed: SignedResponse) -> None:
-        """Nothing is stored."""
+        """It has no file of its own."""
 
 
 class MeshTrust(StateWatcher):

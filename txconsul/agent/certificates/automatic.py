@@ -4,30 +4,37 @@ The certificate that a client agent gets from the servers, by C{auto_encrypt} or
 The I{initial request} needs no certificate. Renewals are normal RPC calls with the agent's token. If the certificate
 expires nevertheless, the initial request is repeated.
 
+After a restart, a stored certificate is used at once. The initial request replaces it if the servers refuse it or are
+another cluster, or if the settings have changed.
+
 Source: C{auto_encrypt} and C{auto_config} in Consul's "Agent configuration file reference".
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from ipaddress import ip_address
-from typing import Protocol
+from math import inf
+from typing import Any, Protocol
 
 from msgspec.structs import replace
 from OpenSSL.crypto import X509
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.task import deferLater
-from twisted.logger import Logger
+from twisted.logger import Logger, LogLevel
 
+from txconsul.agent.certificates.acceptance import Acceptance, AcceptanceCheck
 from txconsul.agent.certificates.internal_tls import InternalTLS
+from txconsul.agent.certificates.stored_certificate import StoredCertificate
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.mesh.leaf_certificates import LeafCertificates, SigningContext, Subject
+from txconsul.agent.mesh.leaf_certificates import LeafCertificates
+from txconsul.agent.mesh.leaf_requests import SigningContext, Subject
 from txconsul.agent.timers import ReportingMultiService, cancel, in_background
 from txconsul.backoff import Backoff
 from txconsul.connect import signing
 from txconsul.connect.ca_settings import AuthoritySettings
 from txconsul.connect.spiffe import UNKNOWN_DOMAIN
-from txconsul.errors import TxconsulError
+from txconsul.errors import ServerUnreachable, TxconsulError
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
@@ -39,6 +46,14 @@ from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCer
 RESPONSE_SECONDS = 15.0
 #: The pauses between attempts.
 RETRY = Backoff(1.0, 60.0, jitter=0.5)
+#: Those while no server can be reached. They are short, since the agent can do nothing without a certificate.
+RETRY_UNREACHABLE = Backoff(1.0, 6.0, jitter=0.5)
+#: Of those attempts, only the first so many are logged, and then one in so many.
+LOGGED_ATTEMPTS = 8
+#: The pauses between the questions whether the servers accept a stored certificate.
+CHECK_PAUSES = Backoff(1.0, 8.0, factor=1.5, jitter=0.25)
+#: Seconds for which servers must refuse a stored certificate. They also do so briefly after their own start.
+REFUSED_SECONDS = 5.0
 #: Seconds between two checks whether the certificate has expired.
 CHECK_SECONDS = 60.0
 #: Names and addresses in every agent's certificate.
@@ -72,10 +87,10 @@ class InitialRequest(Protocol):
         """
 
     def stored(self) -> SignedResponse | None:
-        """The certificate that the agent starts with; None to request one."""
+        """The certificate in a file of the feature's own, if it has one."""
 
     def store(self, signed: SignedResponse) -> None:
-        """Keep a new certificate or new CAs for the next start."""
+        """Keep a new certificate or new CAs in that file."""
 
 
 def own_subject(configuration: AgentConfiguration) -> Subject:
@@ -95,12 +110,15 @@ async def request_until_issued(
     context: SigningContext,
     use: Callable[[SignedResponse], object],
     is_needed: Callable[[], bool],
+    *,
+    once: bool = False,
 ) -> None:
     """
     Send the initial request to one server after the other, with pauses, until one issues a certificate.
 
     @param use: gets the response. It may refuse that with a L{TxconsulError}.
     @param is_needed: False ends the attempts. A cancellation may not, since a cancelled call fails like others.
+    @param once: ask each server only once.
     """
     settings, subject = AuthoritySettings.read(configuration.connect.ca_config), own_subject(configuration)
     key, pem = await context.worker.run(
@@ -112,13 +130,17 @@ async def request_until_issued(
     attempt = 1
     while is_needed():
         addresses = await request.servers()
+        is_unreachable = bool(addresses)
+        is_logged = attempt <= LOGGED_ATTEMPTS or attempt % LOGGED_ATTEMPTS == 0
         for address in addresses:
             if not is_needed():
                 return
             try:
                 use(await request.send(address, csr, pem))
             except TxconsulError as error:
-                _log.warn(
+                is_unreachable &= isinstance(error, ServerUnreachable) and "tls:" not in str(error)
+                _log.emit(
+                    LogLevel.warn if is_logged or not is_unreachable else LogLevel.debug,
                     "{feature}: cannot get a certificate from a server address={address}: {error}",
                     feature=request.feature,
                     address=address,
@@ -131,10 +153,11 @@ async def request_until_issued(
                     address=address,
                 )
                 return
-        if not is_needed():
+        if once or not is_needed():
             return
-        pause = RETRY.pause(attempt, context.rng)
-        _log.error(
+        pause = (RETRY_UNREACHABLE if is_unreachable else RETRY).pause(attempt, context.rng) + context.spread()
+        _log.emit(
+            LogLevel.error if is_logged or not is_unreachable else LogLevel.debug,
             "{feature}: {problem}. Attempt {attempt} has failed; the next one is in {pause:.0f}s",
             feature=request.feature,
             problem="no server issued a certificate for this agent, which needs one for all other requests"
@@ -166,6 +189,7 @@ class AutomaticCertificate(ReportingMultiService):
     Keeps a client agent's certificate valid while this service runs.
 
     @ivar first: fires when there is a certificate for the first time.
+    @ivar is_refused: TLS to the servers fails with the stored certificate or the stored CAs.
     """
 
     def __init__(
@@ -176,6 +200,8 @@ class AutomaticCertificate(ReportingMultiService):
         cache: ICaller,
         signing_context: SigningContext,
         changed: Callable[[], object],
+        stored: StoredCertificate,
+        acceptance: AcceptanceCheck,
     ) -> None:
         """
         @param tls: gets the certificate and the trusted CAs.
@@ -188,7 +214,14 @@ class AutomaticCertificate(ReportingMultiService):
         self._request = request
         self._signing_context = signing_context
         self._changed = changed
-        self._signed = request.stored()
+        self._stored = stored
+        self._acceptance = acceptance
+        self._signed: SignedResponse | None = None
+        #: Whether the response to the last initial request was stored; and whether no server has accepted it since.
+        self._is_loaded = self._is_unconfirmed = False
+        self._replacing: Deferred[None] | None = None
+        self.is_refused = False
+        stored.on_other_cluster(self._save_again)
         self._job = Job("agent_certificate", signing_context.clock.seconds)
         self._leaves = LeafCertificates(
             configuration.datacenter, cache, signing_context, wait=configuration.default_query_time, job=self._job
@@ -200,14 +233,13 @@ class AutomaticCertificate(ReportingMultiService):
     def startService(self) -> None:
         """Use or request a certificate, and keep it valid."""
         super().startService()
-        if self._signed is not None:
-            self._adopt(self._signed)
         self._work = in_background(self._keep_valid(), _log, "The renewal of the agent's certificate stopped")
 
     def stopService(self) -> Deferred[object]:
         """Stop requesting certificates."""
         stopped = maybeDeferred(super().stopService)
         cancel(self._work)
+        cancel(self._replacing)
         return stopped
 
     def _needs_request(self) -> bool:
@@ -216,9 +248,12 @@ class AutomaticCertificate(ReportingMultiService):
     def _seconds_left(self) -> float:
         if self._signed is None:
             return 0.0
-        return unpack_time(self._signed.issued_cert.valid_before) / SECOND - self._signing_context.now()
+        return _end_of(self._signed) - self._signing_context.now()
 
     async def _keep_valid(self) -> None:
+        await self._stored.when_loaded()
+        if self.running:
+            self._load()
         while True:
             if self._needs_request():
                 if self._signed is not None:
@@ -226,13 +261,91 @@ class AutomaticCertificate(ReportingMultiService):
                     self._job.failed("the certificate has expired before it could be renewed", lasting=True)
                 # A renewal may still succeed, on a connection that is open.
                 await request_until_issued(
-                    self._request, self._configuration, self._signing_context, self._adopt, self._needs_request
+                    self._request, self._configuration, self._signing_context, self._on_response, self._needs_request
                 )
             if not self.running:
                 return
             # The wall clock may be set in the meantime. If it is wrong, even a new certificate has expired.
             left = self._seconds_left()
             await deferLater(self._signing_context.clock, left if 0 < left < CHECK_SECONDS else CHECK_SECONDS)
+
+    # ---- a stored certificate ----
+
+    def _load(self) -> None:
+        """Use the stored certificate. An expired one counts only with auto_config, whose settings came with it."""
+        signed = self._stored.load(self._request.stored())
+        if signed is None:
+            return
+        if not self._stored.has_own_file and _end_of(signed) <= self._signing_context.now():
+            self._stored.delete()
+            return
+        self._is_loaded = self._is_unconfirmed = True
+        try:
+            self._adopt(signed)
+        except TxconsulError as error:
+            self._signed, self._is_loaded, self._is_unconfirmed = None, False, False
+            self._stored.drop_damaged(error)
+            return
+        _log.info("{feature}: using the stored certificate", feature=self._request.feature)
+        self._stored.report_use()
+        self._start_replacing(self._check_stored())
+
+    def _start_replacing(self, work: Coroutine[Any, Any, None]) -> None:
+        self._replacing = in_background(work, _log, "The check of the agent's stored certificate stopped")
+
+    def _uses_loaded(self) -> bool:
+        return bool(self.running) and self._is_loaded and self._seconds_left() > 0
+
+    async def _check_stored(self) -> None:
+        """Ask the servers until they accept the stored certificate, or have replaced it."""
+        context, refused_until, attempt, requests = self._signing_context, inf, 0, 0
+        if self._stored.is_outdated:
+            await self._replace("the settings have changed")
+        while self._uses_loaded():
+            attempt += 1
+            await deferLater(context.clock, CHECK_PAUSES.pause(attempt, context.rng) + context.spread())
+            assert self._signed is not None
+            domain = self._signed.connect_ca_roots.trust_domain
+            result = await self._acceptance.run(await self._request.servers(), domain, self._uses_loaded)
+            if not self._uses_loaded():
+                return
+            self.is_refused, now = result is Acceptance.REFUSED, context.clock.seconds()
+            if result in (Acceptance.ACCEPTED, Acceptance.NO_ROOTS):
+                self._is_unconfirmed = False
+                self._stored.save(self._signed, from_server=result is Acceptance.ACCEPTED)
+                return
+            if result is Acceptance.OTHER_CLUSTER:
+                self._stored.delete()
+                await self._replace("the servers are another cluster")
+            elif not self.is_refused:
+                refused_until = inf
+            elif refused_until == inf:
+                refused_until, attempt = now + REFUSED_SECONDS, 0
+            elif now >= refused_until:  # only once, since a server that gets a leader may accept the stored one
+                await self._replace("the servers refuse it", once=True)
+                requests += 1
+                refused_until = context.clock.seconds() + RETRY.pause(requests, context.rng)
+
+    async def _replace(self, reason: str, once: bool = False) -> None:
+        _log.info(
+            "{feature}: replacing the stored certificate, since {reason}", feature=self._request.feature, reason=reason
+        )
+        await request_until_issued(
+            self._request, self._configuration, self._signing_context, self._on_response, self._uses_loaded, once=once
+        )
+
+    def _save_again(self) -> None:
+        """The first certificate of a new cluster comes before the stored data of the old one is deleted."""
+        if self._signed is not None and not self._is_unconfirmed:
+            self._stored.save(self._signed, from_server=False)
+
+    # ---- a new certificate ----
+
+    def _on_response(self, signed: SignedResponse) -> None:
+        self._adopt(signed)
+        self._is_loaded = self._is_unconfirmed = self.is_refused = False
+        self._stored.note_request()
+        self._stored.save(signed, from_server=True)
 
     def _adopt(self, signed: SignedResponse) -> None:
         """Use the response to an initial request, and renew its certificate from now on."""
@@ -251,8 +364,22 @@ class AutomaticCertificate(ReportingMultiService):
     def _on_renewal(self, issued: IssuedCert, roots: IndexedCARoots) -> None:
         """The certificate or the trusted CAs have changed."""
         assert self._signed is not None
+        is_new = issued != self._signed.issued_cert
+        if not is_new and roots.trust_domain != self._signed.connect_ca_roots.trust_domain:
+            return  # the cache may still have those of another cluster
         try:
             self._use(replace(self._signed, issued_cert=issued, connect_ca_roots=roots))
         except TLSUnusable as error:
             _log.error("The agent's new certificate cannot be used: {error}", error=error)
             self._job.failed(error, lasting=True)
+            return
+        self._stored.save(self._signed, from_server=is_new)
+        is_idle = self._replacing is None or self._replacing.called
+        if is_new and self._is_loaded and is_idle and not self._stored.has_own_file:
+            # A renewal does not bring the servers' TLS settings, so the stored ones would count for ever.
+            self._start_replacing(self._replace("the servers' settings may have changed"))
+
+
+def _end_of(signed: SignedResponse) -> float:
+    """When a certificate expires, in seconds since 1970."""
+    return unpack_time(signed.issued_cert.valid_before) / SECOND

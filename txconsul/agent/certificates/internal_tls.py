@@ -220,6 +220,17 @@ class InternalTLS:
         """Like L{outgoing}, for connections that need TLS even without C{verify_outgoing}."""
         return self._client.creator(self.server_name(datacenter) if self.verify_server_hostname else None)
 
+    def as_configured(self, datacenter: str) -> IOpenSSLClientConnectionCreator:
+        """Like L{to_server}, but without anything that servers have sent, as for the agent's very first request."""
+        settings = self.settings
+        client = ClientTLS(
+            self._own,
+            verify=bool(self._own.trusted),
+            min_version=settings.tls_min_version,
+            cipher_suites=settings.tls_cipher_suites,
+        )
+        return client.creator(self.server_name(datacenter) if settings.verify_server_hostname else None)
+
     # ---- transports ----
 
     def mutual(self, peers: Peers) -> MutualConnections:

@@ -5,7 +5,8 @@ renewed while they are in use.
 Certificates expire by the wall clock, while timers use a monotonic clock. The wall clock may be set, and the machine
 may be suspended. So both clocks are compared before a certificate is returned, and at intervals.
 
-Private keys are created here. Only clients of this agent get them.
+Private keys are created here. Only clients of this agent get them. A client agent stores those of its own services, and
+uses them after a restart; see L{StoredLeaves}.
 
 L{txconsul.connect.leaf_renewal} determines the time of renewal.
 
@@ -16,29 +17,26 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from ipaddress import IPv4Address, IPv6Address
-from random import Random
-from typing import NamedTuple
 
 from msgspec.structs import replace
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, fail
-from twisted.internet.interfaces import IDelayedCall, IReactorTime
-from twisted.internet.task import LoopingCall
+from twisted.internet.interfaces import IDelayedCall
+from twisted.internet.task import LoopingCall, deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.agent.mesh.leaf_requests import SigningContext, Subject, key_and_request
+from txconsul.agent.mesh.stored_leaves import StoredLeaves
 from txconsul.agent.timers import cancel
 from txconsul.backoff import Backoff
-from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import authority_key_id, read_certificate
 from txconsul.connect.leaf_renewal import Leaf, RequestLeaf
-from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, SpiffeID
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import CacheStatus, ReadResponse
 from txconsul.driver import Driver
 from txconsul.endpoints.mesh import ca
-from txconsul.errors import Cancelled, TxconsulError
+from txconsul.errors import Cancelled, PermissionDenied, RequestRefused, TxconsulError, Unavailable
 from txconsul.following import follow
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
@@ -49,7 +47,6 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.certificate_requests import CASignRequest, IndexedCARoots, IssuedCert
 from txconsul.records.query import Context, QueryOptions
 from txconsul.sized_cache import Budget, Held, SizedCache
-from txconsul.storage.disk_thread import Worker
 
 #: A service's certificate is renewed for this long after its last use.
 UNUSED_SECONDS_MAX = 72 * 3600.0
@@ -68,46 +65,9 @@ ROOTS_RETRY = Backoff(5.0, 5.0)
 ROOTS_SECONDS = 600
 #: Seconds between two comparisons of the clocks, and the smallest difference that counts.
 CLOCK_CHECK_SECONDS, CLOCK_SET_SECONDS = 30.0, 1.0
-
-
-class SigningContext(NamedTuple):
-    """
-    What is needed to request certificates.
-
-    @ivar worker: creates keys and signing requests in a thread.
-    @ivar entropy: returns this many random bytes.
-    @ivar now: returns the wall clock time, in seconds since 1970.
-    """
-
-    worker: Worker
-    entropy: Callable[[int], bytes]
-    rng: Random
-    now: Callable[[], float]
-    clock: IReactorTime
-
-
-class Subject(NamedTuple):
-    """
-    The subject of a certificate: a service, a mesh gateway, or else the agent of C{node}.
-
-    @ivar names: additional DNS names; C{addresses}: additional IP addresses.
-    @ivar token: for the request.
-    """
-
-    service: str = ""
-    node: str = ""
-    names: tuple[str, ...] = ()
-    addresses: tuple[IPv4Address | IPv6Address, ...] = ()
-    token: str = ""
-    is_mesh_gateway: bool = False
-
-    def id(self, trust: str, datacenter: str) -> SpiffeID:
-        """Return its SPIFFE ID in a trust domain."""
-        if self.service:
-            return ServiceID(trust, datacenter, self.service)
-        if self.is_mesh_gateway:
-            return GatewayID(trust, datacenter)
-        return AgentID(trust, datacenter, self.node)
+#: Seconds after the start for which stored certificates wait for the roots, which may be those of another cluster.
+FIRST_ROOTS_SECONDS = 0.5
+_MISS = CacheStatus(False, 0.0)
 
 
 class _CachedLeaf:
@@ -117,6 +77,9 @@ class _CachedLeaf:
     @ivar issued: the certificate with its private key; None before it is issued.
     @ivar waiting: blocking queries, with their minimum index and timeout.
     @ivar changed: the callbacks of permanent users, for each change.
+    @ivar signer: the ID of the key that has signed it.
+    @ivar is_loaded: it is from the data directory.
+    @ivar is_refused: the token had no permission for the last renewal.
     """
 
     def __init__(self, life: Leaf, held: Held) -> None:
@@ -124,6 +87,8 @@ class _CachedLeaf:
         self.life = life
         self.driver: Driver
         self.issued: IssuedCert | None = None
+        self.signer = ""
+        self.is_loaded = self.is_refused = False
         self.issued_at = 0.0
         self.used_at = 0.0
         self.waiting: dict[Deferred[ReadResponse[IssuedCert]], tuple[int, IDelayedCall]] = {}
@@ -149,6 +114,7 @@ class LeafCertificates(Service):
         wait: float,
         job: Job | None = None,
         budget: Budget | None = None,
+        stored: StoredLeaves | None = None,
     ) -> None:
         """
         @param cache: handles the queries.
@@ -172,6 +138,13 @@ class LeafCertificates(Service):
         self._job = job or Job("leaf_certificates", signing_context.clock.seconds)
         #: The certificates in use whose last renewal failed.
         self._failing: set[_CachedLeaf] = set()
+        #: After the servers were unavailable: until when no request is sent, and the error for those meanwhile.
+        self._paused_until, self._outage = 0.0, ""
+        self._stored = stored
+        self._signer = ""
+        self._first_roots_until = 0.0
+        if stored is not None:
+            stored.listen(self._save_all)
 
     @property
     def jobs(self) -> list[Job]:
@@ -184,6 +157,17 @@ class LeafCertificates(Service):
 
     def _is_in_use(self, leaf: _CachedLeaf) -> bool:
         return not leaf.idle or self._clock.seconds() - leaf.used_at < IN_USE_SECONDS
+
+    def startService(self) -> None:
+        """Follow the roots from the start if certificates are stored, so that those of an old root are deleted."""
+        super().startService()
+        if self._stored is not None:
+            self._stored.when_loaded().addCallback(self._on_loaded, self._stored)
+
+    def _on_loaded(self, _: None, stored: StoredLeaves) -> None:
+        if not self._is_stopped and not stored.is_empty:
+            self._first_roots_until = self._clock.seconds() + FIRST_ROOTS_SECONDS
+            self._follow_roots()
 
     def stopService(self) -> None:
         """Stop all requests, and respond to blocking queries with the current certificates."""
@@ -230,17 +214,21 @@ class LeafCertificates(Service):
             return fail(Cancelled())
         self._adjust_to_wall_clock()
         now = self._clock.seconds()
+        if now < self._first_roots_until and not self._signer:
+            later: Deferred[None] = deferLater(self._clock, self._first_roots_until - now)
+            return later.addCallback(lambda _: self.get(subject, min_index, seconds))
         leaf = self._get_or_add(subject)
+        self._discard_if_too_old(leaf)
         self._cached[subject] = self._cached.pop(subject)  # move it to the end, as the most recently used
         leaf.used_at = now
         valid = leaf.life.valid(now)
         if valid and min_index and leaf.issued is not None and leaf.issued.modify_index > min_index:
-            return _response(leaf.issued, CacheStatus(True, now - leaf.issued_at))
+            return self._response(leaf, CacheStatus(True, now - leaf.issued_at))
         if not min_index or not valid:
             leaf.life.want(now)
             leaf.driver.schedule_drain()
             if leaf.issued is not None and leaf.life.good(now):
-                return _response(leaf.issued)
+                return self._response(leaf)
         done: Deferred[ReadResponse[IssuedCert]] = Deferred(partial(self._remove_waiter, leaf))
         timer = self._clock.callLater(seconds or self._wait, self._on_timeout, leaf, done)
         leaf.waiting[done] = (min_index, timer)
@@ -268,7 +256,7 @@ class LeafCertificates(Service):
         """
         leaf = self._get_or_add(subject)
         leaf.changed = changed
-        self._store(leaf, issued)
+        self._use(leaf, issued)
 
     def _remove_waiter(self, leaf: _CachedLeaf, done: Deferred[ReadResponse[IssuedCert]]) -> None:
         _, timer = leaf.waiting.pop(done)
@@ -276,6 +264,7 @@ class LeafCertificates(Service):
 
     def _on_timeout(self, leaf: _CachedLeaf, done: Deferred[ReadResponse[IssuedCert]]) -> None:
         self._adjust_to_wall_clock()
+        self._discard_if_too_old(leaf)
         if leaf.life.valid(self._clock.seconds()):
             self._respond(leaf, done)
         else:
@@ -283,9 +272,14 @@ class LeafCertificates(Service):
             done.errback(TxconsulError("no certificate was issued in time"))
 
     def _respond(self, leaf: _CachedLeaf, done: Deferred[ReadResponse[IssuedCert]]) -> None:
-        assert leaf.issued is not None
         self._remove_waiter(leaf, done)
-        done.callback(_response(leaf.issued))
+        done.callback(self._response(leaf))
+
+    def _response(self, leaf: _CachedLeaf, cached: CacheStatus = _MISS) -> ReadResponse[IssuedCert]:
+        assert leaf.issued is not None
+        if leaf.is_loaded and self._stored is not None and (age := self._stored.age) is not None:
+            cached = CacheStatus(True, age)
+        return ReadResponse(leaf.issued.modify_index, leaf.issued, cached=cached)
 
     # ---- cached certificates ----
 
@@ -297,9 +291,12 @@ class LeafCertificates(Service):
             leaf.driver = Driver(leaf.life, self._clock, {RequestLeaf: lambda _: self._request(subject, leaf)})
             if not self._clock_check.running:
                 self._clock_check.start(CLOCK_CHECK_SECONDS, now=False)
-            if self._watching is None:
-                warn = partial(self._log.debug, "Cannot get the CA's roots: {error}")
-                self._watching = follow(self._update_roots, self._clock, ROOTS_RETRY, job=None, warn=warn)
+            self._follow_roots()
+            if self._stored is not None and (
+                issued := self._stored.use(subject, self._signer, self._signing_context.now())
+            ):
+                self._use(leaf, issued)
+                leaf.is_loaded = True
             if len(self._cached) > CACHED_MAX:
                 idle = [candidate for candidate, other in self._cached.items() if other.idle and other is not leaf]
                 if idle:
@@ -316,44 +313,68 @@ class LeafCertificates(Service):
         if leaf.idle and self._clock.seconds() - leaf.used_at > UNUSED_SECONDS_MAX:
             self._drop(subject)
             return
-        request = Deferred.fromCoroutine(self._sign(subject)).addCallback(partial(self._store, leaf))
+        request = Deferred.fromCoroutine(self._sign(subject)).addCallback(self._on_signed, subject, leaf)
         request.addErrback(self._signing_failed, subject, leaf)
 
     async def _sign(self, subject: Subject) -> IssuedCert:
+        if self._clock.seconds() < self._paused_until:
+            raise Unavailable(self._outage)
+        try:
+            return await self._send_request(subject)
+        except TxconsulError as error:
+            now = self._clock.seconds()
+            if not isinstance(error, RequestRefused | ca.SigningTooOften) and now >= self._paused_until:
+                self._paused_until, self._outage = now + self._signing_context.spread(), str(error)
+            raise
+
+    async def _send_request(self, subject: Subject) -> IssuedCert:
         context = Context(token=subject.token)
         request = DCSpecificRequest(datacenter=self._datacenter, options=QueryOptions(use_cache=True))
         async with self._requesting:
             roots = await call_method(self._cache.call, ca.roots, request, context)
             id = subject.id(roots.value.trust_domain, self._datacenter)
             csr, pem = await self._signing_context.worker.run(
-                _key_and_request, id, subject, self._signing_context.entropy
+                key_and_request, id, subject, self._signing_context.entropy
             )
             signing_request = CASignRequest(csr=csr, datacenter=self._datacenter)
             issued = await call_method(self._cache.call, ca.sign, signing_request, context)
         return replace(issued, private_key_pem=pem)
 
-    def _store(self, leaf: _CachedLeaf, issued: IssuedCert) -> None:
-        """Store a new certificate."""
+    def _on_signed(self, issued: IssuedCert, subject: Subject, leaf: _CachedLeaf) -> None:
+        leaf.is_loaded = leaf.is_refused = False
+        self._use(leaf, issued)
+        self._save(subject, leaf, is_new=True)
+
+    def _use(self, leaf: _CachedLeaf, issued: IssuedCert) -> None:
+        """Use a new certificate. Its index may be lower than that of the last one, after a restore."""
+        last_index = None if leaf.issued is None else leaf.issued.modify_index
         self._adjust_to_wall_clock()
         clock = self._clock.seconds()
         starts, ends = (
             unpack_time(moment) / SECOND - self._offset for moment in (issued.valid_after, issued.valid_before)
         )
-        leaf.life.signed(authority_key_id(read_certificate(issued.cert_pem)), starts, ends, clock)
+        leaf.signer = authority_key_id(read_certificate(issued.cert_pem))
+        leaf.life.signed(leaf.signer, starts, ends, clock)
         leaf.driver.schedule_drain()
         leaf.issued, leaf.issued_at = issued, clock
         self._failing.discard(leaf)
         if not self._failing:
             self._job.succeeded()
         for done, (min_index, _) in list(leaf.waiting.items()):
-            if issued.modify_index > min_index:
+            if issued.modify_index > min_index or (
+                last_index is not None and min_index >= last_index > issued.modify_index
+            ):
                 self._respond(leaf, done)
         self._notify(leaf)
 
     def _signing_failed(self, reason: Failure, subject: Subject, leaf: _CachedLeaf) -> None:
         """Report the error to waiting clients, unless the old certificate is still valid."""
         self._adjust_to_wall_clock()
+        self._discard_if_too_old(leaf)
         now, error = self._clock.seconds(), reason.value
+        if isinstance(error, PermissionDenied) and self._stored is not None:
+            leaf.is_refused = True
+            self._stored.delete(subject)
         leaf.life.failed(now, busy=isinstance(error, ca.SigningTooOften))
         leaf.driver.schedule_drain()
         valid = leaf.life.valid(now)
@@ -377,7 +398,38 @@ class LeafCertificates(Service):
         if leaf.changed is not None and leaf.issued is not None and self._roots.roots:
             leaf.changed(leaf.issued, self._roots)
 
+    # ---- stored certificates ----
+
+    def _save(self, subject: Subject, leaf: _CachedLeaf, is_new: bool = False) -> None:
+        if self._stored is None or leaf.issued is None or leaf.is_refused:
+            return
+        if self._signer in ("", leaf.signer) and leaf.life.valid(self._clock.seconds()):
+            self._stored.save(subject, leaf.issued, leaf.signer, is_new=is_new)
+
+    def _save_all(self) -> None:
+        """Store the certificates that came before the registration of their service, or before their root."""
+        for subject, leaf in self._cached.items():
+            self._discard_if_too_old(leaf)
+            self._save(subject, leaf)
+
+    def _discard_if_too_old(self, leaf: _CachedLeaf) -> None:
+        if leaf.is_loaded and self._stored is not None and self._stored.is_too_old:
+            self._discard(leaf)
+
+    def _discard(self, leaf: _CachedLeaf) -> None:
+        """Stop using a certificate from the data directory."""
+        leaf.is_loaded = False
+        leaf.life.discard()
+        if leaf.waiting:
+            leaf.life.want(self._clock.seconds())
+        leaf.driver.schedule_drain()
+
     # ---- the CA ----
+
+    def _follow_roots(self) -> None:
+        if self._watching is None:
+            warn = partial(self._log.debug, "Cannot get the CA's roots: {error}")
+            self._watching = follow(self._update_roots, self._clock, ROOTS_RETRY, job=None, warn=warn)
 
     async def _update_roots(self, index: int) -> int:
         """Wait for new roots of the CA, and pass the active one to all certificates."""
@@ -386,24 +438,20 @@ class LeafCertificates(Service):
         response = await call_method(self._cache.call, ca.roots, request, Context())
         roots = replace(response.value, index=response.index)
         changed, self._roots = roots.roots != self._roots.roots, roots
+        self._signer = next((root.signing_key_id for root in roots.roots if root.active), "")
+        if self._stored is not None:
+            self._stored.delete_unusable(self._signer, self._signing_context.now())
         if changed:
-            signer = next((root.signing_key_id for root in roots.roots if root.active), "")
             for leaf in self._cached.values():
-                leaf.life.root(signer, self._clock.seconds())
+                if leaf.is_loaded and leaf.issued is not None and not _is_of(leaf.issued, roots.trust_domain):
+                    self._discard(leaf)
+                leaf.life.root(self._signer, self._clock.seconds())
                 leaf.driver.schedule_drain()
                 self._notify(leaf)
+            self._save_all()
         return response.index
 
 
-def _key_and_request(id: SpiffeID, subject: Subject, entropy: Callable[[int], bytes]) -> tuple[str, str]:
-    """
-    Create a private key.
-
-    @return: the signing request for it, and the key, both as PEM.
-    """
-    key, pem = signing.new_key("ec", 256, entropy)
-    return signing.new_request(id, key, subject.names, subject.addresses), pem
-
-
-def _response(issued: IssuedCert, cached: CacheStatus = CacheStatus(False, 0.0)) -> ReadResponse[IssuedCert]:  # noqa: B008  # it is immutable
-    return ReadResponse(issued.modify_index, issued, cached=cached)
+def _is_of(issued: IssuedCert, trust_domain: str) -> bool:
+    """Whether a certificate is of the cluster with this trust domain."""
+    return f"//{trust_domain}/" in (issued.service_uri or issued.kind_uri)

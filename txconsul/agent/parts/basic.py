@@ -17,6 +17,8 @@ from txconsul.agent.monitoring.telemetry import Telemetry, metrics_for
 from txconsul.agent.requests.cache_settings import CacheBudget
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.stored.items import StoredItems
+from txconsul.agent.stored.owners import ItemOwners
+from txconsul.agent.stored.unconfirmed import UnconfirmedItems
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens import AgentTokens, token_file
 from txconsul.interfaces import INetwork
@@ -86,3 +88,9 @@ class BasicParts:
             metrics.counted("cache.stored.written_bytes", lambda: stored.bytes_written)
         file = token_file(configuration.data_dir, configuration.acl.enable_token_persistence)
         self.tokens = AgentTokens(configuration.acl.tokens, file, self.file_writer)
+        self.owners = ItemOwners(self.local, self.tokens, clock)
+        self.unconfirmed = UnconfirmedItems(stored, clock)
+        if stored.is_enabled:
+            self.local.on_service_added = self.owners.changed
+            self.owners.setServiceParent(parent)
+            self.unconfirmed.setServiceParent(parent)

@@ -5,8 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from twisted.internet.interfaces import IOpenSSLClientConnectionCreator
+
+from txconsul.agent.certificates.acceptance import AcceptanceCheck
 from txconsul.agent.certificates.auto_encrypt import AutoEncryptRequest
-from txconsul.agent.certificates.automatic import AutomaticCertificate, InitialRequest
+from txconsul.agent.certificates.automatic import AutomaticCertificate, InitialRequest, own_subject
+from txconsul.agent.certificates.stored_certificate import StoredCertificate
 from txconsul.agent.joining.retry_join_setup import resolve_entries
 from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.parts.cluster import ClusterParts
@@ -14,6 +18,7 @@ from txconsul.agent.parts.local import LocalParts
 from txconsul.agent.parts.requests import RequestParts
 from txconsul.agent.reloading import Part, Reloading
 from txconsul.agent.requests.default_token import with_token
+from txconsul.rpc.dialer import Dialer
 
 if TYPE_CHECKING:
     from txconsul.agent.auto_config.client import ReceivedConfiguration
@@ -40,13 +45,19 @@ def add_certificate(
         return [server.address for server in cluster.routing.router.locals()]
 
     async def find_servers() -> list[str]:
-        return known_servers() or await resolve_entries(
+        configured = await resolve_entries(
             configuration.retry_join, configuration, basic.network, local.check_environment.start, keep_ports=False
         )
+        return list(dict.fromkeys([*known_servers(), *configured]))
+
+    def secure(datacenter: str) -> IOpenSSLClientConnectionCreator | None:
+        """Stored CAs must not keep the agent from servers that its configuration accepts."""
+        return cluster.tls.as_configured(datacenter) if certificate.is_refused else cluster.tls.outgoing(datacenter)
 
     request: InitialRequest
     if received is None:
-        request = AutoEncryptRequest(configuration.datacenter, cluster.dialer, basic.clock, tokens, find_servers)
+        dialer = Dialer(cluster.links.rpc, secure, bind_address=configuration.rpc_source_address)
+        request = AutoEncryptRequest(configuration.datacenter, dialer, basic.clock, tokens, find_servers)
     else:
         from txconsul.agent.auto_config.client import AutoConfigRequest
 
@@ -61,8 +72,17 @@ def add_certificate(
             tokens=tokens,
         )
     cache = with_token(requests.cache, lambda: tokens.agent, configuration.acl)
-    certificate = AutomaticCertificate(
-        configuration, cluster.tls, request, cache, requests.signing, changed=lambda: reloading.renew(users)
+    certificate: AutomaticCertificate = AutomaticCertificate(
+        configuration,
+        cluster.tls,
+        request,
+        cache,
+        requests.signing,
+        changed=lambda: reloading.renew(users),
+        stored=StoredCertificate(
+            basic.stored, basic.unconfirmed, cluster.tls, own_subject(configuration), received is not None
+        ),
+        acceptance=AcceptanceCheck(configuration.datacenter, cluster.dialer, basic.clock),
     )
     certificate.setServiceParent(basic.parent)
     return certificate

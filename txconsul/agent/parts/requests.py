@@ -10,12 +10,16 @@ from typing import TYPE_CHECKING
 
 from txconsul.agent.catalog_sync import registration_of
 from txconsul.agent.client_delegate import ClientDelegate
-from txconsul.agent.mesh.leaf_certificates import LeafCertificates, SigningContext
+from txconsul.agent.mesh.leaf_certificates import LeafCertificates
+from txconsul.agent.mesh.leaf_requests import SigningContext
+from txconsul.agent.mesh.stored_leaves import StoredLeaves
 from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.parts.cluster import ClusterParts
 from txconsul.agent.requests.cache_settings import agent_cache, measure
 from txconsul.agent.requests.proxy_tokens import ProxyTokens
 from txconsul.agent.requests.query_coalescing import QueryCoalescer
+from txconsul.agent.requests.remote_token_resolver import EXTENDING
+from txconsul.agent.requests.stored_tokens import StoredTokens, delete_stored_tokens
 from txconsul.agent.server.last_seen import LastSeen, last_seen_file
 from txconsul.agent.stored.cluster_check import ClusterCheck
 from txconsul.agent.streaming.health_streams import HealthStreams
@@ -39,6 +43,7 @@ class RequestParts:
         configuration, environment, clock, budget = basic.configuration, basic.environment, basic.clock, basic.budget
         local, wait = basic.local, configuration.default_query_time
         self.proxy_tokens = ProxyTokens(lambda id: id in local.services and not local.services[id].deleted)
+        self._owners = basic.owners
         self.coalescer = QueryCoalescer(cluster.routing.forwarder, clock, wait, configuration.max_query_time, budget)
 
         self.server: ServerService | None = None
@@ -66,10 +71,23 @@ class RequestParts:
         self.cache = agent_cache(configuration, self.door, clock, basic.rng, budget, self.proxy_tokens.has)
         measure(self.cache, basic.metrics)
         self.signing = SigningContext(
-            basic.stores.signing, environment.random.randbytes, basic.rng, environment.now_utc, clock
+            basic.stores.signing,
+            environment.random.randbytes,
+            basic.rng,
+            environment.now_utc,
+            clock,
+            lambda: len(cluster.pools.lan.core.members),
         )
-        self.leaves = LeafCertificates(configuration.datacenter, self.cache, self.signing, wait=wait, budget=budget)
+        stored = StoredLeaves(basic.stored, basic.owners, basic.unconfirmed) if basic.stored.is_enabled else None
+        self.leaves = LeafCertificates(
+            configuration.datacenter, self.cache, self.signing, wait=wait, budget=budget, stored=stored
+        )
         self.leaves.setServiceParent(basic.parent)
+
+    def on_proxy_authorized(self, proxy_id: str, token: str) -> None:
+        """Keep what a proxy reads with a token, and the permissions of that token."""
+        self.proxy_tokens.add(proxy_id, token)
+        self._owners.add_token(proxy_id, token)
 
     def _make_client(self, basic: BasicParts, cluster: ClusterParts) -> ClientDelegate:
         streams = None
@@ -97,6 +115,7 @@ class RequestParts:
             metrics=basic.metrics,
             budget=basic.budget,
             is_proxy_token=self.proxy_tokens.has,
+            stored_tokens=_stored_tokens(basic),
         )
 
     def _make_server(self, basic: BasicParts, cluster: ClusterParts) -> ServerDelegate:
@@ -126,3 +145,12 @@ class RequestParts:
         basic.cache_budget.count_instances = lambda: len(server.store.tables.services.rows)
         basic.metrics.gauges(lambda: disk_gauges(server, basic.disk_usage))
         return delegate
+
+
+def _stored_tokens(basic: BasicParts) -> StoredTokens | None:
+    """The stored permissions of tokens, if the settings allow them. Otherwise those of earlier runs are deleted."""
+    stored, acl = basic.stored, basic.configuration.acl
+    if stored.is_enabled and acl.enabled and acl.down_policy in EXTENDING:
+        return StoredTokens(stored, basic.owners, basic.unconfirmed, basic.clock)
+    stored.when_loaded().addCallback(lambda _: delete_stored_tokens(stored))
+    return None

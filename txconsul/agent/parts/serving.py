@@ -156,7 +156,7 @@ class ServingParts:
             alt_domain=configuration.alt_domain.removesuffix(".").lower(),
             is_server=configuration.server,
             locality=configuration.locality,
-            on_authorized=requests.proxy_tokens.add,
+            on_authorized=requests.on_proxy_authorized,
         )
         server = XDSServer(
             proxies,
@@ -211,6 +211,7 @@ class ServingParts:
         """Use the agent's new tokens: repeat what was refused, and drop what was cached."""
         tokens, resolver = self._basic.tokens, self._requests.context.token_resolver
         self.api.change_token(tokens.default)
+        self._basic.owners.changed()
         if resolver is not None:
             resolver.recover_with(tokens.recovery)
         if self.listeners.dns is not None:

@@ -3,25 +3,31 @@ The permissions of tokens, requested from servers: for client agents, and for se
 tokens.
 
 Replies are cached for the configured time. If no server can be reached, C{down_policy} decides. If that extends
-the cache, a token that only other servers of this datacenter have cached counts too; see L{SharedTokens}.
+the cache, a token that only other servers of this datacenter have cached counts too; see L{SharedTokens}. So does one
+that a client agent has stored, when no server has responded for two seconds; see L{StoredTokens}.
 
 Source: Consul's documentation of C{acl.token_ttl}, C{policy_ttl}, C{role_ttl} and C{down_policy}.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NamedTuple
 
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.internet.interfaces import IDelayedCall
+from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.authorizer_cache import TOKEN_BYTES, AuthorizerCache
 from txconsul.acl.token_policies import policies_of
 from txconsul.agent.configuration.sections.cluster import ACL
+from txconsul.agent.requests.link_cache import SECONDS_MIN, LinkCache, policy_ids_of, role_ids_of, sorted_by_id
 from txconsul.agent.requests.shared_tokens import SharedTokens
+from txconsul.agent.requests.stored_tokens import StoredTokens, TokenPermissions
+from txconsul.agent.stored.unconfirmed import TRY_SECONDS
+from txconsul.agent.timers import cancel
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
@@ -59,15 +65,8 @@ from txconsul.state.schema.acl_tables import expires
 if TYPE_CHECKING:
     from txconsul.state.store import Store
 
-R = TypeVar("R", ACLPolicy, ACLRole)
-T = TypeVar("T")
-
-#: How long requests at a secondary's server wait for the renewal of a cached token: as long as for a silent primary.
-RENEWAL_SECONDS = 3.7
 #: So many bytes of tokens are kept for C{down_policy}, whatever the budget: more than Consul's 1,024 tokens.
 TOKENS_BYTES_MIN = 4 << 20
-#: A reply is valid for at least this time, so that the requests that waited for it can use it.
-SECONDS_MIN = 1.0
 #: Seconds without a new request after a server replied that ACLs are disabled.
 DISABLED_SECONDS = 30.0
 #: The accessor ID while no server can be reached, as in Consul.
@@ -75,7 +74,10 @@ UNKNOWN_ACCESSOR = "primary-dc-down"
 #: A server passes an unchanged token on to the others this often, since they may have been restarted.
 SHARE_SECONDS = 600.0
 _UNKNOWN_BYTES = 1500
-_EXTENDING = ("extend-cache", "async-cache")
+#: Seconds after a failed request within which the next one for a stored token makes no request of a client wait.
+STILL_DOWN_SECONDS = 5.0
+#: The values of C{down_policy} that extend the cache.
+EXTENDING = ("extend-cache", "async-cache")
 #: A follower may respond, too.
 _ANY_SERVER = QueryOptions(allow_stale=True)
 
@@ -99,6 +101,8 @@ class _CachedToken(NamedTuple):
     @ivar received_at: when the reply came; C{until}: when it must be requested again.
     @ivar expires_at: when the token expires, in ns since 1970.
     @ivar policy_version: how often the replicated policies and roles had changed before.
+    @ivar permissions: for L{StoredTokens}, if the agent has that.
+    @ivar is_stored: it is from there, and no server has confirmed it.
     """
 
     authorizer: TokenAuthorizer
@@ -107,52 +111,8 @@ class _CachedToken(NamedTuple):
     expires_at: int | None
     policy_version: int
     original: _Original | None
-
-
-class _LinkCache(Generic[R]):
-    """
-    Cached policies or roles by ID, each with the time of its reply; None for one that does not exist.
-
-    @param replicated: C{id -> policy}: those that this server has replicated.
-    """
-
-    def __init__(self, name: str, budget: Budget, seconds: float, replicated: Callable[[str], R | None]) -> None:
-        self._seconds = max(seconds, SECONDS_MIN)
-        self._replicated: Callable[[str], R | None] = replicated
-        self._rows: SizedCache[str, tuple[R | None, float]] = SizedCache(name, budget)
-
-    def look_up(self, ids: Iterable[str], now: float) -> tuple[dict[str, R | None], tuple[str, ...]]:
-        """
-        Return those that are replicated or were cached recently, by ID, and the IDs that must be requested. The caller
-        keeps the result, since a policy that is evicted meanwhile would be missing from a token's permissions.
-        """
-        known: dict[str, R | None] = {}
-        missing = []
-        for id in sorted({*ids}):
-            if (row := self._replicated(id)) is not None:
-                known[id] = row
-            elif (cached := self._rows.get(id)) is not None and now - cached[1] <= self._seconds:
-                self._rows.hits += 1
-                known[id] = cached[0]
-            else:
-                missing.append(id)
-        return known, tuple(missing)
-
-    def has_all(self, ids: Iterable[str]) -> bool:
-        """Whether all those with some IDs are replicated."""
-        return all(self._replicated(id) is not None for id in ids)
-
-    def newest(self, ids: Iterable[str], copies: Iterable[R]) -> tuple[R, ...]:
-        """Those with some IDs, without any request: the replicated ones, and copies in place of the others."""
-        by_id = {row.id: row for row in copies}
-        return _sorted_by_id({id: self._replicated(id) or by_id.get(id) for id in ids})
-
-    def store(self, ids: Iterable[str], replies: Iterable[R], now: float) -> dict[str, R]:
-        """Cache the reply to a request for some IDs, and return it by ID. Those that it lacks are cached as missing."""
-        rows = {row.id: row for row in replies}
-        for id in ids:
-            self._rows.put(id, (rows.get(id), now), memory_size((id, rows.get(id), now)))
-        return rows
+    permissions: TokenPermissions | None = None
+    is_stored: bool = False
 
 
 class RemoteTokenResolver:
@@ -167,7 +127,7 @@ class RemoteTokenResolver:
     @param seconds: monotonic; C{wall_ns}: the time of day, in ns since 1970.
     @param is_proxy_token: whether a registered proxy uses a token. Such a token is never evicted.
     @param shared: the caches of the other servers.
-    @param clock: with it, requests wait at most L{RENEWAL_SECONDS} for a token that was cached.
+    @param stored: only if C{down_policy} extends the cache.
     """
 
     def __init__(
@@ -184,7 +144,7 @@ class RemoteTokenResolver:
         budget: Budget | None = None,
         is_proxy_token: Callable[[str], bool] = lambda token: False,
         shared: SharedTokens | None = None,
-        clock: IReactorTime | None = None,
+        stored: StoredTokens | None = None,
     ) -> None:
         metrics, budget = metrics or Metrics(), budget or Budget()
         self._resolve_timer = metrics.sample("acl.ResolveToken")
@@ -207,13 +167,13 @@ class RemoteTokenResolver:
             ),
         )
         self._waiting: dict[str, list[Deferred[None]]] = {}
-        self._policies: _LinkCache[ACLPolicy] = _LinkCache(
+        self._policies: LinkCache[ACLPolicy] = LinkCache(
             "acl_policies",
             budget,
             settings.policy_ttl,
             lambda id: store.tables.acl.policies.rows.get(digits(id)) if store else None,
         )
-        self._roles: _LinkCache[ACLRole] = _LinkCache(
+        self._roles: LinkCache[ACLRole] = LinkCache(
             "acl_roles",
             budget,
             settings.role_ttl,
@@ -224,9 +184,11 @@ class RemoteTokenResolver:
         self._recovery = ""
         self._disabled_until = 0.0
         self._shared = shared
-        self._clock = clock
-        #: Tokens whose renewal goes on, although requests no longer wait for it.
+        self._stored = stored
+        #: The tokens whose request takes so long that the stored permissions count meanwhile.
         self._overdue: set[str] = set()
+        if stored is not None:
+            stored.cached = self._permissions_to_store
         self._store = store
         self._policy_version = 0
         self._on_policy_change()
@@ -261,12 +223,21 @@ class RemoteTokenResolver:
         if cached is not None and token in self._overdue and cached.policy_version == self._policy_version:
             return cached.authorizer
         self._misses.add()
+        if cached is not None and cached.is_stored and not self._has_stored(token):  # too old, or of another cluster
+            self._cache.pop(token)
+            cached = None
+        if token in self._overdue and self._use_stored(token) is not None:
+            return self.authorizer(token)
         waiter: Deferred[None] = Deferred()
         if token in self._waiting:
             self._waiting[token].append(waiter)
         else:
             self._waiting[token] = [waiter]
-            resolution = Deferred.fromCoroutine(self._renew(token))
+            resolution = Deferred.fromCoroutine(self._renew_after_start(token))
+            if self._stored is not None and self._stored.has(token):
+                is_down = cached is not None and cached.is_stored and now < cached.until + STILL_DOWN_SECONDS
+                timer = self._stored.clock.callLater(0 if is_down else TRY_SECONDS, self._on_overdue, token)
+                resolution.addBoth(_cancel_timer, timer)
             resolution.addErrback(self._on_resolve_failed, token).addBoth(self._notify_waiters, token, now)
             if cached is not None and self._clock is not None and token in self._waiting:
                 timer = self._clock.callLater(RENEWAL_SECONDS, self._on_overdue, token)
@@ -291,8 +262,8 @@ class RemoteTokenResolver:
 
     def without_servers(self, token: str) -> TokenAuthorizer:
         """The permissions that C{down_policy} gives to a token while no server can be reached."""
-        cached, policy = self._cache.get(token), self._settings.down_policy
-        if cached is not None and policy in _EXTENDING:
+        cached, policy = self._stored_unless_cached(token) or self._cache.get(token), self._settings.down_policy
+        if cached is not None and policy in EXTENDING:
             return cached.authorizer
         allowed = policy == "allow" or (policy != "deny" and self._settings.default_policy == "allow")
         return TokenAuthorizer(UNKNOWN_ACCESSOR, PolicyAuthorizer((), default=allowed), secret=token)
@@ -300,22 +271,56 @@ class RemoteTokenResolver:
     def _notify_waiters(self, result: Failure | None, token: str, started: float) -> None:
         self._overdue.discard(token)
         self._resolve_timer.add((self._seconds() - started) * 1000)
+        self._overdue.discard(token)
         for waiter in self._waiting.pop(token):
             waiter.callback(result)  # type: ignore[arg-type]
 
-    def _on_overdue(self, token: str) -> None:
-        """Let C{down_policy} decide until the renewal ends: a primary without a leader holds the call for long."""
-        self._on_resolve_failed(Failure(Unavailable("the primary datacenter has not responded in time")), token)
-        self._overdue.add(token)
-        waiters, self._waiting[token] = self._waiting[token], []
-        for waiter in waiters:
-            waiter.callback(None)
+    # ---- see StoredTokens ----
 
-    @staticmethod
-    def _on_renewal_end(result: T, timer: IDelayedCall) -> T:
-        if timer.active():
-            timer.cancel()
-        return result
+    def _has_stored(self, token: str) -> bool:
+        return self._stored is not None and self._stored.has(token)
+
+    def _permissions_to_store(self, token: str) -> TokenPermissions | None:
+        cached = None if token in self._waiting else self._cache.get(token)
+        return None if cached is None else cached.permissions
+
+    def _use_stored(self, token: str) -> _CachedToken | None:
+        """Cache the stored permissions of a token, if there are any. That is brief, so a server soon replaces them."""
+        permissions = None if self._stored is None else self._stored.use(token)
+        if permissions is None:
+            return None
+        authorizer, until = self._authorizer_of(token, permissions), self._until(SECONDS_MIN)
+        expires_at, version = permissions.expires_at, self._policy_version
+        cached = _CachedToken(authorizer, self._seconds(), until, expires_at, version, None, is_stored=True)
+        self._put(token, cached)
+        return cached
+
+    def _stored_unless_cached(self, token: str) -> _CachedToken | None:
+        """Like L{_use_stored}, unless the cache has what a server has sent."""
+        cached = self._cache.get(token)
+        if cached is not None and cached.is_stored:
+            self._cache.pop(token)
+        return self._use_stored(token) if cached is None or cached.permissions is None else None
+
+    def _on_overdue(self, token: str) -> None:
+        """Let the requests that wait go on with the stored permissions. The request to a server continues."""
+        if self._use_stored(token) is not None:
+            self._overdue.add(token)
+            waiters, self._waiting[token] = self._waiting[token], []
+            for waiter in waiters:
+                waiter.callback(None)
+
+    async def _renew_after_start(self, token: str) -> None:
+        """Like L{_renew}, but just after the start, a stored token is requested again after a failure."""
+        while self._stored is not None and self._stored.seconds_to_try > 0 and self._stored.has(token):
+            try:
+                await self._renew(token)
+                return
+            except TxconsulError as error:
+                if _is_refusal(error) or ACLDisabled.text in str(error) or self._stored.seconds_to_try <= 0:
+                    raise
+            await deferLater(self._stored.clock, TRY_SECONDS / 4)
+        await self._renew(token)
 
     # ---- see PrimaryTokenCache ----
 
@@ -352,8 +357,8 @@ class RemoteTokenResolver:
 
     def _with_replicated(self, original: _Original) -> _Original:
         """A token with the replicated roles and policies, which may have changed since it was cached."""
-        roles = self._roles.newest(_role_ids(original.token), original.roles)
-        policies = self._policies.newest(_policy_ids(original.token, roles), original.policies)
+        roles = self._roles.newest(role_ids_of(original.token), original.roles)
+        policies = self._policies.newest(policy_ids_of(original.token, roles), original.policies)
         return original._replace(roles=roles, policies=policies)
 
     async def _renew(self, presented: str) -> None:
@@ -361,7 +366,7 @@ class RemoteTokenResolver:
         cached = self._cache.get(presented)
         if cached is not None and cached.original is not None and self._seconds() < cached.until:
             current = self._with_replicated(cached.original)  # only policies or roles have changed
-            if self._roles.has_all(_role_ids(current.token)) and self._policies.has_all(_policy_ids(*current[:2])):
+            if self._roles.has_all(role_ids_of(current.token)) and self._policies.has_all(policy_ids_of(*current[:2])):
                 self._accept(presented, current, cached.until)
                 return
         try:
@@ -370,6 +375,7 @@ class RemoteTokenResolver:
             is_known = cached is not None and cached.authorizer.accessor != UNKNOWN_ACCESSOR
             if is_known and _is_refusal(error):
                 self._share(presented)
+            is_known = is_known or self._has_stored(presented)
             if is_known or not self._is_primary_down(error) or not await self._take_shared(presented):
                 raise
 
@@ -380,16 +386,15 @@ class RemoteTokenResolver:
 
     async def _take_shared(self, presented: str) -> bool:
         """Use a token that another server has cached, if C{down_policy} permits. @return: whether there is one."""
-        if self._shared is None or self._settings.down_policy not in _EXTENDING:
+        if self._shared is None or self._settings.down_policy not in EXTENDING:
             return False
         found = await self._shared.find(presented)
         if found is None or found.value.token is None:
             return False
         now, copy = self._seconds(), found.value
         links = tuple(copy.expanded_roles or ()), tuple(copy.expanded_policies or ())
-        self._accept(
-            presented, self._with_replicated(_Original(found.value.token, *links, now - found.last_contact, now))
-        )
+        original = _Original(found.value.token, *links, now - found.last_contact, now)
+        await self._store_and_accept(presented, self._with_replicated(original))
         return True
 
     def _share(self, presented: str) -> None:
@@ -402,6 +407,24 @@ class RemoteTokenResolver:
 
         @param share: whether the other servers request it too, if it is new here or has changed.
         """
+        try:
+            token, roles, policies = await self._fetch(ask, presented, options)
+        except TxconsulError as error:
+            if self._stored is not None and _is_refusal(error):
+                await self._stored.delete(presented)
+                self._cache.pop(presented)
+            raise
+        now, before = self._seconds(), self._original(presented)
+        original = _Original(token, roles, policies, now, now)
+        if before is not None and before[:3] == original[:3] and now < before.shared_at + SHARE_SECONDS:
+            original = original._replace(shared_at=before.shared_at)
+        elif share:
+            self._share(presented)
+        await self._store_and_accept(presented, original)
+
+    async def _fetch(
+        self, ask: Ask, presented: str, options: QueryOptions
+    ) -> tuple[ACLToken, tuple[ACLRole, ...], tuple[ACLPolicy, ...]]:
         secret = presented or ANONYMOUS_SECRET
         request = ACLTokenGetRequest(
             datacenter=self._token_datacenter, token_id=secret, token_id_type=BY_SECRET, options=options
@@ -414,52 +437,67 @@ class RemoteTokenResolver:
             raise PermissionDenied(
                 f'Permission denied: This is a local token in datacenter "{response.source_datacenter}"'
             )
-        roles, policies = await self._fetch_links(ask, token, presented)
-        now, before = self._seconds(), self._original(presented)
-        original = _Original(token, roles, policies, now, now)
-        if before is not None and before[:3] == original[:3] and now < before.shared_at + SHARE_SECONDS:
-            original = original._replace(shared_at=before.shared_at)
-        elif share:
-            self._share(presented)
+        return token, *await self._fetch_links(ask, token, presented)
+
+    async def _store_and_accept(self, presented: str, original: _Original) -> None:
+        """Store new permissions before they apply, so that no restart brings wider ones back."""
+        if self._stored is not None:
+            permissions = self._permissions_of(original)
+            self._authorizer_of(presented, permissions)  # invalid rules are not stored
+            await self._stored.save(presented, permissions)
         self._accept(presented, original)
 
     def _accept(self, presented: str, original: _Original, until: float | None = None) -> None:
         """Cache the permissions of a token, by default for C{token_ttl}."""
+        permissions = self._permissions_of(original)
+        cached = _CachedToken(
+            self._authorizer_of(presented, permissions),
+            self._seconds(),
+            self._until(self._settings.token_ttl) if until is None else until,
+            permissions.expires_at,
+            self._policy_version,
+            None if self._store is None else original,
+            None if self._stored is None else permissions,
+        )
+        self._put(presented, cached)
+
+    def _permissions_of(self, original: _Original) -> TokenPermissions:
         token = original.token
         roles, policies = {row.id: row for row in original.roles}, {row.id: row for row in original.policies}
-        effective = tuple(policies_of(token, roles.get, policies.get, self._datacenter))
-        authorizer = TokenAuthorizer(
-            token.accessor_id,
-            self._decisions.of(effective, default=self._settings.default_policy == "allow"),
+        effective = [(row.name, row.rules) for row in policies_of(token, roles.get, policies.get, self._datacenter)]
+        expires_at = unpack_time(token.expiration_time) if token.expiration_time and expires(token) else None
+        return TokenPermissions(token.accessor_id, token.description, tuple(effective), expires_at)
+
+    def _authorizer_of(self, presented: str, permissions: TokenPermissions) -> TokenAuthorizer:
+        policies = tuple([ACLPolicy(name=name, rules=rules) for name, rules in permissions.policies])
+        return TokenAuthorizer(
+            permissions.accessor,
+            self._decisions.of(policies, default=self._settings.default_policy == "allow"),
             secret=presented,
-            description=token.description,
+            description=permissions.description,
             key_lists=self._settings.enable_key_list_policy,
         )
-        expires_at = unpack_time(token.expiration_time) if token.expiration_time and expires(token) else None
-        until = self._until(self._settings.token_ttl) if until is None else until
-        kept = None if self._store is None else original
-        self._put(presented, _CachedToken(authorizer, self._seconds(), until, expires_at, self._policy_version, kept))
 
     async def _fetch_links(
         self, ask: Ask, token: ACLToken, presented: str
     ) -> tuple[tuple[ACLRole, ...], tuple[ACLPolicy, ...]]:
         """Return the roles and policies of a token. They are requested unless they were cached recently."""
         context = Context(token=presented, source="acl")
-        roles, ids = self._roles.look_up(_role_ids(token), self._seconds())
+        roles, ids = self._roles.look_up(role_ids_of(token), self._seconds())
         if ids:
             role_request = ACLRoleBatchGetRequest(
                 datacenter=self._token_datacenter, token=context.token, options=_ANY_SERVER, role_ids=ids
             )
             role_reply = await call_method(ask, queries.resolve_roles, role_request, context)
             roles |= self._roles.store(ids, role_reply.value, self._seconds())
-        policies, ids = self._policies.look_up(_policy_ids(token, _sorted_by_id(roles)), self._seconds())
+        policies, ids = self._policies.look_up(policy_ids_of(token, sorted_by_id(roles)), self._seconds())
         if ids:
             request = ACLPolicyBatchGetRequest(
                 datacenter=self._token_datacenter, token=context.token, options=_ANY_SERVER, policy_ids=ids
             )
             reply = await call_method(ask, queries.resolve_policies, request, context)
             policies |= self._policies.store(ids, reply.value, self._seconds())
-        return _sorted_by_id(roles), _sorted_by_id(policies)
+        return sorted_by_id(roles), sorted_by_id(policies)
 
     def _until(self, seconds: float) -> float:
         return self._seconds() + max(seconds if self._cache.budget.bytes_max else 0.0, SECONDS_MIN)
@@ -469,6 +507,8 @@ class RemoteTokenResolver:
         size = TOKEN_BYTES + len(presented) + (_UNKNOWN_BYTES if cached.authorizer.accessor == UNKNOWN_ACCESSOR else 0)
         if cached.original is not None:  # its roles and policies are shared with the state or the other caches
             size += memory_size(cached.original.token)
+        if cached.permissions is not None:
+            size += memory_size(cached.permissions)
         self._cache.put(presented, cached, size)
 
     def _on_resolve_failed(self, reason: Failure, token: str) -> Failure | None:
@@ -483,6 +523,8 @@ class RemoteTokenResolver:
             self._disabled_until = self._seconds() + DISABLED_SECONDS
             return None
         self._log.error(type(reason.value), "Error resolving token: error={error}", error=message)
+        if self._stored_unless_cached(token) is not None:
+            return None
         cached, authorizer = self._cache.get(token), self.without_servers(token)
         if authorizer.accessor == UNKNOWN_ACCESSOR and isinstance(reason.value, TooManyRequests):
             return reason  # the servers are not down, and a flood must not give permissions to invented tokens
@@ -496,18 +538,10 @@ class RemoteTokenResolver:
         return None
 
 
+def _cancel_timer(result: Failure | None, timer: IDelayedCall) -> Failure | None:
+    cancel(timer)
+    return result
+
+
 def _is_refusal(error: BaseException | None) -> bool:
     return isinstance(error, PermissionDenied) or ACLNotFound.text in str(error)
-
-
-def _role_ids(token: ACLToken) -> list[str]:
-    return [link.id for link in token.roles or ()]
-
-
-def _policy_ids(token: ACLToken, roles: Iterable[ACLRole]) -> list[str]:
-    holders: list[ACLToken | ACLRole] = [token, *roles]
-    return [link.id for holder in holders for link in holder.policies or ()]
-
-
-def _sorted_by_id(rows: Mapping[str, R | None]) -> tuple[R, ...]:
-    return tuple([row for id in sorted(rows) if (row := rows[id]) is not None])

@@ -95,6 +95,7 @@ class StoredItems(Service):
 
     @ivar is_enabled: otherwise nothing is stored, and existing files are deleted at the start.
     @ivar loaded: whether the files have been read.
+    @ivar has_contact: whether a server has responded since the start.
     @ivar on_first_item: called when there is an item after there was none.
     """
 
@@ -116,6 +117,7 @@ class StoredItems(Service):
         self.is_enabled = is_enabled and directory is not None
         self.loaded = not self.is_enabled
         self.max_age = max_age
+        self.has_contact = False
         self.on_first_item: Callable[[], object] = lambda: None
         self._directory = directory
         self._clock = clock
@@ -221,18 +223,22 @@ class StoredItems(Service):
 
     # ---- changing ----
 
-    def put(self, kind: str, key: str, data: bytes, owners: Iterable[str] = ()) -> Deferred[None]:
+    def put(
+        self, kind: str, key: str, data: bytes, owners: Iterable[str] = (), *, from_server: bool = True
+    ) -> Deferred[None]:
         """
         Store what a server has just sent, before it is applied.
 
+        @param from_server: False if it came earlier, so that this is no contact.
         @return: a Deferred that fires when the item is durable, or its old file is deleted, or after a second.
         """
         if not self.is_enabled:
             return succeed(None)
         name = file_name(kind, key)
         self._lazy.pop(name, None)
-        self.note_contact()
-        self._set_in_use(name, False)
+        if from_server:
+            self.note_contact()
+            self._set_in_use(name, False)
         is_changed = self._set(name, StoredItem(kind, key, data, frozenset(owners), self._clock.seconds()))
         return self._write_now(name, is_changed)
 
@@ -356,6 +362,7 @@ class StoredItems(Service):
         """A server has responded. The disk learns that once an hour."""
         if not self.is_enabled or not self.running:
             return
+        self.has_contact = True
         self._contact_utc, self._contact_at = self._now_utc(), self._clock.seconds()
         self._age_alarm.start(self.max_age + 0.001)
         if self._items and abs(self._contact_utc - self._noted_utc) >= min(CONTACT_SECONDS, self.max_age / 10):

@@ -1,0 +1,403 @@
+"""Certificates and permissions that a client agent has stored: whole agents with TLS and ACLs, and restarts."""
+
+from __future__ import annotations
+
+import time
+from unittest.mock import patch
+
+from cryptography import x509
+
+from tests.agent.certificates.issued import BEHIND, CA, SERVER, VERIFIED, Files
+from tests.net.tls.issued import authority
+from txconsul.connect.certificate_parsing import read_certificate
+from txconsul.testing import MemoryCluster
+from txconsul.testing.cache_disk import CacheDisk
+from txconsul.testing.memory_agent import BEGAN_UTC
+
+ROOT = {"X-Consul-Token": "root"}
+SECRET = "7d1c0e0a-3b0e-4f0b-9a53-0c9d8f6f1a11"
+WEB = {"X-Consul-Token": SECRET}
+ACL = {"enabled": True, "default_policy": "deny", "token_ttl": "5s"}
+OTHER_CA = authority("Another CA")
+NEW_ROOT = {"Provider": "consul", "Config": {"PrivateKeyBits": 384}}
+
+
+class _Restarts(Files):
+    """A client with a disk for its cache."""
+
+    def make(self, servers=1):
+        self.cluster = MemoryCluster(servers, 1)
+        self.server, self.client = self.cluster["server1"], self.cluster["client1"]
+        self.disk = self.client.cache_disk = CacheDisk()
+        for agent in self.cluster.agents.values():
+            agent.wall_offset = time.time() - BEHIND - BEGAN_UTC - self.cluster.clock.now
+
+    def start(self):
+        self.cluster.start()
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(3)
+
+    def reboot(self, downtime=0.0):
+        """The client loses power, and starts again."""
+        self.client.kill(silent=True)
+        self.client.wall_offset += downtime
+        self.client.start()
+
+    def wait_for_ports(self, seconds=0.2):
+        self.cluster.result(self.client.agent.listening, seconds)
+
+    def rebuild_server(self):
+        self.server.kill()
+        self.server.rebuild("11111111-2222-3333-4444-555555555555")
+        self.server.start()
+        self.cluster.until(lambda: self.server.leads)
+        self.cluster.advance(1)
+
+    def stored(self, kind):
+        return [name for name in self.disk.contents if name.startswith(kind)]
+
+
+class OwnCertificateTests(_Restarts):
+    """The certificate from C{auto_encrypt}."""
+
+    def setUp(self):
+        self.make()
+        self.server.configuration["tls"] = {"defaults": {**self.files(SERVER), **VERIFIED}}
+        self.server.configuration["auto_encrypt"] = {"allow_tls": True}
+        self.client.configuration["tls"] = {"defaults": {**self.files(), "verify_outgoing": True}}
+        self.client.configuration["auto_encrypt"] = {"tls": True}
+
+    def start(self):
+        super().start()
+        self.first = self.certificate()
+
+    def certificate(self):
+        return self.client.agent.tls.certificate
+
+    def assert_writes(self):
+        self.assertEqual(self.client.ask("PUT", "/v1/kv/a", "1").text, "true")
+
+    def assert_replaced(self, seconds):
+        """The client gets another certificate in time, and has that after the next restart."""
+        self.cluster.advance(seconds)
+        second = self.certificate()
+        self.assertNotIn(second, (None, self.first))
+        self.assert_writes()
+        self.reboot()
+        self.cluster.advance(15)
+        self.assertEqual(self.certificate(), second)
+
+    def test_withoutServers(self):
+        """The ports open at once, and the certificate stays when the servers return."""
+        self.start()
+        self.server.kill()
+        self.reboot()
+        self.wait_for_ports()
+        self.cluster.advance(20)
+        self.assertEqual(self.client.agent.stored.in_use, 1)
+        self.server.start()
+        self.cluster.advance(40)
+        self.assert_writes()
+        self.assertEqual((self.certificate(), self.client.agent.stored.in_use), (self.first, 0))
+
+    def test_expired(self):
+        """An expired certificate is not used. A new one comes within ten seconds after the servers."""
+        self.server.configuration["connect"] = {"ca_config": {"leaf_cert_ttl": "1h"}}
+        self.start()
+        self.server.kill()
+        self.reboot(3601)
+        self.cluster.advance(200)
+        self.assertIsNone(self.certificate())
+        self.assertEqual(self.stored("agent"), [])
+        self.server.start()
+        self.cluster.until(lambda: self.server.leads)
+        self.cluster.until(lambda: self.certificate() is not None, 10)
+
+    def test_names(self):
+        """With other names, the stored certificate counts only until a server responds."""
+        self.start()
+        self.server.kill()
+        self.client.configuration["auto_encrypt"]["dns_san"] = ["web.example"]
+        for _ in range(2):
+            self.reboot()
+            self.wait_for_ports()
+            self.cluster.advance(3)
+        self.server.start()
+        self.assert_replaced(20)
+        names = self.certificate().extensions.get_extension_for_class(x509.SubjectAlternativeName)
+        self.assertIn("web.example", names.value.get_values_for_type(x509.DNSName))
+
+    def test_renamed(self):
+        """A node with another name does not use it."""
+        self.start()
+        self.server.kill()
+        self.client.configuration["node_name"] = "other"
+        self.reboot()
+        self.cluster.advance(3)
+        self.assertIsNone(self.certificate())
+
+    def test_otherAuthority(self):
+        """A CA that was removed from C{ca_file} is not trusted, although the servers had sent it."""
+        self.start()
+        self.client.configuration["tls"]["defaults"].update(self.files(trusted=OTHER_CA))
+        self.reboot()
+        self.cluster.advance(5)
+        self.assertEqual(self.client.ask("GET", "/v1/kv/a").status, 500)
+
+    def test_refused(self):
+        """The servers were set up anew, and refuse the certificate."""
+        self.start()
+        self.rebuild_server()
+        self.reboot()
+        self.assert_replaced(12)
+
+    def test_otherCluster(self):
+        """Servers that verify no clients are recognized by their roots."""
+        self.server.configuration["tls"]["defaults"]["verify_incoming"] = False
+        self.start()
+        self.rebuild_server()
+        self.reboot()
+        self.assert_replaced(3)
+
+    def test_storedAuthority(self):
+        """Without C{ca_file}, the stored CA does not keep the client from servers with another one."""
+        self.client.configuration["tls"] = {}
+        self.start()
+        self.server.configuration["tls"]["defaults"].update(
+            self.files(authority("server.dc1.consul", OTHER_CA), OTHER_CA)
+        )
+        self.rebuild_server()
+        self.reboot()
+        self.assert_replaced(12)
+
+    def test_settingsOfServers(self):
+        """What the servers have changed meanwhile arrives with the next renewal."""
+        self.server.configuration["tls"] = {"defaults": {**self.files(SERVER, CA), "verify_incoming": True}}
+        self.start()
+        self.server.kill()
+        self.server.configuration["tls"]["defaults"].update(VERIFIED)
+        self.server.start()
+        self.reboot()
+        self.cluster.advance(15)
+        self.assertFalse(self.client.agent.tls.verify_server_hostname)
+        self.server.ask("PUT", "/v1/connect/ca/configuration", NEW_ROOT)
+        self.cluster.until(lambda: self.client.agent.tls.verify_server_hostname, 35)
+
+
+class _WithService(_Restarts):
+    """The service C{web} has a token and a leaf certificate."""
+
+    def start(self, servers=1, **acl):
+        self.make(servers)
+        for server in self.cluster.servers:
+            server.configuration["acl"] = {**ACL, "tokens": {"initial_management": "root"}}
+            server.configuration["connect"] = {"enabled": True, "ca_config": {"leaf_cert_ttl": "1h"}}
+        self.client.configuration["acl"] = {**ACL, **acl}
+        self.client.configuration["services"] = [{"name": "web", "port": 80, "connect": {"native": True}}]
+        super().start()
+        self.accessor = self.make_token()
+        self.first = self.leaf().json()["CertPEM"]
+        self.cluster.advance(1)
+
+    def make_token(self, secret=SECRET, service="web", **fields):
+        token = {"SecretID": secret, "ServiceIdentities": [{"ServiceName": service}], **fields}
+        return self.server.ask("PUT", "/v1/acl/token", token, ROOT).json()["AccessorID"]
+
+    def leaf(self, name="web", headers=WEB):
+        return self.client.ask("GET", f"/v1/agent/connect/ca/leaf/{name}", headers=headers)
+
+    def reboot_alone(self, downtime=0.0, silent=False):
+        for server in self.cluster.servers:
+            server.kill(silent=silent)
+        self.reboot(downtime)
+        self.wait_for_ports()
+
+    def sees_service(self, headers=WEB):
+        response = self.client.ask("GET", "/v1/agent/services", headers=headers)
+        return response.status == 200 and "web" in response.json()
+
+
+class LeafTests(_WithService):
+    """Leaf certificates."""
+
+    def test_withoutServers(self):
+        """Only the token that has got it gets it, with its age. It is not renewed when the servers return."""
+        self.start()
+        self.reboot_alone(100)
+        response = self.leaf()
+        self.assertEqual(response.json()["CertPEM"], self.first)
+        self.assertApproximates(int(response.headers["age"]), 103, 3)
+        self.assertEqual(self.leaf(headers={}).status, 403)
+        self.assertEqual(self.leaf(headers=ROOT).status, 403)
+        self.server.start()
+        self.cluster.advance(45)
+        response = self.leaf()
+        self.assertEqual((response.json()["CertPEM"], response.headers["x-cache"]), (self.first, "MISS"))
+        self.assertEqual(self.client.agent.stored.in_use, 0)
+        self.assertNotIn(SECRET.encode(), b"".join(self.disk.contents.values()))
+
+    def test_expired(self):
+        """It is not used after its end."""
+        self.start()
+        self.reboot_alone(3601)
+        self.assertEqual(self.leaf().status, 500)
+
+    def test_maximumAge(self):
+        """A running agent stops using it and the token at the maximum age."""
+        self.start(down_policy="allow")
+        self.client.configuration["cache"] = {"persist_max_age": "30s"}
+        self.reboot_alone()
+        self.assertEqual(self.leaf().status, 200)
+        self.cluster.advance(30)
+        self.assertEqual(self.leaf().status, 500)
+
+    def test_newRoot(self):
+        """A root change deletes it, even if nothing has asked for it since the start."""
+        self.start()
+        self.reboot()
+        self.cluster.advance(3)
+        self.server.ask("PUT", "/v1/connect/ca/configuration", NEW_ROOT, ROOT)
+        self.cluster.advance(1)
+        self.assertEqual(self.stored("leaf"), [])
+
+    def test_otherCluster(self):
+        """Even the first request after the restart gets a certificate of the new cluster."""
+        self.start()
+        self.rebuild_server()
+        self.make_token()
+        self.reboot()
+        self.wait_for_ports()
+        root = self.server.ask("GET", "/v1/connect/ca/roots").json()["Roots"][0]["RootCert"]
+        read_certificate(self.leaf().json()["CertPEM"]).verify_directly_issued_by(read_certificate(root))
+
+    def test_owners(self):
+        """A certificate and its token are stored from the registration of the service to its removal."""
+        self.start()
+        secret = SECRET.replace("7", "8")
+        self.make_token(secret, "db")
+        headers, before = {"X-Consul-Token": secret}, self.stored(("leaf", "token"))
+        self.assertEqual(self.leaf("db", headers).status, 200)
+        self.cluster.advance(1)
+        self.assertEqual(self.stored(("leaf", "token")), before)
+        self.client.ask("PUT", "/v1/agent/service/register", {"Name": "db"}, headers)
+        self.cluster.advance(1)
+        self.assertEqual(len(self.stored(("leaf", "token"))), len(before) + 2)
+        self.client.ask("PUT", "/v1/agent/service/deregister/db", headers=headers)
+        self.cluster.advance(1)
+        self.assertEqual(self.stored(("leaf", "token")), before)
+
+
+class TokenTests(_WithService):
+    """The permissions of tokens."""
+
+    def assert_waits(self, seconds):
+        started = self.cluster.clock.now
+        self.assertTrue(self.sees_service())
+        self.assertApproximates(self.cluster.clock.now - started, seconds, 0.3)
+
+    def test_silentServers(self):
+        """The first request waits for two seconds, and those that follow do not wait."""
+        self.start()
+        self.reboot_alone(silent=True)
+        self.assert_waits(2)
+        for _ in range(8):
+            self.cluster.advance(1.5)
+            self.assert_waits(0)
+
+    def test_noLeader(self):
+        """Servers without a leader do not refuse a token. When they have one, a revocation applies."""
+        self.start(3)
+        self.reboot_alone()
+        self.server.start()
+        for _ in range(4):
+            self.assertTrue(self.sees_service())
+            self.cluster.advance(5)
+        for server in self.cluster.servers[1:]:
+            server.start()
+        self.cluster.until(lambda: self.cluster.leader() is not None)
+        self.server.ask("DELETE", f"/v1/acl/token/{self.accessor}", headers=ROOT)
+        self.cluster.advance(8)
+        self.assertFalse(self.sees_service())
+
+    def revoke(self):
+        self.server.ask("DELETE", f"/v1/acl/token/{self.accessor}", headers=ROOT)
+
+    def narrow(self):
+        self.server.ask("PUT", f"/v1/acl/token/{self.accessor}", {"Description": "none"}, ROOT)
+
+    def assert_not_undone(self, change, room=None):
+        """The power fails in the turn in which the change applies; the disk is slow."""
+        self.start()
+        self.disk.seconds = 0.15
+        if room is not None:
+            self.disk.files.room = room
+        change()
+        self.cluster.advance(6)
+        self.assertFalse(self.sees_service())
+        self.disk.seconds = 0.002
+        self.reboot_alone()
+        self.assertFalse(self.sees_service())
+
+    def test_revoked(self):
+        """A revocation is not undone by a power failure."""
+        self.assert_not_undone(self.revoke)
+
+    def test_narrowed(self):
+        """Neither are narrower permissions, even if the disk is full."""
+        self.assert_not_undone(self.narrow, room=0)
+
+    def test_hangingDisk(self):
+        """A change waits for a second."""
+        self.start()
+        self.disk.hangs = True
+        self.narrow()
+        self.cluster.advance(6)
+        started = self.cluster.clock.now
+        self.assertFalse(self.sees_service())
+        self.assertApproximates(self.cluster.clock.now - started, 1, 0.1)
+        self.disk.hangs = False
+
+    def test_ended(self):
+        """A stored token expires, also at the maximum age."""
+        self.start()
+        brief = {"X-Consul-Token": SECRET.replace("7", "8")}
+        self.make_token(brief["X-Consul-Token"], ExpirationTTL="1m")
+        self.leaf(headers=brief)
+        self.cluster.advance(1)
+        self.client.configuration["cache"] = {"persist_max_age": "80s"}
+        self.reboot_alone(45)
+        self.assertTrue(self.sees_service(brief))
+        self.cluster.advance(15)
+        self.assertEqual((self.sees_service(brief), self.sees_service()), (False, True))
+        self.cluster.advance(20)
+        self.assertFalse(self.sees_service())
+
+    def test_downPolicy(self):
+        """With a policy that does not extend the cache, the files are deleted."""
+        self.start(down_policy="async-cache")
+        self.reboot_alone()
+        self.assert_waits(2)
+        self.client.configuration["acl"]["down_policy"] = "deny"
+        self.reboot()
+        self.wait_for_ports()
+        self.assertFalse(self.sees_service())
+        self.assertEqual(self.stored("token"), [])
+
+    def test_replaced(self):
+        """A former token of the agent is deleted, and a service has only its last few."""
+        self.start(tokens={"default": "root"})
+        self.assertTrue(self.sees_service({}))
+        self.cluster.advance(1)
+        self.assertEqual(len(self.stored("token")), 2)
+        self.client.ask("PUT", "/v1/agent/token/default", {"Token": SECRET}, ROOT)
+        with (
+            patch("txconsul.agent.stored.owners.TOKENS_MAX", 1),
+            patch("txconsul.agent.requests.stored_tokens.TOKENS_MAX", 1),
+        ):
+            for digit in "1234":
+                self.make_token(secret := SECRET.replace("7", digit))
+                self.leaf(headers={"X-Consul-Token": secret})
+                self.cluster.advance(1)
+        self.assertLessEqual(len(self.stored("token")), 4)
+        self.reboot_alone()
+        self.assertEqual((self.sees_service(ROOT), self.sees_service({"X-Consul-Token": secret})), (False, True))

@@ -1,0 +1,117 @@
+"""The stored leaf certificates of the agent's services and gateways, with their keys. Each is for one token."""
+
+from __future__ import annotations
+
+import json
+
+import msgspec
+
+from txconsul.agent.mesh.leaf_requests import Subject
+from txconsul.agent.stored.items import StoredItem, StoredItems, secret_hash
+from txconsul.agent.stored.owners import ItemOwners
+from txconsul.agent.stored.unconfirmed import UnconfirmedItems
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import unpack_time
+from txconsul.records.mesh.certificate_requests import IssuedCert
+
+_KIND = "leaf"
+
+
+class _StoredLeaf(msgspec.Struct, frozen=True):
+    """@ivar signer: the ID of the key that has signed it."""
+
+    issued: IssuedCert
+    signer: str
+
+    def is_usable(self, signer: str, now: float) -> bool:
+        return signer in ("", self.signer) and now < unpack_time(self.issued.valid_before) / SECOND
+
+
+class StoredLeaves:
+    """The files of L{LeafCertificates<txconsul.agent.mesh.leaf_certificates.LeafCertificates>}."""
+
+    def __init__(self, stored: StoredItems, owners: ItemOwners, unconfirmed: UnconfirmedItems) -> None:
+        self.when_loaded = stored.when_loaded
+        self.listen = owners.listen
+        self._stored = stored
+        self._owners = owners
+        self._unconfirmed = unconfirmed
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no certificate is stored."""
+        return not self._stored.items(_KIND)
+
+    @property
+    def age(self) -> float | None:
+        """Seconds since the last contact with a server; None if there was one since the start."""
+        return None if self._stored.has_contact else self._stored.age()
+
+    @property
+    def is_too_old(self) -> bool:
+        """Whether the last contact with a server was longer ago than the maximum age."""
+        return self._stored.age() > self._stored.max_age
+
+    def use(self, subject: Subject, signer: str, now: float) -> IssuedCert | None:
+        """
+        Return a stored certificate, if it is valid, and report that the agent runs on it.
+
+        @param signer: the CA's active key; empty if it is not known.
+        @param now: seconds since 1970.
+        """
+        item = self._stored.get(_KIND, _key_of(subject))
+        if item is None or (leaf := self._decode(item)) is None or not leaf.is_usable(signer, now):
+            return None
+        self._unconfirmed.add(_KIND, item.key)
+        return leaf.issued
+
+    def save(self, subject: Subject, issued: IssuedCert, signer: str, *, is_new: bool) -> None:
+        """
+        Store a certificate with the permissions of its token, if a local service needs it.
+
+        @param is_new: a server has just signed it. Otherwise it may have got an owner.
+        """
+        owners = self._owners_of(subject)
+        if not owners and not is_new:
+            return
+        key = _key_of(subject)
+        if (item := self._stored.get(_KIND, key)) is not None:  # a gateway may not have connected since the restart
+            owners |= set(filter(self._owners.is_registered, item.owners))
+            if not is_new:
+                self._stored.set_owners(_KIND, key, owners)
+        if owners and (is_new or item is None):
+            data = msgspec.msgpack.encode(_StoredLeaf(issued, signer))
+            self._stored.put(_KIND, key, data, owners, from_server=is_new)
+        for id in owners:
+            self._owners.add_token(id, subject.token)
+
+    def delete(self, subject: Subject) -> None:
+        """Delete a certificate, if it is stored."""
+        self._stored.delete(_KIND, _key_of(subject))
+
+    def delete_unusable(self, signer: str, now: float) -> None:
+        """Delete the certificates that have expired, or that the CA's active key has not signed."""
+        for item in self._stored.items(_KIND):
+            if (leaf := self._decode(item)) is not None and not leaf.is_usable(signer, now):
+                self._stored.delete(_KIND, item.key)
+
+    def _decode(self, item: StoredItem) -> _StoredLeaf | None:
+        try:
+            return msgspec.msgpack.decode(item.data, type=_StoredLeaf)
+        except (msgspec.DecodeError, ValueError) as error:
+            self._stored.drop_damaged(_KIND, item.key, error)
+            return None
+
+    def _owners_of(self, subject: Subject) -> set[str]:
+        """A terminating gateway has the certificates of its linked services, so it is found by its token."""
+        owners = self._owners
+        if subject.is_mesh_gateway:
+            return owners.of_kind("mesh-gateway")
+        gateways = owners.of_kind("terminating-gateway")
+        if gateways and subject.token not in owners.agent_tokens:
+            gateways &= owners.of_token(subject.token)
+        return owners.of_name(subject.service) | gateways
+
+
+def _key_of(subject: Subject) -> str:
+    return json.dumps([subject.service, subject.is_mesh_gateway, subject.names, secret_hash(subject.token)])

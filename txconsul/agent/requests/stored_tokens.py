@@ -1,0 +1,147 @@
+"""
+The stored permissions of the tokens that the agent and its services use, by a hash of the secret.
+
+They continue the cache of L{RemoteTokenResolver<txconsul.agent.requests.remote_token_resolver.RemoteTokenResolver>}
+after a restart, so they exist only if C{acl.down_policy} extends that cache.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+
+from txconsul.agent.stored.items import StoredItem, StoredItems, secret_hash
+from txconsul.agent.stored.owners import TOKENS_MAX, ItemOwners
+from txconsul.agent.stored.unconfirmed import TRY_SECONDS, UnconfirmedItems
+
+_KIND = "token"
+
+
+class TokenPermissions(msgspec.Struct, frozen=True):
+    """
+    What an agent needs to know about a token.
+
+    @ivar policies: the names and rules of all policies that apply in this datacenter.
+    @ivar expires_at: in ns since 1970.
+    """
+
+    accessor: str
+    description: str
+    policies: tuple[tuple[str, str], ...]
+    expires_at: int | None
+
+
+class StoredTokens:
+    """
+    @ivar cached: returns the permissions of a token that the resolver has, unless they may just be changing.
+    """
+
+    def __init__(
+        self, stored: StoredItems, owners: ItemOwners, unconfirmed: UnconfirmedItems, clock: IReactorTime
+    ) -> None:
+        self.cached: Callable[[str], TokenPermissions | None] = lambda secret: None
+        self.clock = clock
+        self._stored = stored
+        self._owners = owners
+        self._unconfirmed = unconfirmed
+        self._agent_tokens: set[str] = set()
+        #: The keys of the items whose new content must not apply yet.
+        self._saving: set[str] = set()
+        owners.listen(self._store_cached)
+
+    @property
+    def seconds_to_try(self) -> float:
+        """For how much longer after the start no stored permissions are used, even if requests fail at once."""
+        return TRY_SECONDS - self._unconfirmed.uptime
+
+    def has(self, secret: str) -> bool:
+        """Whether a token is stored."""
+        return self._stored.get(_KIND, secret_hash(secret)) is not None
+
+    def use(self, secret: str) -> TokenPermissions | None:
+        """Return the stored permissions of a token, and report that the agent runs on them."""
+        key = secret_hash(secret)
+        item = self._stored.get(_KIND, key)
+        if item is None or key in self._saving:
+            return None
+        try:
+            permissions = msgspec.msgpack.decode(item.data, type=TokenPermissions)
+        except (msgspec.DecodeError, ValueError) as error:
+            self._stored.drop_damaged(_KIND, key, error)
+            return None
+        self._stored.set_in_use(_KIND, key, True)
+        return permissions
+
+    async def save(self, secret: str, permissions: TokenPermissions) -> None:
+        """Store what a server has sent, if the token is one to store. Apply it only afterwards."""
+        self._delete_replaced()
+        self._saving.add(key := secret_hash(secret))
+        try:
+            await self._put(secret, permissions, from_server=True)
+        finally:
+            self._saving.discard(key)
+
+    def delete(self, secret: str) -> Deferred[None]:
+        """Delete a token that a server has refused. Apply that only after the Deferred has fired."""
+        return self._stored.delete(_KIND, secret_hash(secret))
+
+    def _put(self, secret: str, permissions: TokenPermissions, *, from_server: bool) -> Deferred[None]:
+        key = secret_hash(secret)
+        owners = self._owners_of(secret, self._stored.get(_KIND, key))
+        if owners is None:
+            return self._stored.delete(_KIND, key)
+        try:
+            data = msgspec.msgpack.encode(permissions)
+        except UnicodeError:  # servers accept any bytes
+            return self._stored.delete(_KIND, key)
+        return self._stored.put(_KIND, key, data, owners, from_server=from_server)
+
+    def _owners_of(self, secret: str, item: StoredItem | None) -> set[str] | None:
+        """
+        The services that need a token: empty for the agent, None if it is not to be stored. Those of its item still
+        count, since their proxies may not have connected since the restart.
+        """
+        if secret in self._owners.agent_tokens:
+            return set()
+        earlier = set() if item is None else set(item.owners)
+        return self._owners.of_token(secret) | set(filter(self._owners.is_registered, earlier)) or earlier or None
+
+    def _store_cached(self) -> None:
+        """Store the tokens that have got an owner after they were resolved, as that of a registration has."""
+        for secret in {*self._owners.agent_tokens, *self._owners.service_tokens()}:
+            item = self._stored.get(_KIND, secret_hash(secret))
+            if item is not None:
+                if (owners := self._owners_of(secret, item)) is not None:
+                    self._stored.set_owners(_KIND, item.key, owners)
+            elif (permissions := self.cached(secret)) is not None:
+                self._put(secret, permissions, from_server=False)
+        self._limit_per_service()
+
+    def _limit_per_service(self) -> None:
+        """Delete the oldest tokens of a service that gets a new one again and again."""
+        counts: dict[str, int] = {}
+        in_use = {secret_hash(secret) for secret in self._owners.service_tokens()}
+        for item in sorted(self._stored.items(_KIND), key=lambda item: -item.put_at):
+            if item.owners and item.key not in in_use:
+                counts.update({id: counts.get(id, 0) + 1 for id in item.owners})
+                if all(counts[id] > TOKENS_MAX for id in item.owners):
+                    self._stored.delete(_KIND, item.key)
+
+    def _delete_replaced(self) -> None:
+        """Delete former tokens of the agent. This waits for a server, since the API may set them again until then."""
+        tokens = self._owners.agent_tokens
+        if tokens != self._agent_tokens:
+            self._agent_tokens = tokens
+            needed = {secret_hash(secret) for secret in (*tokens, *self._owners.service_tokens())}
+            for item in self._stored.items(_KIND):
+                if not item.owners and item.key not in needed:
+                    self._stored.delete(_KIND, item.key)
+
+
+def delete_stored_tokens(stored: StoredItems) -> None:
+    """Delete the permissions of all tokens. An agent that does not store them would miss their revocations."""
+    for item in stored.items(_KIND):
+        stored.delete(_KIND, item.key)
