@@ -172,6 +172,12 @@ class NoKnownServers(Unavailable):
     text = "No known Consul servers"
 
 
+class StoredDataDropped(Unavailable):
+    """No server responds, and what the agent had stored must not be used any more."""
+
+    text = "no server responds, and the stored response is too old or of another cluster"
+
+
 class LeadershipLost(Unavailable):
     """
     The leader lost its leadership after it had proposed the write. It is not known whether the write will be committed.

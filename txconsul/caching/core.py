@@ -145,7 +145,10 @@ class Cache:
         else:
             self._mark_used(entry, now)
         entry.is_for_proxy |= is_for_proxy
-        if entry.satisfies(options, now):
+        is_held = not (options.waits_for_rate or entry.fetch) and entry.index and entry.ready_at(self.limits, now) > now
+        if (is_satisfied := entry.satisfies(options, now)) or is_held:
+            if not is_satisfied:
+                self._schedule_fetch(entry, now, now)
             self.counts["hit", kind.name] += 1
             self._entries.hits += 1
             return entry.response(True, now)
@@ -158,6 +161,15 @@ class Cache:
             self._entries.put(key, entry, size)
         self._schedule_fetch(entry, now, now)
         return waiter
+
+    def entry(self, key: Hashable) -> CacheEntry | None:
+        """The entry with a key, if there is one."""
+        return self._entries.get(key)
+
+    def remove(self, entry: CacheEntry, error: Exception) -> None:
+        """Remove an entry whose value must not be used any more, and fail its requests."""
+        if self._entries.get(entry.key) is entry:
+            self._remove_entry(entry, error)
 
     def on_timeout(self, waiter: WaitingRequest, now: float) -> CachedResponse | None:
         """A waiting request timed out: return the present response, if there is one."""
@@ -228,7 +240,7 @@ class Cache:
         before, entry.index = entry.index, index or 1
         is_amended = is_changed and entry.index == before
         waited = entry.index != before or is_amended or not entry.is_current or now - entry.started_at >= QUICK_SECONDS
-        entry.is_current = True
+        entry.is_current, entry.awaits_stored, entry.is_stored = True, False, False
         entry.failures = 0 if index and waited else entry.failures + 1
         entry.value = value
         entry.fetched_at = now
@@ -243,6 +255,30 @@ class Cache:
         self._set_size(entry, size)
         if self._keeps(entry) and (kind.refreshes or entry.waiters):
             self._schedule_fetch(entry, now + min(backoff(entry.failures, self._rng), kind.pause_seconds_max), now)
+
+    def on_stored(self, entry: CacheEntry, stored: CachedResponse | None, size: int, now: float) -> None:
+        """
+        The source has not responded in time: use a stored response until it does.
+
+        @param stored: None if there is none after all.
+        """
+        if not entry.awaits_stored:
+            return
+        entry.awaits_stored = False
+        if stored is not None:
+            entry.index, entry.value = stored.index or 1, stored.value
+            entry.is_stored, entry.is_current = True, False
+            entry.fetched_at = entry.lost_at = now - stored.age
+            served = [
+                waiter
+                for waiter in entry.waiters
+                if entry.satisfies(waiter.options, now)
+                or (not entry.kind.refreshes and waiter.options.stale_if_error > stored.age)
+            ]
+            self._deliver(entry, served, now)
+            self._set_size(entry, size)
+        if self._keeps(entry) and entry.waiters:
+            self._schedule_fetch(entry, now, now)
 
     def on_growth(self, entry: CacheEntry, value: object, size: int) -> None:
         """Add to the size of an entry, because an encoded form of its value was cached with it."""
@@ -272,7 +308,8 @@ class Cache:
             age = entry.age(now)
             accept_stale = [waiter for waiter in entry.waiters if entry.index and waiter.options.stale_if_error > age]
             self._deliver(entry, accept_stale, now, hit=True)
-        self._deliver_error(entry, error)
+        if not entry.awaits_stored:
+            self._deliver_error(entry, error)
         if self._keeps(entry) and kind.refreshes:
             self._schedule_fetch(entry, now + min(backoff(entry.failures, self._rng), kind.pause_seconds_max), now)
 
@@ -345,6 +382,7 @@ class Cache:
     def _remove_entry(self, entry: CacheEntry, error: Exception | None) -> None:
         self._entries.pop(entry.key)
         del self._by_retention[entry.kind.retention_seconds][entry]
+        entry.awaits_stored = False
         entry.value = None  # a timer or a cancelled fetch may still refer to the entry
         self._cancel_fetch(entry)
         entry.fetch_at = None

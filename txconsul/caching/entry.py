@@ -53,12 +53,14 @@ class CacheOptions(Struct, frozen=True):
     @ivar max_age: the maximum age in seconds; None for any.
     @ivar revalidate: whether it must be fetched now.
     @ivar stale_if_error: the accepted age in seconds if the fetch fails; 0 for none.
+    @ivar waits_for_rate: otherwise any cached response will do while the rate limit holds back the fetch.
     """
 
     min_index: int = 0
     max_age: float | None = None
     revalidate: bool = False
     stale_if_error: float = 0.0
+    waits_for_rate: bool = True
 
 
 class CachedResponse(Struct, frozen=True):
@@ -104,6 +106,8 @@ class CacheEntry:
     @ivar is_current: False if the response may have changed without a new index, so the next fetch must not wait.
     @ivar size: the approximate size of the value in bytes.
     @ivar is_for_proxy: whether a proxy has requested it.
+    @ivar awaits_stored: it has no value yet, but may get a stored one. So a failed fetch fails no request.
+    @ivar is_stored: the value is from the disk, and no server has confirmed it.
     @ivar fetch: the number of the running fetch, or 0.
     @ivar fetch_at: when the next fetch is due; None if there is none, or one is running.
     @ivar started_at: when the last fetch started.
@@ -117,6 +121,7 @@ class CacheEntry:
         "__weakref__",
         "_tokens",
         "_tokens_at",
+        "awaits_stored",
         "failures",
         "fetch",
         "fetch_at",
@@ -124,6 +129,7 @@ class CacheEntry:
         "index",
         "is_current",
         "is_for_proxy",
+        "is_stored",
         "key",
         "kind",
         "lost_at",
@@ -146,6 +152,8 @@ class CacheEntry:
         self.value: object = None
         self.size = 0
         self.is_for_proxy = False
+        self.awaits_stored = False
+        self.is_stored = False
         self.fetch = 0
         self.fetch_at: float | None = None
         self.fetched_at = now
@@ -179,7 +187,7 @@ class CacheEntry:
 
     def response(self, hit: bool, now: float) -> CachedResponse:
         """The cached value with its index and age."""
-        return CachedResponse(self.index, self.value, hit, self.age(now))
+        return CachedResponse(self.index, self.value, hit or self.is_stored, self.age(now))
 
     def ready_at(self, limits: FetchLimits, now: float) -> float:
         """When the rate limit allows a fetch."""

@@ -50,6 +50,8 @@ STALE_SECONDS = 5.0
 
 #: Seconds for which a method is not called after a server did not have it. Consul logs an error for each such call.
 MISSING_METHOD_SECONDS = 300.0
+#: The source in the context of reads for DNS.
+DNS_SOURCE = "dns"
 
 
 class IDoor(Protocol):
@@ -104,7 +106,7 @@ class DNSReader:
         self.door = door
         self.settings = settings
         self.options = _read_options(settings)
-        self.context = Context(source="dns")
+        self.context = Context(source=DNS_SOURCE)
         self.missing = MissingMethods(seconds)
         self._stale_reads = stale_reads
 

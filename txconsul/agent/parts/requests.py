@@ -22,6 +22,7 @@ from txconsul.agent.requests.remote_token_resolver import EXTENDING
 from txconsul.agent.requests.stored_tokens import StoredTokens, delete_stored_tokens
 from txconsul.agent.server.last_seen import LastSeen, last_seen_file
 from txconsul.agent.stored.cluster_check import ClusterCheck
+from txconsul.agent.stored.responses import StoredResponses
 from txconsul.agent.streaming.health_streams import HealthStreams
 
 if TYPE_CHECKING:
@@ -57,7 +58,9 @@ class RequestParts:
         if (path := last_seen_file(configuration)) is not None:
             LastSeen(path, environment.now_utc, clock, basic.stores.worker).setServiceParent(basic.parent)
 
+        stored = None
         if basic.stored.is_enabled:
+            stored = StoredResponses(basic.stored, local, configuration.datacenter, clock, configuration.dns.use_cache)
             check = ClusterCheck(
                 basic.stored,
                 self.delegate.door.call,
@@ -68,7 +71,7 @@ class RequestParts:
             check.setServiceParent(basic.parent)
             cluster.pools.listen(check.on_event)
 
-        self.cache = agent_cache(configuration, self.door, clock, basic.rng, budget, self.proxy_tokens.has)
+        self.cache = agent_cache(configuration, self.door, clock, basic.rng, budget, self.proxy_tokens.has, stored)
         measure(self.cache, basic.metrics)
         self.signing = SigningContext(
             basic.stores.signing,

@@ -16,7 +16,7 @@ from typing import Any
 from weakref import ref
 
 import msgspec
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -24,20 +24,32 @@ from zope.interface import implementer
 
 from txconsul.agent.requests.default_token import WatchableCaller
 from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
+from txconsul.agent.stored.response_owners import ResponseKey
+from txconsul.agent.stored.responses import StoredResponses
 from txconsul.agent.timers import cancel
 from txconsul.caching.core import Cache, CancelFetch, Changed, Deliver, DeliverError, Fetch
 from txconsul.caching.entry import CachedResponse, CachedType, CacheEntry, CacheOptions, FetchLimits, WaitingRequest
 from txconsul.codec.gomsgpack import encode
+from txconsul.dns.catalog_lookups import DNS_SOURCE
 from txconsul.door.blocking_query import bounded_seconds
 from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.door.read_responses import CacheStatus, ReadResponse, View
+from txconsul.door.token_resolver import ACLNotFound
 from txconsul.driver import Driver
-from txconsul.endpoints.mesh import ca
-from txconsul.errors import RequestRefused, TooManyRequests, TxconsulError, Unavailable
+from txconsul.endpoints.mesh import ca, intentions
+from txconsul.errors import (
+    InvalidRequest,
+    RequestRefused,
+    StoredDataDropped,
+    TooManyRequests,
+    TxconsulError,
+    Unavailable,
+)
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.records.memory_size import memory_size
 from txconsul.records.query import Context, QueryOptions, ReadRequest
+from txconsul.rpc_api.remote_errors import HOP
 from txconsul.sized_cache import Budget
 
 #: Seconds that a background fetch waits for a change before it is repeated.
@@ -76,12 +88,14 @@ class AgentCache:
         max_query_time: float,
         budget: Budget | None = None,
         is_proxy_token: Callable[[str], bool] = lambda token: False,
+        stored: StoredResponses | None = None,
     ) -> None:
         """
         @param kinds: how responses are cached, by method.
         @param default_query_time: seconds that a blocking query waits by default.
         @param max_query_time: seconds that it waits at most.
         @param is_proxy_token: whether a registered proxy uses a token. What it has read is never evicted.
+        @param stored: the responses that outlast a restart; None if the agent stores none.
         """
         self._door = door
         self._kinds = kinds
@@ -93,6 +107,10 @@ class AgentCache:
         self._numbers = count()
         self._core = Cache(limits, rng, self._budget, self._is_pinned, lambda: self._driver.schedule_drain())
         self._fetches: dict[int, Deferred[object]] = {}
+        self._stored = stored
+        self._loading: dict[CacheEntry, Deferred[None]] = {}
+        if stored is not None:
+            stored.on_dropped = self._on_stored_dropped
         self._closed = False
         self._driver = Driver(
             self._core,
@@ -134,27 +152,40 @@ class AgentCache:
             return self._door.call(method, request, context)
         options = request.options
         key: tuple[str, bytes, str] | tuple[str, bytes, str, int] = self._key(method, request, context.token)
-        is_for_proxy = context.source == PROXY_SOURCE
+        is_for_proxy, is_for_dns = context.source == PROXY_SOURCE, context.source == DNS_SOURCE
         if not (self._budget.bytes_max or is_for_proxy or self._is_roots(method, request)):
             key = (*key[:3], next(self._numbers))  # caches are off, so no other request shares the entry
+        elif (is_for_dns or method == intentions.match.name) and self._stored is not None:
+            is_needed = self._stored.add_request(key[:3], request, is_for_dns)
+            if is_needed:
+                self._store_present(key)
         cached = self._core.ask(
             key,
             kind,
             (method, request, Context(token=context.token, source=CACHE_SOURCE)),
-            _cache_options(kind, options),
+            _cache_options(kind, options, waits_for_rate=not is_for_dns),
             self._clock.seconds(),
             ENTRY_BYTES + 4 * (len(key[1]) + len(context.token)),
             is_for_proxy,
         )
         if type(cached) is CachedResponse:
+            if not kind.refreshes:  # it may have scheduled a fetch
+                self._driver.schedule_drain()
             return _cached_response(cached)
         assert isinstance(cached, WaitingRequest)
         entry = cached.entry
-        if kind.by_token and entry.on_removed is None:
-            entry.on_removed = self._door.watch_token(context.token, partial(self._refetch, entry))
+        if entry.on_removed is None:
+            self._on_new_entry(entry)
         waiting = self._wait(cached, options)
         self._driver.drain()
         return waiting
+
+    def keep_for(self, service_id: str, token: str, method: str, request: ReadRequest) -> None:
+        """Store the responses to a read in the data directory, for as long as a service is registered."""
+        if self._stored is not None and method in self._kinds:
+            key = self._key(method, request, token)
+            if self._stored.add_owner(service_id, key):
+                self._store_present(key)
 
     def watch(
         self, calls: Iterable[tuple[str, Any]], callback: Callable[[], object], token: str = ""
@@ -220,6 +251,80 @@ class AgentCache:
             return False
         return self._key(method, request, "") == self._key(method, type(request)(datacenter=request.datacenter), "")
 
+    def _on_new_entry(self, entry: CacheEntry) -> None:
+        _, request, context = entry.request
+        unwatch = self._door.watch_token(context.token, partial(self._refetch, entry)) if entry.kind.by_token else None
+        entry.on_removed = partial(self._on_removed, entry, unwatch)
+        if (key := self._stored_key(entry)) and self._stored is not None and self._stored.has(key):
+            entry.awaits_stored = True
+            loading = self._loading[entry] = Deferred.fromCoroutine(self._stored.load(key, request))  # type: ignore[arg-type]
+            loading.addErrback(self._on_load_failed).addCallback(self._on_loaded, entry)
+
+    def _on_removed(self, entry: CacheEntry, unwatch: Callable[[], None] | None) -> None:
+        if unwatch is not None:
+            unwatch()
+        cancel(self._loading.get(entry))
+        if (key := self._stored_key(entry)) and self._stored is not None and not self._closed:
+            self._stored.on_removed(key)
+
+    # ---- stored responses ----
+
+    def _stored_key(self, entry: CacheEntry) -> ResponseKey | None:
+        """None if the entry cannot be stored."""
+        key: Any = entry.key
+        return key if self._stored is not None and len(key) == 3 else None
+
+    def _store_present(self, key: Hashable) -> None:
+        """Store a response that was fetched before it was known to be needed."""
+        entry = self._core.entry(key)
+        if entry is not None and isinstance(entry.value, ReadResponse) and not entry.is_stored:
+            self._refetch(entry)
+
+    def _on_load_failed(self, failure: Failure) -> None:
+        if not failure.check(CancelledError):
+            self._log.failure("a stored response cannot be used", failure)
+
+    def _on_loaded(self, loaded: tuple[ReadResponse[object], float] | None, entry: CacheEntry) -> None:
+        del self._loading[entry]
+        if loaded is None:
+            self._core.on_stored(entry, None, 0, self._clock.seconds())
+        else:
+            response, size = self._with_view(entry, loaded[0])
+            self._core.on_stored(
+                entry, CachedResponse(response.index, response, True, loaded[1]), size, self._clock.seconds()
+            )
+        self._driver.drain()
+
+    def _on_stored_dropped(self, key: ResponseKey) -> None:
+        entry = self._core.entry(key)
+        if entry is not None and entry.is_stored:
+            self._core.remove(entry, StoredDataDropped())
+            self._driver.drain()
+
+    async def _store(self, result: object, entry: CacheEntry, key: ResponseKey) -> ReadResponse[object]:
+        """Return the response that may be applied, when the disk has no older one any more."""
+        assert self._stored is not None
+        method, request, context = entry.request
+        response = _as_response(result)
+        if self._stored.is_behind(key, response.index):
+            at_leader = msgspec.structs.replace(request, options=QueryOptions(filter=request.options.filter))
+            response = _as_response(await maybeDeferred(self._door.call, method, at_leader, context))
+        cancel(self._loading.get(entry))
+        before = None if entry.is_stored else entry.value
+        if written := self._stored.store(key, request, response, before, self._is_roots(method, request)):
+            await written
+        return response
+
+    def _on_store_failed(self, failure: Failure, entry: CacheEntry, key: ResponseKey) -> Failure | Deferred[Failure]:
+        """Pass on the error of a fetch. A refusal first deletes the stored response."""
+        assert self._stored is not None
+        error = failure.value
+        if _is_refusal(error, entry):
+            return self._stored.delete(key, is_token_gone=ACLNotFound.text in str(error)).addCallback(lambda _: failure)
+        if isinstance(error, TxconsulError) and self._stored.on_failure(key):
+            return Failure(StoredDataDropped())
+        return failure
+
     # ---- waiting requests ----
 
     def _key(self, method: str, request: ReadRequest, token: str) -> tuple[str, bytes, str]:
@@ -270,11 +375,17 @@ class AgentCache:
             max_query_time=FETCH_SECONDS * SECOND if fetch.min_index else 0,
             filter=request.options.filter,
         )
-        try:
-            response = self._door.call(method, msgspec.structs.replace(request, options=options), context)
-        except TxconsulError as error:
-            self._on_fetch_failed(Failure(error), fetch)
-            return
+        request = msgspec.structs.replace(request, options=options)
+        if key := self._stored_key(fetch.entry):
+            response = maybeDeferred(self._door.call, method, request, context)
+            response.addCallback(lambda result: Deferred.fromCoroutine(self._store(result, fetch.entry, key)))
+            response.addErrback(self._on_store_failed, fetch.entry, key)
+        else:
+            try:
+                response = self._door.call(method, request, context)
+            except TxconsulError as error:
+                self._on_fetch_failed(Failure(error), fetch)
+                return
         if type(response) is not Deferred:
             self._on_fetched(response, fetch)
             return
@@ -286,13 +397,16 @@ class AgentCache:
         self._fetches.pop(fetch.number, None)
         return result
 
-    def _on_fetched(self, result: object, fetch: Fetch) -> None:
-        response: ReadResponse[object] = result if type(result) is ReadResponse else ReadResponse(1, result)
+    def _with_view(self, entry: CacheEntry, response: ReadResponse[object]) -> tuple[ReadResponse[object], int]:
+        """Return a response as it is cached, and its size."""
         view, size = None, _value_size(response)
         if isinstance(response.value, Sized):
             # Its renderings are shared, and dropped with it.
-            view = View(response.value, partial(self._on_growth, ref(fetch.entry)), self._budget)
-        response = msgspec.structs.replace(response, view=view)
+            view = View(response.value, partial(self._on_growth, ref(entry)), self._budget)
+        return msgspec.structs.replace(response, view=view), size
+
+    def _on_fetched(self, result: object, fetch: Fetch) -> None:
+        response, size = self._with_view(fetch.entry, _as_response(result))
         entry, now = fetch.entry, self._clock.seconds()
         # Changed permissions and a restore may leave the index as it is.
         before = entry.value
@@ -313,11 +427,12 @@ class AgentCache:
         if not isinstance(error, TxconsulError):
             self._log.failure("a fetch failed: {method}", failure, method=fetch.entry.request[0])
             error = TxconsulError()
-        refused = isinstance(error, RequestRefused) and not isinstance(error, TooManyRequests)
         last = fetch.entry.value
         if isinstance(last, ReadResponse) and last.streamed and not fetch.entry.failures:  # its subscription has ended
             self._core.on_growth(fetch.entry, last, memory_size(last.value))
-        self._core.on_fetch_failed(fetch.entry, fetch.number, error, refused, self._clock.seconds())
+        self._core.on_fetch_failed(
+            fetch.entry, fetch.number, error, _is_refusal(error, fetch.entry), self._clock.seconds()
+        )
         self._driver.drain()
 
     def _cancel_fetch(self, output: CancelFetch) -> None:
@@ -367,6 +482,20 @@ class _Watcher:
             self.stop_uncached()
 
 
+def _as_response(result: object) -> ReadResponse[object]:
+    return result if type(result) is ReadResponse else ReadResponse(1, result)
+
+
+def _is_refusal(error: BaseException | None, entry: CacheEntry) -> bool:
+    """
+    Whether the source has refused a request. A server's error with an unknown text counts as an invalid request. If
+    the request was valid before, it is rather a failure, such as a leader that this server cannot reach.
+    """
+    if type(error) is InvalidRequest and str(error).startswith(HOP) and (entry.index or entry.awaits_stored):
+        return False
+    return isinstance(error, RequestRefused) and not isinstance(error, TooManyRequests)
+
+
 def _value_size(response: ReadResponse[object]) -> int:
     """The bytes of a response. Streamed instances count for their subscription, which lasts as long as the entry."""
     if response.streamed:
@@ -378,14 +507,15 @@ def _has_default_age(kind: CachedType, options: QueryOptions) -> bool:
     return not (kind.refreshes or options.max_age > 0 or options.must_revalidate)
 
 
-def _cache_options(kind: CachedType, options: QueryOptions) -> CacheOptions:
+def _cache_options(kind: CachedType, options: QueryOptions, waits_for_rate: bool) -> CacheOptions:
     if _has_default_age(kind, options):
-        return CacheOptions(options.min_query_index, DEFAULT_MAX_AGE_SECONDS, stale_if_error=inf)
+        return CacheOptions(options.min_query_index, DEFAULT_MAX_AGE_SECONDS, False, inf, waits_for_rate)
     return CacheOptions(
         options.min_query_index,
         options.max_age / SECOND if options.max_age > 0 else None,
         options.must_revalidate,
         options.stale_if_error / SECOND,
+        waits_for_rate,
     )
 
 

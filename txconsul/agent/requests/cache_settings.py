@@ -16,6 +16,7 @@ from twisted.internet.interfaces import IReactorTime
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.requests.agent_cache import AgentCache
 from txconsul.agent.requests.default_token import WatchableCaller
+from txconsul.agent.stored.responses import StoredResponses
 from txconsul.caching.entry import FetchLimits
 from txconsul.driver import Alarm
 from txconsul.endpoints.methods import METHODS
@@ -41,6 +42,7 @@ def agent_cache(
     rng: Random,
     budget: Budget,
     is_proxy_token: Callable[[str], bool],
+    stored: StoredResponses | None = None,
 ) -> AgentCache:
     """Create the cache of an agent from its configuration."""
     return AgentCache(
@@ -53,6 +55,7 @@ def agent_cache(
         configuration.max_query_time,
         budget,
         is_proxy_token,
+        stored,
     )
 
 

@@ -28,6 +28,8 @@ from txconsul.steps import Steps, finish
 
 #: Seconds for which the changes of L{StoredItems.put_later} are collected.
 LAZY_SECONDS = 5.0
+#: After a large write they are collected longer: to stay below so many bytes per second, but for a minute at most.
+LAZY_BYTES_PER_SECOND, LAZY_SECONDS_MAX = 100_000, 60.0
 #: Seconds between two notes of the contact with a server.
 CONTACT_SECONDS = 3600.0
 #: Seconds that the clock may be before the last contact. Beyond that, the age of the items is unknown.
@@ -95,7 +97,9 @@ class StoredItems(Service):
 
     @ivar is_enabled: otherwise nothing is stored, and existing files are deleted at the start.
     @ivar loaded: whether the files have been read.
+    @ivar started_at: by the reactor's clock.
     @ivar has_contact: whether a server has responded since the start.
+    @ivar on_services_removed: called after the items of deregistered services were deleted.
     @ivar on_first_item: called when there is an item after there was none.
     """
 
@@ -117,7 +121,9 @@ class StoredItems(Service):
         self.is_enabled = is_enabled and directory is not None
         self.loaded = not self.is_enabled
         self.max_age = max_age
+        self.started_at = clock.seconds()
         self.has_contact = False
+        self.on_services_removed: list[Callable[[], object]] = []
         self.on_first_item: Callable[[], object] = lambda: None
         self._directory = directory
         self._clock = clock
@@ -133,6 +139,7 @@ class StoredItems(Service):
         self._waiting_for_load: list[Deferred[None]] = []
         self._changed_before_load: set[str] = set()
         self._lazy: dict[str, tuple[StoredItem, Callable[[], Steps[bytes]]]] = {}
+        self._lazy_at = -inf
         self._encoding: Deferred[None] | None = None
         self._is_registered: Callable[[str], bool] | None = None
         self._cluster: ClusterMarks | None = None
@@ -230,7 +237,7 @@ class StoredItems(Service):
         Store what a server has just sent, before it is applied.
 
         @param from_server: False if it came earlier, so that this is no contact.
-        @return: a Deferred that fires when the item is durable, or its old file is deleted, or after a second.
+        @return: a Deferred that fires when a restart cannot find an older version any more, or after a second.
         """
         if not self.is_enabled:
             return succeed(None)
@@ -239,7 +246,12 @@ class StoredItems(Service):
         if from_server:
             self.note_contact()
             self._set_in_use(name, False)
+        assert self._queue is not None
+        has_file = name in self._items or self._queue.is_pending(name) or not self.loaded
         is_changed = self._set(name, StoredItem(kind, key, data, frozenset(owners), self._clock.seconds()))
+        if not has_file:
+            self._queue.write(name)
+            return succeed(None)
         return self._write_now(name, is_changed)
 
     def put_later(self, kind: str, key: str, encode: Callable[[], Steps[bytes]], owners: Iterable[str] = ()) -> None:
@@ -248,11 +260,25 @@ class StoredItems(Service):
             name = file_name(kind, key)
             self.note_contact()
             self._set_in_use(name, False)
-            if not self._lazy and self._encoding is None:
-                self._lazy_alarm.start(LAZY_SECONDS if name in self._items else 0.0)
-            elif name not in self._items and name not in self._lazy:
-                self._lazy_alarm.start(0.0)
-            self._lazy[name] = StoredItem(kind, key, b"", frozenset(owners), self._clock.seconds()), encode
+            now = self._clock.seconds()
+            if not self._lazy:
+                self._lazy_at = max(self._lazy_at, now + LAZY_SECONDS)
+            if not self._lazy or name not in self._items:  # the first version does not wait
+                self._lazy_alarm.set(self._lazy_at if name in self._items else now)
+            self._lazy[name] = StoredItem(kind, key, b"", frozenset(owners), now), encode
+
+    def confirm(self, kind: str, key: str) -> bool:
+        """A server has sent again what was stored last. Return whether the item exists."""
+        name = file_name(kind, key)
+        self._set_in_use(name, False)
+        for item in self._versions(name):
+            item.put_at, item.outdated_since = self._clock.seconds(), None
+        return name in self._items or name in self._lazy
+
+    def _versions(self, name: str) -> list[StoredItem]:
+        """An item, and the one that waits to replace it."""
+        versions = [self._items[name]] if name in self._items else []
+        return [*versions, self._lazy[name][0]] if name in self._lazy else versions
 
     def delete(self, kind: str, key: str) -> Deferred[None]:
         """
@@ -281,12 +307,11 @@ class StoredItems(Service):
             item.owners = owners
             self._queue.write(name)
 
-    def set_outdated(self, kind: str, key: str, is_outdated: bool = True) -> None:
-        """Note whether the agent has stopped following an item's changes. If so, it ages in spite of other contacts."""
-        name = file_name(kind, key)
-        for item in (self._items.get(name), self._lazy[name][0] if name in self._lazy else None):
-            if item is not None and is_outdated != (item.outdated_since is not None):
-                item.outdated_since = self._contact_utc if is_outdated else None
+    def set_outdated(self, kind: str, key: str) -> None:
+        """Note that the agent does not follow an item's changes now. It ages in spite of other contacts."""
+        for item in self._versions(file_name(kind, key)):
+            if item.outdated_since is None:
+                item.outdated_since = self._contact_utc
 
     def _write_now(self, name: str, is_changed: bool) -> Deferred[None]:
         if not self.loaded:
@@ -330,11 +355,13 @@ class StoredItems(Service):
 
     def _start_encoding(self) -> None:
         if self._encoding is None:
-            self._encoding = self._slices.queue(self._encode_lazy())
+            self._encoding = self._slices.queue(self._encode_lazy(self._clock.seconds() >= self._lazy_at))
             self._encoding.addErrback(self._on_encoding_failed).addCallback(self._on_encoded)
 
-    def _encode_lazy(self) -> Steps[None]:
-        for name in [*self._lazy]:
+    def _encode_lazy(self, is_due: bool) -> Steps[None]:
+        """@param is_due: otherwise only new items are written."""
+        size = 0
+        for name in [name for name in self._lazy if is_due or name not in self._items]:
             if (lazy := self._lazy.get(name)) is None:
                 continue
             item, encode = lazy
@@ -344,7 +371,11 @@ class StoredItems(Service):
                 del self._lazy[name]
             if latest is not None and self._set(name, item) and self._queue is not None:
                 self._queue.write(name)
+                size += len(item.data)
             yield
+        if is_due:
+            pause = min(max(LAZY_SECONDS, size / LAZY_BYTES_PER_SECOND), LAZY_SECONDS_MAX)
+            self._lazy_at = self._clock.seconds() + pause
 
     def _on_encoding_failed(self, failure: Failure) -> None:
         if self.running:
@@ -354,7 +385,7 @@ class StoredItems(Service):
     def _on_encoded(self, _: None) -> None:
         self._encoding = None
         if self._lazy and self.running:
-            self._lazy_alarm.start(LAZY_SECONDS)
+            self._lazy_alarm.set(self._lazy_at if self._lazy.keys() <= self._items.keys() else self._clock.seconds())
 
     # ---- the limits of their use ----
 
@@ -397,7 +428,7 @@ class StoredItems(Service):
 
     def on_service_removed(self) -> None:
         """Delete the items of a deregistered service, after this turn: it may only be replaced."""
-        if self.running and (self._items or self._lazy):
+        if self.running and self.is_enabled:
             self._owner_alarm.start(0.0)
 
     def _delete_ownerless(self) -> None:
@@ -405,6 +436,8 @@ class StoredItems(Service):
             for item in [*self._items.values(), *[item for item, _ in self._lazy.values()]]:
                 if item.owners and not any(map(is_registered, item.owners)):
                     self.delete(item.kind, item.key)
+            for callback in self.on_services_removed:
+                callback()
 
     def _write_contact(self) -> None:
         if self._cluster is not None and self._queue is not None:
@@ -428,6 +461,7 @@ class StoredItems(Service):
     def startService(self) -> None:
         """Read the files in the background."""
         super().startService()
+        self.started_at = self._clock.seconds()
         if self._directory is not None:
             if not self.loaded:
                 self._load_alarm.start(LOAD_SECONDS)
@@ -506,7 +540,7 @@ class StoredItems(Service):
         super().stopService()
         if self._encoding is not None:
             self._encoding.cancel()
-        finish(self._encode_lazy())
+        finish(self._encode_lazy(is_due=True))
         if self._items:
             self._write_contact()
         self.is_enabled = False

@@ -1,0 +1,231 @@
+"""The responses of the agent cache outlast a restart."""
+
+from __future__ import annotations
+
+from tests.agent.cluster.secured import ROOT, ask
+from tests.agent.stored.restarting import WEB, RestartingTestCase
+from txconsul.agent.stored import responses
+
+
+class UseTests(RestartingTestCase):
+    def test_afterTwoSeconds(self):
+        """The servers are tried once, for two seconds. Responses have their age, and other reads fail."""
+        self.begin()
+        self.intend("allow")
+        roots = ask(self.client, "GET", "agent/connect/ca/roots").json()
+        self.assertEqual((self.action(), self.resolve("db.service")), ("allow", ["10.9.0.1"]))
+        self.cluster.advance(1)
+        self.stop_servers()
+        self.cluster.advance(100)
+        self.reboot()
+        started = self.cluster.clock.now
+        response = self.match()
+        self.assertApproximates(self.cluster.clock.now - started, 1.9, 0.1)
+        self.assertEqual(response.json()["web"][0]["Action"], "allow")
+        self.assertIn(int(response.headers["age"]), range(102, 106))
+        self.assertEqual(self.resolve("db.service", 0.1), ["10.9.0.1"])
+        self.assertEqual(ask(self.client, "GET", "agent/connect/ca/roots").json(), roots)
+        for query in ("", "?consistent", "?stale"):
+            self.assertEqual(ask(self.client, "GET", f"health/service/db{query}").status, 500)
+        self.assertEqual(len(self.lines("Running on stored data")), 1)
+        self.assertFalse([name for name, data in self.disk.contents.items() if ROOT.encode() in data])
+        self.assertEqual(self.disk.blocking_calls, [])
+
+        self.server.start()
+        self.cluster.until(lambda: self.server.leads)
+        self.intend("deny")
+        self.cluster.until(lambda: not self.client.agent.stored.in_use, 150)
+        self.assertEqual((self.action(), self.match().headers["age"]), ("deny", "0"))
+
+    def test_serversFirst(self):
+        """With servers, what has changed meanwhile counts from the first request."""
+        self.begin()
+        self.intend("allow")
+        self.assertEqual(self.action(), "allow")
+        self.cluster.advance(1)
+        self.client.kill()
+        self.intend("deny")
+        self.reboot()
+        self.assertEqual(self.action(), "deny")
+        self.assertEqual(self.lines("stored data"), [])
+
+    def test_maximumAge(self):
+        """A running agent stops using a stored response, too."""
+        self.begin(cache={"persist_max_age": "60s"})
+        self.assertEqual(self.resolve("db.service"), ["10.9.0.1"])
+        self.cluster.advance(70)
+        self.stop_servers()
+        self.reboot()
+        self.cluster.advance(40)
+        self.assertEqual(self.resolve("db.service"), ["10.9.0.1"])
+        self.cluster.advance(21)
+        self.assertFalse(self.resolve("db.service"))
+        self.assertEqual(self.files("dns"), [])
+
+    def test_otherCluster(self):
+        """New servers at the old addresses make the agent delete even what it has not asked them for."""
+        self.begin()
+        self.assertEqual(self.resolve("db.service"), ["10.9.0.1"])
+        self.cluster.advance(1)
+        self.stop_servers()
+        self.server.rebuild("00000000-0000-4000-8000-000000000001")
+        self.server.start()
+        self.reboot()
+        self.cluster.until(lambda: self.lines("of another cluster"), 60)
+        self.stop_servers()
+        self.reboot()
+        self.assertFalse(self.resolve("db.service"))
+
+    def test_deregistered(self):
+        self.begin()
+        self.intend("allow")
+        self.action()
+        self.cluster.advance(1)
+        before = self.files("response")
+        ask(self.client, "PUT", "agent/service/deregister/web")
+        self.cluster.advance(1)
+        self.assertEqual(len(self.files("response")), len(before) - 1)
+        self.register_web()
+        self.action()
+        self.cluster.advance(1)
+        self.assertEqual(sorted(self.files("response")), sorted(before))
+
+    def test_dnsLimit(self):
+        """The name that was requested longest ago is deleted. Names that do not exist are not stored."""
+        self.patch(responses, "DNS_RESPONSES_MAX", 2)
+        self.begin()
+        self.add_instance("a", "10.9.0.2")
+        self.add_instance("b", "10.9.0.3")
+        for name in ("db", "a", "b", "unknown"):
+            self.resolve(f"{name}.service")
+        self.cluster.advance(1)
+        self.stop_servers()
+        self.reboot()
+        self.assertEqual([bool(self.resolve(f"{name}.service")) for name in ("db", "a", "b")], [False, True, True])
+
+    def test_churn(self):
+        """Instances are written every few seconds, and the last ones in the end."""
+        self.begin()
+        self.resolve("db.service")
+        self.cluster.advance(1)
+        self.disk.writes.clear()
+        for number in range(2, 22):
+            self.add_instance("db", f"10.9.0.{number}")
+            self.cluster.advance(0.5)
+        self.cluster.advance(6)
+        self.assertIn(len(self.disk.writes), (2, 3))
+        self.stop_servers()
+        self.reboot()
+        self.assertEqual(len(ask(self.client, "GET", "health/service/db?cached").json()), 21)
+
+    def test_fetchRate(self):
+        """DNS does not wait for the rate limit while it has an answer, and gets the new one later."""
+        limits = {"entry_fetch_rate": 0.1, "entry_fetch_max_burst": 1}
+        self.begin(cache=limits, dns_config={"use_cache": True, "cache_max_age": "1s"})
+        ask(self.server, "POST", "query", {"Name": "all", "Service": {"Service": "db"}})
+        self.assertEqual(self.resolve("all.query"), ["10.9.0.1"])
+        self.add_instance("db", "10.9.0.2")
+        self.cluster.advance(2)
+        self.assertEqual(self.resolve("all.query", 0.1), ["10.9.0.1"])
+        self.cluster.advance(10)
+        self.assertEqual(self.resolve("all.query", 0.1), ["10.9.0.1", "10.9.0.2"])
+
+
+class DenialTests(RestartingTestCase):
+    """What the agent has denied stays denied after a power failure."""
+
+    def allow(self, servers=1):
+        self.begin(servers)
+        self.intend("allow")
+        self.cluster.advance(0.1)
+        self.assertEqual(self.action(), "allow")
+        self.cluster.advance(1)
+
+    def deny(self, secret=ROOT):
+        """Return how long it takes."""
+        started = self.cluster.clock.now
+        self.intend("deny")
+        while self.action(secret) != "deny":
+            self.assertLess(self.cluster.clock.now, started + 2)
+            self.cluster.advance(0.01)
+        return self.cluster.clock.now - started
+
+    def test_slowDisk(self):
+        self.allow()
+        self.disk.seconds = 0.5
+        self.assertGreater(self.deny(), 0.5)
+        self.stop_servers()
+        self.reboot()
+        self.cluster.advance(1)
+        self.assertEqual(self.action(), "deny")
+
+    def test_fullDisk(self):
+        """The old file is deleted. The new one is written when there is space."""
+        self.allow()
+        before = sorted(self.files("response"))
+        self.disk.files.room = 0
+        self.assertLess(self.deny(), 0.1)
+        self.assertEqual(len(self.files("response")), len(before) - 1)
+        self.disk.files.room = None
+        self.cluster.advance(11)
+        self.assertEqual(sorted(self.files("response")), before)
+
+    def test_hangingDisk(self):
+        self.allow()
+        self.disk.hangs = True
+        self.assertApproximates(self.deny(), 1.0, 0.1)
+        self.disk.hangs = False
+        self.cluster.advance(0.1)
+        self.stop_servers()
+        self.reboot()
+        self.assertEqual(self.action(), "deny")
+
+    def test_otherToken(self):
+        """The response that another token got before the last start is deleted."""
+        self.allow()
+        secret = self.token(WEB)["SecretID"]
+        self.reboot()
+        self.deny(secret)
+        self.stop_servers()
+        self.reboot()
+        self.assertIsNone(self.action())
+
+    def test_deletedToken(self):
+        """Its refusal deletes all of its responses."""
+        self.allow()
+        token = self.token(WEB)
+        self.assertEqual(self.action(token["SecretID"]), "allow")
+        ask(self.server, "DELETE", f"acl/token/{token['AccessorID']}")
+        self.cluster.until(lambda: self.action(token["SecretID"]) is None, 5)
+        self.stop_servers()
+        self.reboot()
+        self.assertEqual((self.action(token["SecretID"]), self.action()), (None, "allow"))
+
+    def test_serverIsBehind(self):
+        """The only server that runs has no leader, and has missed the denial."""
+        self.allow(servers=3)
+        behind = next(server for server in self.cluster.servers if not server.leads)
+        others = [server.name for server in self.cluster.servers if server is not behind]
+        self.cluster.part([behind.name], [*others, "client1", "test"])
+        self.cluster.advance(20)
+        self.deny()
+        for name in others:
+            self.cluster[name].kill()
+        self.cluster.mend()
+        self.reboot()
+        for _ in range(10):
+            self.assertEqual(self.action(), "deny")
+            self.cluster.advance(3)
+        stale = ask(self.client, "GET", "connect/intentions/match?by=destination&name=web&stale")
+        self.assertEqual(stale.json()["web"][0]["Action"], "allow")
+
+    def test_restore(self):
+        """A lower index counts if it is the leader's."""
+        self.allow()
+        snapshot = ask(self.server, "GET", "snapshot").body
+        self.deny()
+        self.assertEqual(ask(self.server, "PUT", "snapshot", snapshot).status, 200)
+        self.cluster.until(lambda: self.action() == "allow", 30)
+        self.stop_servers()
+        self.reboot()
+        self.assertEqual(self.action(), "allow")

@@ -1,0 +1,71 @@
+"""
+A cached response as a stored item: its index, whether ACLs hid rows, and its value as the reply of Consul's RPC.
+
+That format does not change between releases, and long values are encoded and decoded in steps.
+"""
+
+from __future__ import annotations
+
+import struct
+from hashlib import sha256
+
+from txconsul.agent.stored.items import secret_hash
+from txconsul.agent.stored.response_owners import ResponseKey
+from txconsul.codec.gomsgpack import BadMessage
+from txconsul.door.read_responses import ReadResponse
+from txconsul.records.base import Record
+from txconsul.rpc_api.bodies import LongReplyForm
+from txconsul.rpc_api.methods import CALLED
+from txconsul.steps import Steps
+
+_HEAD = struct.Struct(">Q?")
+
+
+def item_key(key: ResponseKey) -> str:
+    """The key of the item: the method, and hashes of the request and the token."""
+    method, request, token = key
+    return f"{method} {sha256(request).hexdigest()} {secret_hash(token)}"
+
+
+def request_of(key: str) -> str:
+    """What the keys of items have in common that differ only by the token."""
+    return key.rpartition(" ")[0]
+
+
+def encode_response(method: str, request: Record, response: ReadResponse[object]) -> Steps[bytes]:
+    """The data of the item."""
+    body = CALLED[method].reply.encode(ReadResponse(0, response.value), request)
+    pieces = [_HEAD.pack(response.index, response.hidden)]
+    for piece in (body,) if isinstance(body, bytes) else body:
+        pieces.append(piece)
+        yield
+    return b"".join(pieces)
+
+
+def decode_response(method: str, request: Record, data: bytes) -> Steps[ReadResponse[object]]:
+    """@raise BadMessage: the data is no response of this method."""
+    form, body = CALLED[method].reply, data[_HEAD.size :]
+    try:
+        index, hidden = _HEAD.unpack_from(data)
+        reply = (
+            (yield from form.decode_in_steps(body)) if isinstance(form, LongReplyForm) else form.decode(body, request)
+        )
+    except (struct.error, RecursionError) as error:
+        raise BadMessage(str(error)) from None
+    value = reply.value if isinstance(reply, ReadResponse) else reply
+    return ReadResponse(index, value, known_leader=False, hidden=hidden)
+
+
+def index_of(data: bytes) -> int:
+    """The index at which the value was first seen."""
+    return int.from_bytes(data[:8], "big")
+
+
+def has_hidden_rows(data: bytes) -> bool:
+    """Whether ACLs hid rows."""
+    return data[8:9] == b"\x01"
+
+
+def is_same_value(data: bytes, other: bytes) -> bool:
+    """Whether two items differ in nothing but the index."""
+    return data[8:] == other[8:]

@@ -1,0 +1,48 @@
+"""Which of the agent's services need which cached responses."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+#: The key of a response in the agent cache: method, encoded request and token.
+ResponseKey = tuple[str, bytes, str]
+
+#: The most tokens for which the responses of one service are stored. Tokens may be replaced every hour.
+TOKENS_MAX = 8
+
+
+class ResponseOwners:
+    """The IDs of the services that have read each response."""
+
+    def __init__(self) -> None:
+        self._owners: dict[ResponseKey, set[str]] = {}
+        #: By service and token; the token that was used last is last.
+        self._keys: dict[str, dict[str, set[ResponseKey]]] = {}
+
+    def of(self, key: ResponseKey) -> set[str] | frozenset[str]:
+        """The owners of a response."""
+        return self._owners.get(key) or frozenset()
+
+    def add(self, service_id: str, key: ResponseKey) -> set[ResponseKey]:
+        """Add an owner, and return the responses that it has lost, since it has too many tokens."""
+        self._owners.setdefault(key, set()).add(service_id)
+        by_token = self._keys.setdefault(service_id, {})
+        keys = by_token[key[2]] = by_token.pop(key[2], set())
+        keys.add(key)
+        if len(by_token) <= TOKENS_MAX:
+            return set()
+        lost = by_token.pop(next(token for token in by_token if token))  # the roots are read without one
+        self._remove(service_id, lost)
+        return lost
+
+    def keep_only(self, is_registered: Callable[[str], bool]) -> None:
+        """Forget the services that were deregistered."""
+        for service_id in [id for id in self._keys if not is_registered(id)]:
+            for keys in self._keys.pop(service_id).values():
+                self._remove(service_id, keys)
+
+    def _remove(self, service_id: str, keys: set[ResponseKey]) -> None:
+        for key in keys:
+            self._owners[key].remove(service_id)
+            if not self._owners[key]:
+                del self._owners[key]

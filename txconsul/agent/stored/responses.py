@@ -1,0 +1,318 @@
+"""
+The responses of the agent cache that outlast a restart: which ones, when they are written, and when they may be used.
+
+Rule 1: the roots are stored, what registered services have read, and the last answers for DNS.
+Rule 2: instances are written later. Everything else can deny, so it is written before it is applied.
+Rule 3: a response that is older than a stored one counts only if it is from the leader.
+Rule 4: a new response also deletes the older ones that other tokens got for the same request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from twisted.internet.defer import Deferred, DeferredList
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+
+from txconsul.agent.local_state import LocalState
+from txconsul.agent.stored import response_format
+from txconsul.agent.stored.items import StoredItem, StoredItems, secret_hash
+from txconsul.agent.stored.response_format import index_of, is_same_value, item_key, request_of
+from txconsul.agent.stored.response_owners import ResponseKey, ResponseOwners
+from txconsul.agent.stored.unconfirmed import TRY_SECONDS
+from txconsul.codec.gomsgpack import BadMessage
+from txconsul.door.read_responses import ReadResponse
+from txconsul.driver import TimeSlicer
+from txconsul.endpoints.catalog import query_execution, reads
+from txconsul.endpoints.mesh import federation
+from txconsul.records.mesh.intentions import IntentionQueryRequest
+from txconsul.records.query import ReadRequest
+
+#: The most responses for DNS. Beyond that, the one that was requested longest ago is deleted.
+DNS_RESPONSES_MAX = 1000
+
+#: The kinds of items: for the mesh, and for DNS.
+MESH, DNS = "response", "dns"
+#: The methods that return instances, which change often and deny nothing.
+_INSTANCES = frozenset(
+    method.name
+    for method in (
+        reads.health_service_nodes,
+        reads.service_nodes,
+        reads.node_services,
+        query_execution.execute,
+        federation.mesh_gateways,
+    )
+)
+
+
+class StoredResponses:
+    """
+    The stored items of the agent cache.
+
+    @ivar on_dropped: called with the key of a response in use that must not be used any more.
+    """
+
+    def __init__(
+        self, items: StoredItems, local: LocalState, datacenter: str, clock: IReactorTime, uses_dns: bool
+    ) -> None:
+        """@param uses_dns: whether DNS uses the cache at the start. Otherwise its responses are deleted."""
+        self.on_dropped: Callable[[ResponseKey], object] = lambda key: None
+        self._items = items
+        self._local = local
+        self._datacenter = datacenter
+        self._clock = clock
+        self._slices = TimeSlicer(clock)
+        self._owners = ResponseOwners()
+        #: The keys of the items for DNS, in the order of their last request; and the responses that DNS has requested.
+        self._dns_items: dict[str, None] = {}
+        self._for_dns: set[ResponseKey] = set()
+        #: The keys of the items that can deny, by their requests. Some may have been deleted.
+        self._by_request: dict[str, set[str]] = {}
+        #: The responses that are used although no server has confirmed them, by the keys of their items.
+        self._in_use: dict[str, ResponseKey] = {}
+        #: Those of them that had to be dropped.
+        self._dropped: set[ResponseKey] = set()
+        #: By datacenter: since when its servers have been tried without a response.
+        self._trying_since: dict[str, float] = {}
+        for kind in (MESH, DNS):
+            items.on_dropped(kind, self._on_item_dropped)
+        items.on_services_removed.append(self._on_services_removed)
+        items.when_loaded().addCallback(lambda _: self._on_loaded(uses_dns))
+
+    def _on_loaded(self, uses_dns: bool) -> None:
+        for item in (*self._items.items(MESH), *self._items.items(DNS)):
+            self._items.set_outdated(item.kind, item.key)
+            if item.kind == MESH:
+                self._by_request.setdefault(request_of(item.key), set()).add(item.key)
+        for item in sorted(self._items.items(DNS), key=self._items.age, reverse=True):
+            if uses_dns:
+                self._dns_items[item.key] = None
+            else:
+                self._items.delete(DNS, item.key)
+
+    # ---- which responses are stored ----
+
+    def add_owner(self, service_id: str, key: ResponseKey) -> bool:
+        """Store a response for as long as a service is registered. Return whether its present value is needed."""
+        if service_id in self._owners.of(key) or self._local.service(service_id) is None:
+            return False
+        for lost in self._owners.add(service_id, key):
+            self._set_owners(lost, without=service_id)
+        return not self._set_owners(key)
+
+    def add_request(self, key: ResponseKey, request: Any, is_for_dns: bool) -> bool:
+        """Note a request of DNS, or for the intentions of a local service. Return as L{add_owner}."""
+        if is_for_dns:
+            is_new = key not in self._for_dns
+            self._for_dns.add(key)
+            if (name := item_key(key)) in self._dns_items:
+                self._dns_items[name] = self._dns_items.pop(name)
+            return is_new
+        if self._owners.of(key) or not (destination := _destination(request, self._datacenter)):
+            return False
+        services = self._local.current_services().values()
+        needed = [self.add_owner(service.id, key) for service in services if service.service == destination]
+        return any(needed)
+
+    def _set_owners(self, key: ResponseKey, without: str = "") -> bool:
+        """Update the owners of an item, and return whether it exists."""
+        name = item_key(key)
+        item = self._items.get(MESH, name)
+        if item is None or item.owners:  # the roots have none
+            if owners := self._owners_of(key, item) - {without}:
+                self._items.set_owners(MESH, name, owners)
+            else:
+                self._items.delete(MESH, name)
+        return item is not None
+
+    def _owners_of(self, key: ResponseKey, item: StoredItem | None) -> set[str]:
+        """Those of an earlier run count too: their Envoys may not have connected yet."""
+        owners = {*self._owners.of(key), *(item.owners if item else ())}
+        return {id for id in owners if self._local.service(id) is not None}
+
+    def _on_services_removed(self) -> None:
+        self._owners.keep_only(lambda id: self._local.service(id) is not None)
+        self._by_request = {
+            request: stored
+            for request, names in self._by_request.items()
+            if (stored := {name for name in names if self._items.get(MESH, name)})
+        }
+
+    # ---- writing ----
+
+    def is_behind(self, key: ResponseKey, index: int) -> bool:
+        """Whether a response might undo a stored denial: its server is behind, or a snapshot was restored."""
+        if key[0] in _INSTANCES or not self._by_request:
+            return False
+        return any(index < index_of(item.data) for item in self._same_request(item_key(key)))
+
+    def store(
+        self, key: ResponseKey, request: ReadRequest, response: ReadResponse[object], before: object, is_roots: bool
+    ) -> Deferred[None] | None:
+        """
+        Store what a server has sent, if it is needed.
+
+        @param before: the response that it replaces in memory, if that was from a server too.
+        @return: a Deferred if the response must not be applied before that fires.
+        """
+        self._items.note_contact()
+        self._trying_since.pop(request.datacenter or self._datacenter, None)
+        self._dropped.discard(key)
+        name = item_key(key)
+        self._in_use.pop(name, None)
+        owners = self._owners_of(key, self._items.get(MESH, name))
+        kinds = [MESH] if owners or is_roots else []
+        if name in self._dns_items or (key in self._for_dns and _has_answer(response.value)):
+            kinds.append(DNS)
+            self._add_dns_item(name)
+        if isinstance(before, ReadResponse) and _is_unchanged(before, response):
+            kinds = [kind for kind in kinds if not self._items.confirm(kind, name)]
+        if not kinds:
+            return None
+        by_kind = {kind: owners if kind == MESH and not is_roots else set() for kind in kinds}
+        encode = partial(response_format.encode_response, key[0], request, response)
+        if key[0] in _INSTANCES and not _may_be_revocation(before, response):
+            for kind, ids in by_kind.items():
+                self._items.put_later(kind, name, encode, ids)
+            return None
+        return self._slices.run(encode()).addCallback(self._put, name, by_kind)
+
+    def _put(self, data: bytes, name: str, owners: dict[str, set[str]]) -> Deferred[None]:
+        changes, old = [], self._items.get(MESH, name)
+        if old is not None and is_same_value(old.data, data) and index_of(old.data) <= index_of(data):
+            data = old.data
+        else:
+            others = [item for item in self._same_request(name) if item.key != name and _contradicts(item.data, data)]
+            changes = [self._items.delete(MESH, item.key) for item in others]
+        if MESH in owners:
+            self._by_request.setdefault(request_of(name), set()).add(name)
+        changes += [self._items.put(kind, name, data, ids) for kind, ids in owners.items()]
+        return _when_all(changes)
+
+    def _same_request(self, name: str) -> list[StoredItem]:
+        names = self._by_request.get(request_of(name), set())
+        items = [item for other in sorted(names) if (item := self._items.get(MESH, other))]
+        names.intersection_update([item.key for item in items])
+        return items
+
+    def _add_dns_item(self, name: str) -> None:
+        self._dns_items.setdefault(name)
+        if len(self._dns_items) > DNS_RESPONSES_MAX:
+            oldest = next(iter(self._dns_items))
+            del self._dns_items[oldest]
+            self._items.delete(DNS, oldest)
+
+    def delete(self, key: ResponseKey, is_token_gone: bool) -> Deferred[None]:
+        """
+        Delete a response that a server has refused. The refusal must not be applied before the Deferred fires.
+
+        @param is_token_gone: delete all responses for its token.
+        """
+        names = {(MESH, item_key(key)), (DNS, item_key(key))}
+        if is_token_gone:
+            end = f" {secret_hash(key[2])}"
+            names |= {(item.kind, item.key) for item in self._items.items(MESH) if item.key.endswith(end)}
+            names |= {(DNS, name) for name in self._dns_items if name.endswith(end)}
+        self._dropped.discard(key)
+        for _, name in names:
+            self._dns_items.pop(name, None)
+        return _when_all([self._items.delete(kind, name) for kind, name in sorted(names)])
+
+    def on_failure(self, key: ResponseKey) -> bool:
+        """A fetch has failed, so the response ages. Return whether it was in use and had to be dropped."""
+        self._set_outdated(item_key(key))
+        return key in self._dropped
+
+    def on_removed(self, key: ResponseKey) -> None:
+        """The agent does not follow a response any more."""
+        name = item_key(key)
+        self._for_dns.discard(key)
+        self._in_use.pop(name, None)
+        self._set_outdated(name)
+        for kind in (MESH, DNS):
+            self._items.set_in_use(kind, name, False)
+
+    def _set_outdated(self, name: str) -> None:
+        for kind in (MESH, DNS):
+            self._items.set_outdated(kind, name)
+
+    # ---- reading ----
+
+    def has(self, key: ResponseKey) -> bool:
+        """Whether a response is stored."""
+        return len(self._items) > 0 and self._find(item_key(key)) is not None
+
+    async def load(self, key: ResponseKey, request: ReadRequest) -> tuple[ReadResponse[object], float] | None:
+        """
+        Wait until the servers have been tried long enough. That time counts once for all requests.
+
+        @return: the stored response and its age in seconds; None if there is none any more.
+        """
+        now, name = self._clock.seconds(), item_key(key)
+        first = now if self._items.has_contact else self._items.started_at
+        since = self._trying_since.setdefault(request.datacenter or self._datacenter, first)
+        await deferLater(self._clock, max(0.0, since + TRY_SECONDS - now))
+        if (item := self._find(name)) is None:
+            return None
+        try:
+            response = await self._slices.queue(response_format.decode_response(key[0], request, item.data))
+        except BadMessage as error:
+            self._items.drop_damaged(item.kind, name, error)
+            return None
+        if self._find(name) is not item:
+            return None
+        self._in_use[name] = key
+        self._items.set_in_use(item.kind, name, True)
+        return response, self._items.age(item)
+
+    def _find(self, name: str) -> StoredItem | None:
+        return self._items.get(MESH, name) or self._items.get(DNS, name)
+
+    def _on_item_dropped(self, item: StoredItem) -> None:
+        if item.kind == DNS:
+            self._dns_items.pop(item.key, None)
+        if (key := self._in_use.pop(item.key, None)) is not None:
+            self._dropped.add(key)
+            self.on_dropped(key)
+
+
+def _destination(request: IntentionQueryRequest, datacenter: str) -> str:
+    """The service for which a request asks as C{/v1/agent/connect/authorize} does; empty for other requests."""
+    match = request.match
+    if match is None or match.type != "destination" or request.options.filter or request.datacenter != datacenter:
+        return ""
+    return match.entries[0].name if match.entries and len(match.entries) == 1 else ""
+
+
+def _has_answer(value: object) -> bool:
+    """Names that do not exist are not stored, since they would displace the others."""
+    return bool(getattr(value, "nodes", value))
+
+
+def _is_unchanged(before: ReadResponse[object], response: ReadResponse[object]) -> bool:
+    if (before.index, before.hidden) != (response.index, response.hidden):
+        return False
+    return before.value is response.value or before.value == response.value
+
+
+def _may_be_revocation(before: object, response: ReadResponse[object]) -> bool:
+    """Whether a token may have lost the permission to read instances. The anonymous one only sees that none is left."""
+    if not isinstance(before, ReadResponse):
+        return response.hidden or not _has_answer(response.value)
+    return (response.hidden and not before.hidden) or (_has_answer(before.value) and not _has_answer(response.value))
+
+
+def _contradicts(other: bytes, data: bytes) -> bool:
+    """Whether the item of another token is outdated by a new response, or is from before a restore."""
+    if index_of(other) > index_of(data):
+        return True
+    is_filtered = response_format.has_hidden_rows(other) or response_format.has_hidden_rows(data)
+    return index_of(other) < index_of(data) and not is_filtered and not is_same_value(other, data)
+
+
+def _when_all(changes: list[Deferred[None]]) -> Deferred[None]:
+    return DeferredList(changes, consumeErrors=True).addCallback(lambda _: None)
