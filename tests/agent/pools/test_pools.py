@@ -453,14 +453,14 @@ class EncryptionTests(PoolsTestCase):
 
     @inlineCallbacks
     def test_files(self) -> Any:
-        """The first start stores the key; after that, the file is used, whatever is configured."""
+        """The first start stores the key; after that, the file is used, also without C{encrypt}."""
         directory = self.directory()
         pools = yield self.open("one", directory, encrypt=KEY)
         yield pools.stopService()
         for name in ("local", "remote"):
             with open(os.path.join(directory, f"{name}.keyring"), "rb") as file:
                 self.assertEqual(read_keyring(file.read()).keys, [bytes([1]) * 32])
-        for encrypt in (OTHER_KEY, ""):
+        for encrypt in (KEY, ""):
             pools = yield self.open("one", directory, encrypt=encrypt)
             self.assertEqual(pools.lan.keyring.keys, [bytes([1]) * 32])
             yield pools.stopService()

@@ -36,6 +36,7 @@ from txconsul.agent.pools.tags import (
     waiting_replica_tags,
     wan_name_of,
 )
+from txconsul.agent.pools.unused_keyrings import UnusedKeyrings
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.gossip.pool import GossipPool
@@ -46,7 +47,7 @@ from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event
 from txconsul.serf.server_members import server_of
 from txconsul.serf.settings import Settings
-from txconsul.storage.disk_thread import Worker
+from txconsul.storage.disk_thread import Inline, Worker
 from txconsul.swim.keyring import Keyring
 from txconsul.swim.timing import LAN, WAN, GossipTiming
 
@@ -123,6 +124,11 @@ class Pools(ReportingMultiService):
         self._opening: Deferred[object] = succeed(None)
         self._node_id = node_id
         self._tls_tags = tls_tags(configuration)
+        self._unused_keyrings: UnusedKeyrings | None = None
+        if directory:
+            own_names = (configuration.node_name, wan_name_of(configuration.node_name, configuration.datacenter))
+            self._unused_keyrings = UnusedKeyrings(directory, own_names, worker or Inline())
+            self.listen(self._unused_keyrings.on_event)
         self.wan_rules = WANRules(configuration.datacenter)
         lan_tags = waiting_replica_tags if is_new_replica else server_tags if configuration.server else client_tags
         self.lan = self._pool(
@@ -230,6 +236,8 @@ class Pools(ReportingMultiService):
 
     async def _open(self) -> None:
         configuration = self._configuration
+        if self._unused_keyrings is not None and configuration.encrypt and not configuration.disable_keyring_file:
+            await self._unused_keyrings.prepare(b64decode(configuration.encrypt))
         for pool, bound in ((self.lan, configuration.serf_lan_bind), (self.wan, configuration.serf_wan_bind)):
             if pool is None:
                 continue
