@@ -1,4 +1,4 @@
-"""Pauses between attempts that grow with each failure."""
+"""Pauses between attempts that grow with each failure, and delays that keep agents from acting together."""
 
 from __future__ import annotations
 
@@ -40,3 +40,13 @@ class Backoff(NamedTuple):
             assert rng is not None, "a jitter needs random numbers"
             seconds *= 1 + self.jitter * rng.random()
         return seconds
+
+
+def spread_seconds(members: int) -> float:
+    """
+    Return the seconds over which the agents of a pool spread what they all do after one event, such as an election.
+
+    >>> spread_seconds(0), spread_seconds(5000)
+    (3.0, 53.0)
+    """
+    return 3.0 + members / 100

@@ -8,6 +8,7 @@ L{follow} is the only such loop in an agent, so these rules hold for all of them
   - Each other query waits for an index above that of the last response, also if that was lower than the one before.
     An index of 0 counts as 1.
   - A response that comes early with the same index is followed by a pause, so that there is no busy loop.
+  - The pause after an error ends when the servers are back: see L{ServersBack}.
   - No error ends the loop. One that is no L{TxconsulError} is a fault of ours, and is logged with its traceback.
   - After the cancellation nothing is reported or sent, even if the cancelled call ends with a result or another error.
 
@@ -20,7 +21,7 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IReactorTime
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -33,6 +34,53 @@ from txconsul.metrics.jobs import Job
 UNCHANGED = Backoff(0.1, 5.0)
 
 _log = Logger("txconsul.agent")
+
+
+class ServersBack:
+    """
+    The signal that the servers are back after an outage. It ends the pauses after failed requests, so that these can be
+    long. Agents get it at different times: see L{txconsul.agent.server_contact}.
+
+    @ivar on_failure: called with the datacenter of each reported failure.
+    """
+
+    def __init__(self, clock: IReactorTime) -> None:
+        self.on_failure: Callable[[str], object] = lambda datacenter: None
+        self._clock = clock
+        self._listeners: list[Callable[[], object]] = []
+        self._pauses: dict[IDelayedCall, None] = {}
+
+    def listen(self, callback: Callable[[], object]) -> None:
+        """Call C{callback} for each signal."""
+        self._listeners.append(callback)
+
+    def report_failure(self, datacenter: str = "") -> None:
+        """Report that a request has failed. The agent then finds out whether the servers of its datacenter are down."""
+        self.on_failure(datacenter)
+
+    def pause(self, seconds: float, datacenter: str = "") -> Deferred[None]:
+        """Report a failure. The Deferred fires after so many seconds, or earlier with the signal."""
+
+        def end() -> None:
+            del self._pauses[timer]
+            ended.callback(None)
+
+        def cancel(_: Deferred[None]) -> None:
+            del self._pauses[timer]
+            timer.cancel()
+
+        ended: Deferred[None] = Deferred(cancel)
+        timer = self._clock.callLater(seconds, end)
+        self._pauses[timer] = None
+        self.report_failure(datacenter)
+        return ended
+
+    def announce(self) -> None:
+        """Send the signal."""
+        for listener in self._listeners:
+            listener()
+        for timer in self._pauses:
+            timer.reset(0)
 
 
 class Incomplete(NamedTuple):
@@ -56,6 +104,8 @@ def follow(
     failed: Callable[[TxconsulError], object] | None = None,
     warn: Callable[..., object] | None = None,
     interval: Callable[[], float] | None = None,
+    servers: ServersBack | None = None,
+    datacenter: str = "",
 ) -> Deferred[None]:
     """
     Call C{update} now, and again each time that it has ended.
@@ -67,6 +117,7 @@ def follow(
     @param failed: called with each error.
     @param warn: called with C{error=TEXT} for the log, unless the update before had the same error.
     @param interval: returns the seconds from a successful update to the next, however often something changes.
+    @param servers: ends the pause after an error when the servers of C{datacenter} are back.
     @return: a Deferred to cancel. It never fails.
     """
     is_cancelled = False
@@ -97,7 +148,7 @@ def follow(
                 index, failures, last_error, early = max(reached, 1), 0, "", early + 1 if is_early else 0
                 pause = max(UNCHANGED.pause(early) if early else 0.0, interval() if interval else 0.0)
             if pause and not is_cancelled:
-                await deferLater(clock, pause)
+                await (servers.pause(pause, datacenter) if failures and servers else deferLater(clock, pause))
 
     def report(raised: Exception, last_error: str) -> str:
         error = raised if isinstance(raised, TxconsulError) else TxconsulError(repr(raised))

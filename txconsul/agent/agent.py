@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import cached_property, partial
+from random import Random
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -136,7 +137,7 @@ class Agent(ReportingMultiService):
         if watch.shell:
             self._log.warn("The 'handler' field in watches has been deprecated and replaced with the 'args' field")
         handler = handler_of(watch, self._local_parts.check_environment.start, self._basic.network)
-        return Watcher(watch, self._serving.api, handler, cursors, self._basic.clock)
+        return Watcher(watch, self._serving.api, handler, cursors, self._basic.clock, self._basic.servers_back)
 
     def _other_jobs(self) -> list[Job]:
         return [self._reload_job, *self._serving.auditing.jobs, *self.listeners.jobs]
@@ -266,6 +267,8 @@ class Agent(ReportingMultiService):
                     not configuration.server or self.pools.waits_as_replica or self.server.context.status.leader_known
                 ),
                 exhausted=self._basic.failed,
+                contact=self._requests.contact,
+                rng=Random(f"{self._basic.stores.node_id} search"),
             )
             joins.setServiceParent(self)
             self.listening.callback(None)

@@ -37,6 +37,8 @@ ENTRIES_MAX = 16384
 
 #: A response without changes that arrives sooner than this was not from a blocking query.
 QUICK_SECONDS = 1.0
+#: L{Cache.retry_now} spreads its fetches over so many seconds, so that thousands do not start in one turn.
+RETRY_NOW_SECONDS = 1.0
 
 
 class Fetch(Struct, frozen=True):
@@ -211,6 +213,13 @@ class Cache:
             self._cancel_fetch(entry)
             entry.is_current = False
             self._schedule_fetch(entry, now, now)
+
+    def retry_now(self, now: float) -> None:
+        """End the pauses of the entries whose last fetch has failed."""
+        for entry in self._entries.values():
+            if entry.failures and entry.fetch_at is not None:
+                entry.failures = 1
+                self._schedule_fetch(entry, now + self._rng.random() * RETRY_NOW_SECONDS, now)
 
     def clear(self, error: Exception, now: float) -> None:
         """Remove all entries. Waiting requests get the present response, or else the error."""

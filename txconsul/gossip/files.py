@@ -6,7 +6,7 @@ Gossip continues if a file cannot be written: the error is logged, and the file 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable
 from typing import Any
 
 from twisted.internet.defer import Deferred, inlineCallbacks
@@ -63,6 +63,10 @@ class SnapshotFile:
     def record(self, event: MemberEvent | UserEventReceived) -> None:
         """Write an event of the pool."""
         self._append(self.state.receive(event))
+
+    def forget(self, names: Iterable[str]) -> None:
+        """Remove members."""
+        self._append(b"".join([self.state.forget(name) for name in names]))
 
     def tick(self, l_times: tuple[int, int, int]) -> None:
         """

@@ -211,8 +211,7 @@ class GossipPool(Service):
         self._driver.schedule_drain()
         if self._snapshot is not None:
             node.restore_clocks(*self._snapshot.state.clocks)
-            rejoining = self._rejoin(dict(self._snapshot.state.members))
-            rejoining.addErrback(lambda failure: _log.failure("gossip cannot rejoin", failure))
+            self.rejoin()
 
     def startService(self) -> None:
         """See L{Service}. Errors are logged; call L{open} before to handle them."""
@@ -228,9 +227,7 @@ class GossipPool(Service):
             self._driver.stop()
             self._save_clocks()
         self._key_queries.stop()
-        pause, self._rejoin_pause = self._rejoin_pause, None
-        if pause is not None:
-            pause.cancel()
+        self._stop_rejoining()
         for broadcast in list(self._broadcasts.values()):
             broadcast.cancel()
         for coalescer, driver in self._coalescers.values():
@@ -260,6 +257,11 @@ class GossipPool(Service):
         """The pool's keys, once it is open; None if it is not encrypted."""
         return self._protocol.wrapping.keyring
 
+    def missing_members(self) -> dict[str, Address]:
+        """The addresses of the members in the snapshot file that this node has not heard of since its start."""
+        stored = {} if self._snapshot is None else self._snapshot.state.members
+        return {name: address for name, address in stored.items() if self.core.members.get(name) is None}
+
     # ---- operations ----
 
     def join(self, host: str, port: int, *, ignore_old: bool = False, name: str = "") -> Deferred[None]:
@@ -274,6 +276,19 @@ class GossipPool(Service):
         number = self.do(lambda node, now: node.join((addr_of(host), port), now, ignore_old=ignore_old, name=name))
         joined = self._joins[number] = Deferred()
         return joined
+
+    def rejoin(self) -> None:
+        """Join through the L{missing_members}, as at the start. This replaces an earlier such search."""
+        if self.node is not None:
+            self._stop_rejoining()
+            self._rejoin(self.missing_members()).addErrback(
+                lambda failure: _log.failure("gossip cannot rejoin", failure)
+            )
+
+    def forget_missing_members(self) -> None:
+        """Remove the L{missing_members} from the snapshot file. Their addresses may be given to another cluster."""
+        if self._snapshot is not None:
+            self._snapshot.forget(self.missing_members())
 
     def leave(self) -> Deferred[None]:
         """
@@ -345,13 +360,18 @@ class GossipPool(Service):
         """
         return self._key_queries.start(operation, key, relay_factor)
 
+    def _stop_rejoining(self) -> None:
+        pause, self._rejoin_pause = self._rejoin_pause, None
+        if pause is not None:
+            pause.cancel()
+
     @inlineCallbacks
     def _rejoin(self, members: Mapping[str, Address]) -> Generator[Deferred[Any], Any, None]:
         """
         Join through the members in the snapshot file, until one can be joined. An attempt that takes long goes on
         beside the next one, so that the members of a lost datacenter do not each cost a timeout.
         """
-        others = [(name, *address) for name, address in members.items() if name != self.name]
+        others = [(name, *address) for name, address in members.items()]
         self._random.shuffle(others)  # so that the nodes of a restarted pool do not all contact the same one first
         joined: list[str] = []
         attempts: list[Deferred[None]] = []
@@ -373,7 +393,7 @@ class GossipPool(Service):
             attempt.addCallback(lambda _, waiting: waiting.cancel(), pause)
             with suppress(CancelledError):
                 yield pause
-            if self._rejoin_pause is None:  # the service has stopped
+            if self._rejoin_pause is None:  # stopped, or replaced
                 return
         yield DeferredList(attempts)
         if others and not joined:

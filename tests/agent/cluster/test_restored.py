@@ -60,15 +60,34 @@ class RestoredTests(SynchronousTestCase):
             cluster.advance(60)
 
     def test_services(self) -> None:
-        """Restored services that their agent does not know any more stay for a while, so that they can be seen."""
+        """Restored services that their agent does not know any more stay for a moment, so that they can be seen."""
         cluster, server = self.start()
         server.ask("PUT", "/v1/agent/service/register", '{"Name": "old"}')
-        cluster.advance(1)
+        cluster.advance(5)
         archive = self.snapshot(server)
         server.ask("PUT", "/v1/agent/service/deregister/old")
         self.restore(server, archive)
-        cluster.advance(10)
+        cluster.advance(2)
         self.assertIn("old", server.ask("GET", "/v1/catalog/services").json())
+        cluster.advance(5)
+        self.assertNotIn("old", server.ask("GET", "/v1/catalog/services").json())
+
+    def test_newerServices(self) -> None:
+        """Agents soon register the services that are newer than the snapshot, not all together, and show no event."""
+        cluster, server = self.start(clients=4)
+        cluster.advance(10)
+        archive = self.snapshot(server)
+        for client in cluster.clients:
+            client.ask("PUT", "/v1/agent/service/register", '{"Name": "new"}')
+        cluster.advance(1)
+        self.restore(server, archive)
+        counts = []
+        for _ in range(28):
+            counts.append(len(server.ask("GET", "/v1/catalog/service/new").json()))
+            cluster.advance(0.25)
+        self.assertEqual((counts[0], counts[-1]), (0, 4))
+        self.assertGreater(len(set(counts)), 2)
+        self.assertEqual([agent.ask("GET", "/v1/event/list").json() for agent in cluster.agents.values()], [[]] * 5)
 
     def test_accessControl(self) -> None:
         """After a snapshot of a cluster without ACLs, the initial management token still works."""

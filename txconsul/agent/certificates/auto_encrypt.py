@@ -77,11 +77,15 @@ class MeshTrust(StateWatcher):
 
     _log = Logger("txconsul.agent")
 
-    def __init__(self, store: Store, clock: IReactorTime, tls: InternalTLS) -> None:
+    def __init__(
+        self, store: Store, clock: IReactorTime, tls: InternalTLS, first_roots: Callable[[], object] = lambda: None
+    ) -> None:
+        """@param first_roots: called when there are roots. Until then, gossip over TLS with such agents has failed."""
         super().__init__(store, clock)
         self._job = Job("mesh_roots", clock.seconds)
         self.jobs = [self._job]
         self._tls = tls
+        self._first_roots: Callable[[], object] | None = first_roots
 
     def _check(self) -> None:
         """Trust the current roots."""
@@ -94,3 +98,6 @@ class MeshTrust(StateWatcher):
             self._job.failed(error, lasting=True)
         else:
             self._job.succeeded()
+            if roots and self._first_roots is not None:
+                first_roots, self._first_roots = self._first_roots, None
+                first_roots()

@@ -21,7 +21,7 @@ from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog.reads import node_checks, node_services
 from txconsul.errors import TxconsulError
-from txconsul.following import follow
+from txconsul.following import ServersBack, follow
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.requests import NodeSpecificRequest
@@ -144,7 +144,9 @@ class NodeAlias:
         service_id: str,
         token: str,
         notify: Notify,
+        servers: ServersBack | None = None,
     ) -> None:
+        self._servers = servers
         self._door = door
         self._clock = clock
         self._datacenter = datacenter
@@ -160,7 +162,7 @@ class NodeAlias:
     def start(self) -> None:
         """Start the blocking queries for the node's checks."""
         self._running = True
-        self._queries = follow(self._update, self._clock, RETRY, job=None, failed=self._on_error)
+        self._queries = follow(self._update, self._clock, RETRY, job=None, failed=self._on_error, servers=self._servers)
 
     def stop(self) -> None:
         """Cancel the blocking queries."""

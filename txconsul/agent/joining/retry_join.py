@@ -15,7 +15,7 @@ from collections.abc import Callable
 import msgspec
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
-from twisted.internet.interfaces import IReactorTime
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.internet.task import deferLater
 from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
@@ -100,6 +100,7 @@ class RetryJoin(Service):
         self._is_searching = False
         self._was_complete = False
         self._joining: Deferred[None] | None = None
+        self._pause: IDelayedCall | None = None
         self._job = Job("retry_join", clock.seconds, settings.pool)
         self.jobs = [self._job] if settings.addresses else []
 
@@ -120,6 +121,11 @@ class RetryJoin(Service):
         if self._is_searching and self.joined and self._missing is not None and not self._missing():
             self._log.info("The {pool} pool has the missing servers now", pool=self._settings.pool)
             self._succeeded()
+
+    def retry_now(self) -> None:
+        """End the pause after a failed attempt, since one of the addresses has responded."""
+        if self._pause is not None and self._pause.active():
+            self._pause.reset(0)
 
     def _succeeded(self) -> None:
         self._is_searching, self._was_complete = False, True
@@ -180,7 +186,9 @@ class RetryJoin(Service):
                     return
                 self._report_missing(missing, pause)
             retries += 1
-            await deferLater(self._clock, pause)
+            ended: Deferred[None] = Deferred(lambda _: cancel(self._pause))
+            self._pause = self._clock.callLater(pause, ended.callback, None)
+            await ended
 
     def _report_missing(self, missing: str, pause: float) -> None:
         """Report a join that has not found all servers. The doctor has another finding for those that were lost."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import partial
+from random import Random
 
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -17,8 +18,10 @@ from txconsul.agent.checks.programs import Start
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.joining.discovery import Discovery, is_discovered, redact_entry
 from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
+from txconsul.agent.joining.server_search import ServerSearch, entry_source
 from txconsul.agent.pools.join_addresses import resolve
 from txconsul.agent.pools.pools import Pools
+from txconsul.agent.server_contact import ServerContact
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.errors import TxconsulError
 from txconsul.gossip.addresses import parse
@@ -39,6 +42,8 @@ def configured_joins(
     *,
     has_leader: Callable[[], bool],
     exhausted: Callable[[Failure], object],
+    contact: ServerContact,
+    rng: Random,
 ) -> ReportingMultiService:
     """
     Return the services that join the configured pools.
@@ -59,7 +64,14 @@ def configured_joins(
     def is_lost() -> bool:
         return pools.is_lost() or not has_leader()
 
-    RetryJoin(settings, find, pools.join, is_lost, clock, exhausted).setServiceParent(joins)
+    lan_join = RetryJoin(settings, find, pools.join, is_lost, clock, exhausted)
+    lan_join.setServiceParent(joins)
+    # An interval that the user has set holds for these entries.
+    entries = () if configuration.raw.get("retry_interval") else configuration.retry_join
+    sources = [entry_source(entry, configuration.serf_lan_bind.port, network, find) for entry in entries]
+    ServerSearch(pools, sources, lambda: contact.is_lost or not has_leader(), rng, lan_join.retry_now).setServiceParent(
+        joins
+    )
     if configuration.server:
         settings = JoinSettings(
             pool="WAN",

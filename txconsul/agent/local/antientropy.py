@@ -36,7 +36,7 @@ from txconsul.agent.local.catalog_diff import (
 from txconsul.agent.local_state import EVERYTHING, LocalService, LocalState
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens import AgentTokens
-from txconsul.backoff import Backoff
+from txconsul.backoff import Backoff, spread_seconds
 from txconsul.door.rate_limits import ANTI_ENTROPY
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.mesh.envoy_customizations import of_service, without_customizations
@@ -57,8 +57,6 @@ INTERVAL_SECONDS = 60.0
 #: Seconds from the registration of a mesh service to the next full comparison. By then, the servers have assigned a
 #: virtual address, which the agent also shows. Several services share one comparison.
 ADDRESSES_SECONDS = 1.0
-#: Maximum seconds to a full comparison after a leader election, as in Consul.
-LEADER_SECONDS = 3.0
 #: Up to this number of nodes, the interval is constant. Each doubling adds the same amount.
 SCALE_NODES = 128
 #: The pauses before retries.
@@ -84,6 +82,7 @@ class AntiEntropy(Service):
     """
     Keeps the catalog up to date with the agent's services and checks.
 
+    @ivar on_unreachable: called when a round has failed without a refusal.
     @param node: the node's part of every registration: name, id, addresses, metadata.
     @param nodes: returns the number of nodes in the cluster.
     @param tokens: for the requests; None without ACLs.
@@ -118,6 +117,9 @@ class AntiEntropy(Service):
         self._next_waiters: list[Deferred[None]] = []
         self._call: IDelayedCall | None = None
         self._full_sync_at = 0.0
+        #: When a requested comparison is due. A round that has started before does not replace it.
+        self._requested_at = math.inf
+        self.on_unreachable: Callable[[], object] = lambda: None
         self._changed = False
         self._failures = 0
         self._unreachable = False
@@ -150,13 +152,15 @@ class AntiEntropy(Service):
         self._on_change()
 
     def leader_changed(self) -> None:
-        """There is a new leader, which may miss some data: do a full comparison after a short random time."""
-        self._full_sync_at = min(self._full_sync_at, self._clock.seconds() + LEADER_SECONDS * self._rng.random())
-        self._schedule()
+        """The catalog may miss some data, after an election or a restore: compare after a short random time."""
+        self._compare_at(self._clock.seconds() + spread_seconds(self._nodes()) * self._rng.random())
 
     def compare_soon(self) -> None:
-        """Do a full comparison soon, since refused requests may be allowed now."""
-        self._full_sync_at = self._clock.seconds()
+        """Do a full comparison soon, since failed or refused requests may succeed now."""
+        self._compare_at(self._clock.seconds())
+
+    def _compare_at(self, when: float) -> None:
+        self._requested_at = min(self._requested_at, when)
         self._schedule()
 
     def stopService(self) -> Deferred[None] | None:
@@ -190,7 +194,7 @@ class AntiEntropy(Service):
         if not self.running or self._round is not None:
             return
         now = self._clock.seconds()
-        due = self._full_sync_at
+        due = min(self._full_sync_at, self._requested_at)
         if self._unreachable:
             pass  # the pending full comparison will include every change
         elif self._changed:
@@ -209,7 +213,9 @@ class AntiEntropy(Service):
         self._local.wake(now)
         if now >= self._withdrawn_retry_at:
             self._retry_withdrawn(now)
-        is_full = now >= self._full_sync_at or self._name_is_taken
+        is_full = now >= min(self._full_sync_at, self._requested_at) or self._name_is_taken
+        if is_full:
+            self._requested_at = math.inf
         self._job.started()
         self._round = sync_round = Deferred.fromCoroutine(self._sync(is_full))
         sync_round.addCallback(self._schedule_full_sync, is_full)
@@ -254,6 +260,8 @@ class AntiEntropy(Service):
         self._unreachable = not reason.check(RequestRefused)
         self._local.set_sending(at_once=not self._unreachable)
         self._full_sync_at = self._clock.seconds() + wait
+        if self._unreachable:
+            self.on_unreachable()
         self._log.warn(
             "Cannot update the catalog, retry in {wait:.1f} s: {error}", wait=wait, error=reason.getErrorMessage()
         )

@@ -24,6 +24,7 @@ from txconsul.agent.checks.output_limits import truncate_output
 from txconsul.agent.checks.ttl import TTLCheck
 from txconsul.agent.local_state import LocalState
 from txconsul.errors import InvalidRequest
+from txconsul.following import ServersBack
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.services import CheckType
@@ -93,7 +94,9 @@ class RunningChecks:
         rng: Random,
         limits: CheckLimits,
         changed: Callable[[str, str, str], object],
+        servers: ServersBack | None = None,
     ) -> None:
+        self._servers = servers
         self._local = local
         self._door = door
         self._environment = environment
@@ -160,7 +163,7 @@ class RunningChecks:
         service = definition.alias_service
         if definition.alias_node:
             node = definition.alias_node
-            return NodeAlias(self._door, self._clock, self._datacenter, node, service, token, notify)
+            return NodeAlias(self._door, self._clock, self._datacenter, node, service, token, notify, self._servers)
         return LocalAlias(self._local, service, self._alias_target, notify)
 
     def _alias_target(self, id: str) -> str | None:

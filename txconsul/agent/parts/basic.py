@@ -21,6 +21,7 @@ from txconsul.agent.stored.owners import ItemOwners
 from txconsul.agent.stored.unconfirmed import UnconfirmedItems
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens import AgentTokens, token_file
+from txconsul.following import ServersBack
 from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import JobRegistry
 from txconsul.storage.file_writer import FileWriter
@@ -53,6 +54,7 @@ class BasicParts:
         self.clock = clock = self.network.clock
         self.environment = environment
         self.failed = failed
+        self.servers_back = ServersBack(clock)
         self.file_writer = FileWriter(stores.files)
         self.disk_usage = DiskUsage(configuration.data_dir, stores.files, clock)
         self.job_registry = JobRegistry(lambda: parent.jobs, clock.seconds, environment.now_utc)

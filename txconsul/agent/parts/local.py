@@ -36,6 +36,7 @@ class LocalParts:
             basic.rng,
             check_limits(configuration),
             lambda id, status, output: local.update_check(id, status, output, clock.seconds()),
+            basic.servers_back,
         )
         entries = ServiceEntries(as_agent, datacenter, clock, enabled=configuration.enable_central_service_config)
         entries.setServiceParent(basic.parent)
@@ -56,6 +57,8 @@ class LocalParts:
         self.catalog = CatalogSync(
             configuration, own, local, entries, requests.delegate, cluster.pools, tokens, basic.network, basic.rng
         )
+        self.catalog.anti_entropy.on_unreachable = basic.servers_back.report_failure
+        basic.servers_back.listen(self.catalog.anti_entropy.compare_soon)
 
         run_command = None
         if not configuration.disable_remote_exec:

@@ -6,6 +6,7 @@ docs/internals/tour.md shows how a read passes them.
 
 from __future__ import annotations
 
+from random import Random
 from typing import TYPE_CHECKING
 
 from txconsul.agent.catalog_sync import registration_of
@@ -18,9 +19,10 @@ from txconsul.agent.parts.cluster import ClusterParts
 from txconsul.agent.requests.cache_settings import agent_cache, measure
 from txconsul.agent.requests.proxy_tokens import ProxyTokens
 from txconsul.agent.requests.query_coalescing import QueryCoalescer
-from txconsul.agent.requests.remote_token_resolver import EXTENDING
+from txconsul.agent.requests.remote_token_resolver import EXTENDING, RemoteTokenResolver
 from txconsul.agent.requests.stored_tokens import StoredTokens, delete_stored_tokens
 from txconsul.agent.server.last_seen import LastSeen, last_seen_file
+from txconsul.agent.server_contact import ServerContact
 from txconsul.agent.stored.cluster_check import ClusterCheck
 from txconsul.agent.stored.responses import StoredResponses
 from txconsul.agent.streaming.health_streams import HealthStreams
@@ -73,6 +75,7 @@ class RequestParts:
 
         self.cache = agent_cache(configuration, self.door, clock, basic.rng, budget, self.proxy_tokens.has, stored)
         measure(self.cache, basic.metrics)
+        self.contact = self._watch_servers(basic, cluster)
         self.signing = SigningContext(
             basic.stores.signing,
             environment.random.randbytes,
@@ -91,6 +94,22 @@ class RequestParts:
         """Keep what a proxy reads with a token, and the permissions of that token."""
         self.proxy_tokens.add(proxy_id, token)
         self._owners.add_token(proxy_id, token)
+
+    def _watch_servers(self, basic: BasicParts, cluster: ClusterParts) -> ServerContact:
+        """Renew tokens and cached responses when the servers are back."""
+        configuration, back = basic.configuration, basic.servers_back
+        primary = configuration.primary_datacenter if configuration.acl.enabled else ""
+        rng = Random(f"{basic.stores.node_id} contact")
+        contact = ServerContact(
+            back, self.delegate.door, cluster.routing.router, cluster.pools, basic.clock, rng, primary
+        )
+        contact.setServiceParent(basic.parent)
+        tokens = self.context.token_resolver if self.server is None else self.server.context.acl.primary_tokens
+        if isinstance(tokens, RemoteTokenResolver):
+            back.listen(tokens.expire_all)
+        self.cache.on_unavailable = back.report_failure
+        back.listen(self.cache.retry_now)
+        return contact
 
     def _make_client(self, basic: BasicParts, cluster: ClusterParts) -> ClientDelegate:
         streams = None

@@ -73,6 +73,7 @@ class AgentCache:
     Serves reads that allow it (C{options.use_cache}) from the cache, and passes on everything else.
 
     @ivar counts: see L{Cache}.
+    @ivar on_unavailable: called with the datacenter of each fetch that has failed without a refusal.
     """
 
     _log = Logger("txconsul.cache")
@@ -112,6 +113,7 @@ class AgentCache:
         if stored is not None:
             stored.on_dropped = self._on_stored_dropped
         self._closed = False
+        self.on_unavailable: Callable[[str], object] = lambda datacenter: None
         self._driver = Driver(
             self._core,
             clock,
@@ -137,6 +139,11 @@ class AgentCache:
     def limit(self, limits: FetchLimits) -> None:
         """Set how often a response may be fetched."""
         self._core.limits = limits
+
+    def retry_now(self) -> None:
+        """Repeat the failed fetches, since the servers are back."""
+        self._core.retry_now(self._clock.seconds())
+        self._driver.schedule_drain()
 
     # ---- ICaller ----
 
@@ -427,6 +434,8 @@ class AgentCache:
         if not isinstance(error, TxconsulError):
             self._log.failure("a fetch failed: {method}", failure, method=fetch.entry.request[0])
             error = TxconsulError()
+        if not _is_refusal(error, fetch.entry):
+            self.on_unavailable(getattr(fetch.entry.request[1], "datacenter", ""))
         last = fetch.entry.value
         if isinstance(last, ReadResponse) and last.streamed and not fetch.entry.failures:  # its subscription has ended
             self._core.on_growth(fetch.entry, last, memory_size(last.value))

@@ -157,6 +157,7 @@ class RemoteTokenResolver:
         self._token_datacenter = asked or datacenter
         self._node = node
         self._seconds = seconds
+        self._expired_version = 0
         self._wall_ns = wall_ns
         self._cache: SizedCache[str, _CachedToken] = SizedCache(
             "acl_tokens",
@@ -198,6 +199,11 @@ class RemoteTokenResolver:
         self._policy_version += 1
         if self._store is not None:
             self._store.derived.wait((table("acl-policies"), table("acl-roles")), self._on_policy_change)
+
+    def expire_all(self) -> None:
+        """Resolve each token again at its next use: C{down_policy} may have extended it during an outage."""
+        self._policy_version += 1
+        self._expired_version = self._policy_version
 
     def recover_with(self, token: str) -> None:
         self._recovery = token
@@ -364,7 +370,8 @@ class RemoteTokenResolver:
     async def _renew(self, presented: str) -> None:
         """Update a token that is not cached or is outdated."""
         cached = self._cache.get(presented)
-        if cached is not None and cached.original is not None and self._seconds() < cached.until:
+        is_valid = cached is not None and cached.policy_version >= self._expired_version
+        if is_valid and cached is not None and cached.original is not None and self._seconds() < cached.until:
             current = self._with_replicated(cached.original)  # only policies or roles have changed
             if self._roles.has_all(role_ids_of(current.token)) and self._policies.has_all(policy_ids_of(*current[:2])):
                 self._accept(presented, current, cached.until)
@@ -534,7 +541,10 @@ class RemoteTokenResolver:
         elif cached.original is not None:
             self._accept(token, self._with_replicated(cached.original))
         else:
-            self._put(token, cached._replace(received_at=now, until=self._until(self._settings.token_ttl)))
+            self._put(
+                token,
+                cached._replace(received_at=now, policy_version=version, until=self._until(self._settings.token_ttl)),
+            )
         return None
 
 

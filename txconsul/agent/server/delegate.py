@@ -165,7 +165,8 @@ class ServerDelegate(ReportingMultiService):
         separate.setServiceParent(self)
         reconcile.may_add = separate.may_add
         if configuration.issues_agent_certificates:
-            MeshTrust(self.server.store, network.clock, tls).setServiceParent(self)
+            rejoin = (lambda: None) if configuration.transports.are_default else pools.lan.rejoin
+            MeshTrust(self.server.store, network.clock, tls, rejoin).setServiceParent(self)
         self.port.setServiceParent(self)
         self.server.setServiceParent(self)
         self.door, self.ready = self.server.door, self.server.ready

@@ -111,6 +111,7 @@ class LeaderDuties(ReportingMultiService):
             acls_enabled=bool(settings.access),
             metrics=server.metrics,
         )
+        self._event = NewLeaderEvent(server)
         for duty in (
             *([mesh.authority] if mesh.authority is not None else ()),
             self.timers,
@@ -129,7 +130,7 @@ class LeaderDuties(ReportingMultiService):
             *self._key_replicators,
             self._takeover,
             membership,
-            NewLeaderEvent(server),
+            self._event,
             self.reconcile,
         ):
             duty.setServiceParent(self)
@@ -144,16 +145,14 @@ class LeaderDuties(ReportingMultiService):
     def restart(self) -> None:
         """
         Restart the duties after a snapshot was restored: its sessions need timers, its nodes may be others, and the
-        initial writes may be missing.
-
-        The leader is still the same, so there is no event about it. After that event, agents would remove
-        restored services that they do not know within a second.
+        initial writes may be missing. Agents are asked to compare their services with the catalog.
         """
-        duties = [duty for duty in self if not isinstance(duty, NewLeaderEvent)]
+        duties = [duty for duty in self if duty is not self._event]
         for duty in reversed(duties):
             duty.stopService()
         for duty in duties:
             duty.startService()
+        self._event.restored()
 
     def acl_replication_status(self) -> ACLReplicationStatus:
         """The status of the ACL replication from the primary datacenter."""

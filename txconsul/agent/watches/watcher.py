@@ -16,7 +16,7 @@ from txconsul.agent.watches.actions import Handler
 from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch
 from txconsul.errors import TxconsulError
-from txconsul.following import Incomplete, follow
+from txconsul.following import Incomplete, ServersBack, follow
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.metrics.jobs import Job
@@ -39,8 +39,15 @@ class Watcher:
     _log = Logger("txconsul.agent.watch")
 
     def __init__(
-        self, watch: ConfiguredWatch, ask: Ask, handler: Handler, cursors: Cursors, clock: IReactorTime
+        self,
+        watch: ConfiguredWatch,
+        ask: Ask,
+        handler: Handler,
+        cursors: Cursors,
+        clock: IReactorTime,
+        servers: ServersBack | None = None,
     ) -> None:
+        self._servers = servers
         self._watch = watch
         self._ask = ask
         self._handler = handler
@@ -53,7 +60,15 @@ class Watcher:
 
     def start(self) -> None:
         """Start the watch."""
-        self._task = follow(self._update, self._clock, RETRY, job=self.job, failed=self._on_error)
+        self._task = follow(
+            self._update,
+            self._clock,
+            RETRY,
+            job=self.job,
+            failed=self._on_error,
+            servers=self._servers,
+            datacenter=self._watch.plan.datacenter,
+        )
 
     def stop(self) -> None:
         """Stop the watch. A running handler is terminated."""

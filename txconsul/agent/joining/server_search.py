@@ -1,0 +1,163 @@
+"""
+Search for the servers in the LAN pool every few seconds while the agent has none.
+
+Departure: Consul's agents try one failed member every 30 seconds, and only the addresses of C{retry_join} until their
+first success.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from random import Random
+
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred
+from twisted.logger import Logger
+
+from txconsul.agent.joining.discovery import is_discovered
+from txconsul.agent.joining.retry_join import Find
+from txconsul.agent.pools.join_addresses import resolve
+from txconsul.agent.pools.pools import Pools
+from txconsul.agent.timers import in_background
+from txconsul.driver import Alarm
+from txconsul.errors import TxconsulError
+from txconsul.gossip.pool import GossipPool, JoinFailed
+from txconsul.gossip.protocol import addr_of, host_of
+from txconsul.interfaces import INetwork
+from txconsul.metrics.jobs import NoJob
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.outputs import Event, EventKind, MemberEvent
+from txconsul.serf.server_members import server_of
+
+#: The least seconds between two rounds. A random part of one second is added, and of C{SECONDS_PER_MEMBER} for each
+#: alive member: one agent that finds a server is enough for its whole pool.
+ROUND_SECONDS, SECONDS_PER_MEMBER = 1.5, 0.1
+#: The most addresses of one kind that a round tries: of failed servers, of the snapshot, or of one entry.
+ADDRESSES_MAX = 5
+#: The least seconds between two searches of a program or a cloud provider, and the same after it has failed.
+DISCOVERY_SECONDS, DISCOVERY_FAILED_SECONDS = 3.0, 30.0
+
+HostPort = tuple[str, int]
+#: Returns addresses at which servers may gossip. It may raise L{TxconsulError}.
+AddressSource = Callable[[], Awaitable[Sequence[HostPort]]]
+
+_log = Logger("txconsul.agent.joining")
+
+
+class ServerSearch(Service):
+    """
+    Each round tries the stored addresses, those of failed servers and of Serf's snapshot, and then the configured ones.
+    It does not wait for the round before, since an attempt at a silent host takes long.
+    """
+
+    jobs = NoJob("retry_join reports its attempts, and the doctor reports failed servers")
+
+    def __init__(
+        self,
+        pools: Pools,
+        sources: Sequence[AddressSource],
+        has_no_leader: Callable[[], bool],
+        rng: Random,
+        joined: Callable[[], object],
+    ) -> None:
+        """
+        @param sources: the configured addresses. They are used only while the pool has no server.
+        @param has_no_leader: whether to try the stored addresses although the pool has a server.
+        @param joined: called when a configured address was joined.
+        """
+        self._pools = pools
+        self._sources = sources
+        self._has_no_leader = has_no_leader
+        self._rng = rng
+        self._joined = joined
+        self._alarm = Alarm(pools.lan.clock, self._search)
+        self._asking: dict[AddressSource, Deferred[None]] = {}
+        self._is_scheduled = False
+        pools.listen(self._on_event)
+
+    def startService(self) -> None:
+        """Search, unless the first attempts to join have found the servers by then."""
+        super().startService()
+        self._schedule()
+
+    def stopService(self) -> None:
+        """Stop searching."""
+        super().stopService()
+        self._alarm.close()
+        for asking in [*self._asking.values()]:
+            asking.cancel()
+
+    def _on_event(self, pool: GossipPool, event: Event) -> None:
+        if not (self.running and pool is self._pools.lan and isinstance(event, MemberEvent)):
+            return
+        if not self._is_scheduled and event.kind is not EventKind.JOIN and server_of(event.member) is not None:
+            self._schedule()
+
+    def _schedule(self) -> None:
+        members = self._pools.lan.core.members
+        alive = len(members) - len(members.failed) - len(members.left)
+        self._is_scheduled = True
+        self._alarm.start(ROUND_SECONDS + self._rng.random() * (1 + alive * SECONDS_PER_MEMBER))
+
+    def _search(self) -> None:
+        lan, is_alone = self._pools.lan, self._pools.is_lost()
+        members = (lan.core.members.get(name) for name in lan.core.members.failed)
+        failed = [(host_of(one.addr), one.port) for one in members if one is not None and server_of(one) is not None]
+        is_lost = is_alone or self._has_no_leader()
+        self._is_scheduled = False
+        if lan.core.is_leaving:
+            return
+        if is_lost or failed:
+            self._schedule()
+        if not is_lost:
+            lan.forget_missing_members()
+        else:
+            self._join(failed)
+            self._join([(host_of(addr), port) for addr, port in lan.missing_members().values()])
+        for source in self._sources if is_alone else ():
+            if source not in self._asking:
+                asking = self._asking[source] = in_background(self._ask(source), _log, "A search for servers failed")
+                asking.addBoth(lambda _, ended: self._asking.pop(ended) and None, source)
+
+    async def _ask(self, source: AddressSource) -> None:
+        with suppress(TxconsulError):
+            addresses = await source()
+            if self.running:
+                self._join(addresses, is_configured=True)
+
+    def _join(self, addresses: Sequence[HostPort], *, is_configured: bool = False) -> None:
+        """Try some of the addresses at which the pool has no alive member. Failures are expected, and not logged."""
+        lan = self._pools.lan
+        if not addresses or lan.core.is_leaving:
+            return
+        alive = {member.address for member in lan.core.members if member.status is MemberStatus.ALIVE}
+        others = [(host, port) for host, port in addresses if (addr_of(host), port) not in alive]
+        for host, port in self._rng.sample(others, min(len(others), ADDRESSES_MAX)):
+            joining = lan.join(host, port, ignore_old=is_configured)
+            if is_configured:
+                joining.addCallback(lambda _: self._joined())
+            joining.addErrback(lambda failure: failure.trap(JoinFailed))
+
+
+def entry_source(entry: str, default_port: int, network: INetwork, find: Find) -> AddressSource:
+    """Return the source for an entry of C{retry_join}."""
+    if not is_discovered(entry):
+        return partial(resolve, network, entry, default_port)
+    next_at = 0.0
+
+    async def discover() -> list[HostPort]:
+        nonlocal next_at
+        if network.clock.seconds() < next_at:
+            return []
+        next_at = network.clock.seconds() + DISCOVERY_FAILED_SECONDS  # the provider may limit the rate of requests
+        texts = await find(entry)
+        next_at = network.clock.seconds() + DISCOVERY_SECONDS
+        addresses: list[HostPort] = []
+        for text in texts:
+            with suppress(TxconsulError):
+                addresses += await resolve(network, text, default_port)
+        return addresses
+
+    return discover
