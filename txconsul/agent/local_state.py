@@ -170,7 +170,7 @@ class LocalState:
         self.services: LocalEntries[LocalService] = LocalEntries(lambda entry: "")
         self.checks: LocalEntries[LocalCheck] = LocalEntries(lambda entry: entry.check.service_id)
         self.node_in_sync = False
-        self.on_service_added: Callable[[], object] = lambda: None
+        self.on_service_added: Callable[[str], object] = lambda id: None
         self.on_service_removed: Callable[[], object] = lambda: None
         self._sends_at_once = False
 
@@ -211,7 +211,7 @@ class LocalState:
                 entry.service, entry.in_sync = same, before.in_sync
         if before is not None and before.withdrawn:
             entry.withdrawn, entry.in_sync = True, False
-        self.on_service_added()
+        self.on_service_added(service.id)
         self._notify(service.id)
 
     def remove_service(self, id: str) -> None:

@@ -107,6 +107,8 @@ class Leaf:
         else:
             self._failures += 1
             pause = RETRY.pause(self._failures, self._rng)
+            if self.valid(now):  # from then on, its users ask again by themselves
+                pause = min(pause, max(self._ends - now, RETRY.first))
         self._due = now + pause if self._signer else None
 
     def wake(self, now: float) -> None:

@@ -16,6 +16,7 @@ from tests.net.tls.issued import STRANGER
 from txconsul.agent.auto_config.messages import decode_file
 from txconsul.errors import ConfigurationError
 from txconsul.interfaces import IAddressProvider
+from txconsul.testing.cache_disk import CacheDisk
 
 _NEW_ROOT = {"Provider": "consul", "Config": {"PrivateKeyBits": 384}, "ForceWithoutCrossSigning": True}
 
@@ -258,6 +259,25 @@ class FileTests(DatacenterTestCase):
         self.start_client()
         self.assert_registers()
         self.assertEqual(self.serial_number(), after)
+
+    def test_otherCluster(self) -> None:
+        """Servers that were set up anew refuse the stored certificate. The client gets another one, and a token."""
+        self.server.kill()
+        self.server.rebuild("0e0f3a52-5a5c-4f5b-8f0e-2f3a525a5c4f")
+        self.start()
+        self.cluster.advance(5)
+        self.assert_registers()
+
+    def test_changedNames(self) -> None:
+        """The certificate is replaced once when its names have changed, and the token stays."""
+        self.client.cache_disk = CacheDisk()
+        serial_numbers = []
+        for names in ([], ["a.example"], ["a.example"]):
+            self.settings["dns_sans"] = names
+            self.start_client()
+            serial_numbers.append(self.serial_number())
+        self.assertNotEqual(serial_numbers[0], serial_numbers[1])
+        self.assertEqual((serial_numbers[2], len(self.node_tokens())), (serial_numbers[1], 1))
 
     def test_newRootWhileOff(self) -> None:
         """A stored certificate of an old root is renewed, without the JWT."""

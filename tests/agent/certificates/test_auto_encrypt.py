@@ -131,7 +131,7 @@ class AutoEncryptTests(Files):
             self.assertEqual(client.ask("PUT", "/v1/kv/a", "2").text, "true")
 
     def test_restart(self) -> None:
-        """Nothing is stored: a restarted client requests a new certificate."""
+        """Without stored data, a restarted client requests a new certificate."""
         client = self.start()
         before = self.shown()
         client.kill()

@@ -94,7 +94,7 @@ class OwnCertificateTests(_Restarts):
         self.reboot()
         self.wait_for_ports()
         self.cluster.advance(20)
-        self.assertEqual(self.client.agent.stored.in_use, 1)
+        self.assertEqual(self.client.agent.stored.in_use, 2)  # with the roots
         self.server.start()
         self.cluster.advance(40)
         self.assert_writes()

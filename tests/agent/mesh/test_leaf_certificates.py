@@ -21,7 +21,7 @@ from txconsul.connect.certificate_parsing import nanoseconds, read_certificate, 
 from txconsul.connect.leaf_signing_requests import read_leaf_subject
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh.ca import SigningTooOften
-from txconsul.errors import NoKnownServers, PermissionDenied
+from txconsul.errors import NoKnownServers, PermissionDenied, Unavailable
 from txconsul.language.go.time import pack_time
 from txconsul.records.mesh.certificate_requests import IndexedCARoots, IssuedCert
 from txconsul.records.query import Context, QueryOptions
@@ -248,6 +248,29 @@ class LeavesTests(SynchronousTestCase):
         assert isinstance(late, Deferred)
         self.clock.advance(0)
         self.failureResultOf(late, SigningTooOften)
+
+    def test_spread(self) -> None:
+        """Users that ask every five seconds reach the servers of a large cluster at very different times."""
+        self.leaves._signing_context = self.leaves._signing_context._replace(agents=lambda: 2525)
+        delays = []
+        for name in "abcdefgh":
+            self.authority.refused, seconds = NoKnownServers(), 0
+            while Subject(service=name) not in self.leaves._cached:
+                self.leaves.of_service(name, "", 0, 0.0).addErrback(lambda reason: reason.trap(Unavailable))
+                self.clock.pump([0, 5])
+                self.authority.refused, seconds = None, seconds + 5
+            delays.append(seconds)
+        self.assertLessEqual(max(delays), 110)
+        self.assertGreater(max(delays) - min(delays), 50)
+
+    def test_lowerIndex(self) -> None:
+        """After a restore, queries with the index of the old certificate get the new one."""
+        index = self.get().index
+        waiting = self.leaves.of_service("web", "", index, 300.0)
+        self.authority.change(2)
+        self.authority.index = 5
+        self.clock.pump([0, 30, 0])
+        self.assertEqual((self.successResultOf(waiting).index, self.get(min_index=index).index), (6, 6))
 
     def test_askedAgainAtOnce(self) -> None:
         """A client may ask again as soon as it gets the error, and gets the certificate if there is one now."""

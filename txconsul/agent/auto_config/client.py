@@ -159,7 +159,9 @@ class AutoConfigRequest:
         reply = await one_shot_call(self._dialer, self._network.clock, peer, AUTO_CONFIG, body, RESPONSE_SECONDS)
         response = messages.decode_response(reply)
         signed = replace(response.signed, issued_cert=replace(response.signed.issued_cert, private_key_pem=key))
-        self._received.response = validate_response(response._replace(signed=signed))
+        before, self._received.response = self._received.response, validate_response(response._replace(signed=signed))
+        if before is not None and (changed := _need_restart(before.settings, response.settings)):
+            _log.warn("auto_config: restart the agent to apply the new values of {keys}", keys=", ".join(changed))
         if self._tokens is not None:
             self._tokens.replace_configured("agent", request.token, self._received.token)
         return signed
@@ -170,6 +172,12 @@ class AutoConfigRequest:
 
     def store(self, signed: SignedResponse) -> None:
         self._received.store(signed)
+
+
+def _need_restart(old: Mapping[str, object], new: Mapping[str, object]) -> list[str]:
+    """The keys of the changed settings that a running agent does not get in another way."""
+    keys = {*old, *new} - {"acl.tokens.agent", "retry_join"}
+    return sorted([key for key in keys if old.get(key) != new.get(key)])
 
 
 def _read_token(path: str) -> str:

@@ -286,7 +286,8 @@ class AutomaticCertificate(ReportingMultiService):
             self._signed, self._is_loaded, self._is_unconfirmed = None, False, False
             self._stored.drop_damaged(error)
             return
-        _log.info("{feature}: using the stored certificate", feature=self._request.feature)
+        if not self._stored.has_own_file:
+            _log.info("{feature}: using the stored certificate", feature=self._request.feature)
         self._stored.report_use()
         self._start_replacing(self._check_stored())
 

@@ -30,7 +30,7 @@ from txconsul.agent.mesh.leaf_requests import SigningContext, Subject, key_and_r
 from txconsul.agent.mesh.stored_leaves import StoredLeaves
 from txconsul.agent.timers import cancel
 from txconsul.backoff import Backoff
-from txconsul.connect.certificate_parsing import authority_key_id, read_certificate
+from txconsul.connect.certificate_parsing import authority_key_id, read_certificate, uris_of
 from txconsul.connect.leaf_renewal import Leaf, RequestLeaf
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import CacheStatus, ReadResponse
@@ -47,6 +47,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.certificate_requests import CASignRequest, IndexedCARoots, IssuedCert
 from txconsul.records.query import Context, QueryOptions
 from txconsul.sized_cache import Budget, Held, SizedCache
+from txconsul.steps import Steps
 
 #: A service's certificate is renewed for this long after its last use.
 UNUSED_SECONDS_MAX = 72 * 3600.0
@@ -78,6 +79,7 @@ class _CachedLeaf:
     @ivar waiting: blocking queries, with their minimum index and timeout.
     @ivar changed: the callbacks of permanent users, for each change.
     @ivar signer: the ID of the key that has signed it.
+    @ivar replaced_index: that of the certificate before. It may be higher, after a restore or in another cluster.
     @ivar is_loaded: it is from the data directory.
     @ivar is_refused: the token had no permission for the last renewal.
     """
@@ -89,6 +91,7 @@ class _CachedLeaf:
         self.issued: IssuedCert | None = None
         self.signer = ""
         self.is_loaded = self.is_refused = False
+        self.replaced_index = 0
         self.issued_at = 0.0
         self.used_at = 0.0
         self.waiting: dict[Deferred[ReadResponse[IssuedCert]], tuple[int, IDelayedCall]] = {}
@@ -222,7 +225,8 @@ class LeafCertificates(Service):
         self._cached[subject] = self._cached.pop(subject)  # move it to the end, as the most recently used
         leaf.used_at = now
         valid = leaf.life.valid(now)
-        if valid and min_index and leaf.issued is not None and leaf.issued.modify_index > min_index:
+        index = 0 if leaf.issued is None else leaf.issued.modify_index
+        if valid and min_index and (index > min_index or min_index == leaf.replaced_index != index):
             return self._response(leaf, CacheStatus(True, now - leaf.issued_at))
         if not min_index or not valid:
             leaf.life.want(now)
@@ -346,8 +350,8 @@ class LeafCertificates(Service):
         self._save(subject, leaf, is_new=True)
 
     def _use(self, leaf: _CachedLeaf, issued: IssuedCert) -> None:
-        """Use a new certificate. Its index may be lower than that of the last one, after a restore."""
-        last_index = None if leaf.issued is None else leaf.issued.modify_index
+        """Use a new certificate."""
+        leaf.replaced_index = 0 if leaf.issued is None else leaf.issued.modify_index
         self._adjust_to_wall_clock()
         clock = self._clock.seconds()
         starts, ends = (
@@ -361,9 +365,7 @@ class LeafCertificates(Service):
         if not self._failing:
             self._job.succeeded()
         for done, (min_index, _) in list(leaf.waiting.items()):
-            if issued.modify_index > min_index or (
-                last_index is not None and min_index >= last_index > issued.modify_index
-            ):
+            if issued.modify_index > min_index or min_index == leaf.replaced_index:
                 self._respond(leaf, done)
         self._notify(leaf)
 
@@ -406,11 +408,12 @@ class LeafCertificates(Service):
         if self._signer in ("", leaf.signer) and leaf.life.valid(self._clock.seconds()):
             self._stored.save(subject, leaf.issued, leaf.signer, is_new=is_new)
 
-    def _save_all(self) -> None:
+    def _save_all(self) -> Steps[None]:
         """Store the certificates that came before the registration of their service, or before their root."""
-        for subject, leaf in self._cached.items():
+        for subject, leaf in [*self._cached.items()]:
             self._discard_if_too_old(leaf)
             self._save(subject, leaf)
+            yield
 
     def _discard_if_too_old(self, leaf: _CachedLeaf) -> None:
         if leaf.is_loaded and self._stored is not None and self._stored.is_too_old:
@@ -448,10 +451,11 @@ class LeafCertificates(Service):
                 leaf.life.root(self._signer, self._clock.seconds())
                 leaf.driver.schedule_drain()
                 self._notify(leaf)
-            self._save_all()
+            if self._stored is not None:
+                self._stored.call_listeners()
         return response.index
 
 
 def _is_of(issued: IssuedCert, trust_domain: str) -> bool:
     """Whether a certificate is of the cluster with this trust domain."""
-    return f"//{trust_domain}/" in (issued.service_uri or issued.kind_uri)
+    return any(f"//{trust_domain.lower()}/" in uri.lower() for uri in uris_of(read_certificate(issued.cert_pem)))

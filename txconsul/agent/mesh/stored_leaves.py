@@ -32,7 +32,7 @@ class StoredLeaves:
 
     def __init__(self, stored: StoredItems, owners: ItemOwners, unconfirmed: UnconfirmedItems) -> None:
         self.when_loaded = stored.when_loaded
-        self.listen = owners.listen
+        self.listen, self.call_listeners = owners.listen, owners.call_listeners
         self._stored = stored
         self._owners = owners
         self._unconfirmed = unconfirmed
@@ -63,6 +63,8 @@ class StoredLeaves:
         if item is None or (leaf := self._decode(item)) is None or not leaf.is_usable(signer, now):
             return None
         self._unconfirmed.add(_KIND, item.key)
+        for id in item.owners:
+            self._owners.add_token(id, subject.token)
         return leaf.issued
 
     def save(self, subject: Subject, issued: IssuedCert, signer: str, *, is_new: bool) -> None:
@@ -75,15 +77,17 @@ class StoredLeaves:
         if not owners and not is_new:
             return
         key = _key_of(subject)
-        if (item := self._stored.get(_KIND, key)) is not None:  # a gateway may not have connected since the restart
-            owners |= set(filter(self._owners.is_registered, item.owners))
-            if not is_new:
-                self._stored.set_owners(_KIND, key, owners)
+        item = self._stored.get(_KIND, key)
+        before = set() if item is None else set(filter(self._owners.is_registered, item.owners))
+        owners |= before  # a gateway may not have connected since the restart
+        if not is_new:
+            self._stored.set_owners(_KIND, key, owners)
         if owners and (is_new or item is None):
             data = msgspec.msgpack.encode(_StoredLeaf(issued, signer))
             self._stored.put(_KIND, key, data, owners, from_server=is_new)
-        for id in owners:
-            self._owners.add_token(id, subject.token)
+        if item is None or is_new or owners != before:
+            for id in owners:
+                self._owners.add_token(id, subject.token)
 
     def delete(self, subject: Subject) -> None:
         """Delete a certificate, if it is stored."""

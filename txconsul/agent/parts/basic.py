@@ -93,6 +93,6 @@ class BasicParts:
         self.owners = ItemOwners(self.local, self.tokens, clock)
         self.unconfirmed = UnconfirmedItems(stored, clock)
         if stored.is_enabled:
-            self.local.on_service_added = self.owners.changed
+            self.local.on_service_added = self.owners.add_service
             self.owners.setServiceParent(parent)
             self.unconfirmed.setServiceParent(parent)

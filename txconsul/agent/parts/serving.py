@@ -211,7 +211,7 @@ class ServingParts:
         """Use the agent's new tokens: repeat what was refused, and drop what was cached."""
         tokens, resolver = self._basic.tokens, self._requests.context.token_resolver
         self.api.change_token(tokens.default)
-        self._basic.owners.changed()
+        self._basic.owners.call_listeners()
         if resolver is not None:
             resolver.recover_with(tokens.recovery)
         if self.listeners.dns is not None:

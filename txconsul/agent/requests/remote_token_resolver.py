@@ -12,7 +12,7 @@ Source: Consul's documentation of C{acl.token_ttl}, C{policy_ttl}, C{role_ttl} a
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall
@@ -21,8 +21,8 @@ from twisted.python.failure import Failure
 
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.authorizer_cache import TOKEN_BYTES, AuthorizerCache
-from txconsul.acl.token_policies import policies_of
 from txconsul.agent.configuration.sections.cluster import ACL
+from txconsul.agent.requests.cached_token import CachedToken, OriginalToken
 from txconsul.agent.requests.link_cache import SECONDS_MIN, LinkCache, policy_ids_of, role_ids_of, sorted_by_id
 from txconsul.agent.requests.shared_tokens import SharedTokens
 from txconsul.agent.requests.stored_tokens import StoredTokens, TokenPermissions
@@ -42,7 +42,6 @@ from txconsul.errors import (
     TxconsulError,
     Unavailable,
 )
-from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
@@ -60,7 +59,6 @@ from txconsul.records.secrets import same_secret
 from txconsul.sized_cache import Budget, SizedCache
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import table
-from txconsul.state.schema.acl_tables import expires
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store
@@ -80,39 +78,6 @@ STILL_DOWN_SECONDS = 5.0
 EXTENDING = ("extend-cache", "async-cache")
 #: A follower may respond, too.
 _ANY_SERVER = QueryOptions(allow_stale=True)
-
-
-class _Original(NamedTuple):
-    """
-    A token with its linked objects. Only servers keep it.
-
-    @ivar read_at: when the primary datacenter returned it; C{shared_at}: when the other servers last requested it.
-    """
-
-    token: ACLToken
-    roles: tuple[ACLRole, ...]
-    policies: tuple[ACLPolicy, ...]
-    read_at: float
-    shared_at: float
-
-
-class _CachedToken(NamedTuple):
-    """
-    @ivar received_at: when the reply came; C{until}: when it must be requested again.
-    @ivar expires_at: when the token expires, in ns since 1970.
-    @ivar policy_version: how often the replicated policies and roles had changed before.
-    @ivar permissions: for L{StoredTokens}, if the agent has that.
-    @ivar is_stored: it is from there, and no server has confirmed it.
-    """
-
-    authorizer: TokenAuthorizer
-    received_at: float
-    until: float
-    expires_at: int | None
-    policy_version: int
-    original: _Original | None
-    permissions: TokenPermissions | None = None
-    is_stored: bool = False
 
 
 class RemoteTokenResolver:
@@ -159,7 +124,7 @@ class RemoteTokenResolver:
         self._seconds = seconds
         self._expired_version = 0
         self._wall_ns = wall_ns
-        self._cache: SizedCache[str, _CachedToken] = SizedCache(
+        self._cache: SizedCache[str, CachedToken] = SizedCache(
             "acl_tokens",
             budget,
             bytes_min=TOKENS_BYTES_MIN,
@@ -290,18 +255,18 @@ class RemoteTokenResolver:
         cached = None if token in self._waiting else self._cache.get(token)
         return None if cached is None else cached.permissions
 
-    def _use_stored(self, token: str) -> _CachedToken | None:
+    def _use_stored(self, token: str) -> CachedToken | None:
         """Cache the stored permissions of a token, if there are any. That is brief, so a server soon replaces them."""
         permissions = None if self._stored is None else self._stored.use(token)
         if permissions is None:
             return None
         authorizer, until = self._authorizer_of(token, permissions), self._until(SECONDS_MIN)
         expires_at, version = permissions.expires_at, self._policy_version
-        cached = _CachedToken(authorizer, self._seconds(), until, expires_at, version, None, is_stored=True)
+        cached = CachedToken(authorizer, self._seconds(), until, expires_at, version, None, is_stored=True)
         self._put(token, cached)
         return cached
 
-    def _stored_unless_cached(self, token: str) -> _CachedToken | None:
+    def _stored_unless_cached(self, token: str) -> CachedToken | None:
         """Like L{_use_stored}, unless the cache has what a server has sent."""
         cached = self._cache.get(token)
         if cached is not None and cached.is_stored:
@@ -357,11 +322,11 @@ class RemoteTokenResolver:
 
     # ---- requests ----
 
-    def _original(self, presented: str) -> _Original | None:
+    def _original(self, presented: str) -> OriginalToken | None:
         cached = self._cache.get(presented)
         return None if cached is None else cached.original
 
-    def _with_replicated(self, original: _Original) -> _Original:
+    def _with_replicated(self, original: OriginalToken) -> OriginalToken:
         """A token with the replicated roles and policies, which may have changed since it was cached."""
         roles = self._roles.newest(role_ids_of(original.token), original.roles)
         policies = self._policies.newest(policy_ids_of(original.token, roles), original.policies)
@@ -400,7 +365,7 @@ class RemoteTokenResolver:
             return False
         now, copy = self._seconds(), found.value
         links = tuple(copy.expanded_roles or ()), tuple(copy.expanded_policies or ())
-        original = _Original(found.value.token, *links, now - found.last_contact, now)
+        original = OriginalToken(found.value.token, *links, now - found.last_contact, now)
         await self._store_and_accept(presented, self._with_replicated(original))
         return True
 
@@ -422,7 +387,7 @@ class RemoteTokenResolver:
                 self._cache.pop(presented)
             raise
         now, before = self._seconds(), self._original(presented)
-        original = _Original(token, roles, policies, now, now)
+        original = OriginalToken(token, roles, policies, now, now)
         if before is not None and before[:3] == original[:3] and now < before.shared_at + SHARE_SECONDS:
             original = original._replace(shared_at=before.shared_at)
         elif share:
@@ -446,18 +411,18 @@ class RemoteTokenResolver:
             )
         return token, *await self._fetch_links(ask, token, presented)
 
-    async def _store_and_accept(self, presented: str, original: _Original) -> None:
+    async def _store_and_accept(self, presented: str, original: OriginalToken) -> None:
         """Store new permissions before they apply, so that no restart brings wider ones back."""
         if self._stored is not None:
-            permissions = self._permissions_of(original)
+            permissions = original.permissions(self._datacenter)
             self._authorizer_of(presented, permissions)  # invalid rules are not stored
             await self._stored.save(presented, permissions)
         self._accept(presented, original)
 
-    def _accept(self, presented: str, original: _Original, until: float | None = None) -> None:
+    def _accept(self, presented: str, original: OriginalToken, until: float | None = None) -> None:
         """Cache the permissions of a token, by default for C{token_ttl}."""
-        permissions = self._permissions_of(original)
-        cached = _CachedToken(
+        permissions = original.permissions(self._datacenter)
+        cached = CachedToken(
             self._authorizer_of(presented, permissions),
             self._seconds(),
             self._until(self._settings.token_ttl) if until is None else until,
@@ -467,13 +432,6 @@ class RemoteTokenResolver:
             None if self._stored is None else permissions,
         )
         self._put(presented, cached)
-
-    def _permissions_of(self, original: _Original) -> TokenPermissions:
-        token = original.token
-        roles, policies = {row.id: row for row in original.roles}, {row.id: row for row in original.policies}
-        effective = [(row.name, row.rules) for row in policies_of(token, roles.get, policies.get, self._datacenter)]
-        expires_at = unpack_time(token.expiration_time) if token.expiration_time and expires(token) else None
-        return TokenPermissions(token.accessor_id, token.description, tuple(effective), expires_at)
 
     def _authorizer_of(self, presented: str, permissions: TokenPermissions) -> TokenAuthorizer:
         policies = tuple([ACLPolicy(name=name, rules=rules) for name, rules in permissions.policies])
@@ -509,7 +467,7 @@ class RemoteTokenResolver:
     def _until(self, seconds: float) -> float:
         return self._seconds() + max(seconds if self._cache.budget.bytes_max else 0.0, SECONDS_MIN)
 
-    def _put(self, presented: str, cached: _CachedToken) -> None:
+    def _put(self, presented: str, cached: CachedToken) -> None:
         # Without servers, a token has an authorizer of its own, and may be any long text.
         size = TOKEN_BYTES + len(presented) + (_UNKNOWN_BYTES if cached.authorizer.accessor == UNKNOWN_ACCESSOR else 0)
         if cached.original is not None:  # its roles and policies are shared with the state or the other caches
@@ -537,7 +495,7 @@ class RemoteTokenResolver:
             return reason  # the servers are not down, and a flood must not give permissions to invented tokens
         now, version = self._seconds(), self._policy_version
         if cached is None or authorizer.accessor == UNKNOWN_ACCESSOR:  # briefly: the token works when a server is back
-            self._put(token, _CachedToken(authorizer, now, self._until(SECONDS_MIN), None, version, None))
+            self._put(token, CachedToken(authorizer, now, self._until(SECONDS_MIN), None, version, None))
         elif cached.original is not None:
             self._accept(token, self._with_replicated(cached.original))
         else:

@@ -16,6 +16,7 @@ from twisted.internet.interfaces import IReactorTime
 from txconsul.agent.stored.items import StoredItem, StoredItems, secret_hash
 from txconsul.agent.stored.owners import TOKENS_MAX, ItemOwners
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS, UnconfirmedItems
+from txconsul.steps import Steps
 
 _KIND = "token"
 
@@ -109,21 +110,23 @@ class StoredTokens:
         earlier = set() if item is None else set(item.owners)
         return self._owners.of_token(secret) | set(filter(self._owners.is_registered, earlier)) or earlier or None
 
-    def _store_cached(self) -> None:
+    def _store_cached(self) -> Steps[None]:
         """Store the tokens that have got an owner after they were resolved, as that of a registration has."""
-        for secret in {*self._owners.agent_tokens, *self._owners.service_tokens()}:
-            item = self._stored.get(_KIND, secret_hash(secret))
+        in_use = set()
+        for secret in sorted({*self._owners.agent_tokens, *self._owners.service_tokens()}):
+            in_use.add(key := secret_hash(secret))
+            item = self._stored.get(_KIND, key)
             if item is not None:
                 if (owners := self._owners_of(secret, item)) is not None:
                     self._stored.set_owners(_KIND, item.key, owners)
             elif (permissions := self.cached(secret)) is not None:
                 self._put(secret, permissions, from_server=False)
-        self._limit_per_service()
+            yield
+        self._limit_per_service(in_use)
 
-    def _limit_per_service(self) -> None:
+    def _limit_per_service(self, in_use: set[str]) -> None:
         """Delete the oldest tokens of a service that gets a new one again and again."""
         counts: dict[str, int] = {}
-        in_use = {secret_hash(secret) for secret in self._owners.service_tokens()}
         for item in sorted(self._stored.items(_KIND), key=lambda item: -item.put_at):
             if item.owners and item.key not in in_use:
                 counts.update({id: counts.get(id, 0) + 1 for id in item.owners})

@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from twisted.application.service import Service
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.local_state import LocalState
+from txconsul.agent.timers import cancel
 from txconsul.agent.tokens import AgentTokens
-from txconsul.driver import Alarm
+from txconsul.driver import Alarm, TimeSlicer
 from txconsul.metrics.jobs import NoJob
+from txconsul.steps import Steps
 
 #: Seconds for which changes are collected before the listeners are called.
 COLLECT_SECONDS = 0.25
@@ -28,33 +31,47 @@ class ItemOwners(Service):
         self._tokens = tokens
         self._used: dict[str, dict[str, None]] = {}
         self._index: dict[tuple[str, str], set[str]] | None = None
-        self._listeners: list[Callable[[], object]] = []
-        self._alarm = Alarm(clock, self._notify)
-        self._is_notifying = False
+        self._listeners: list[Callable[[], Steps[None]]] = []
+        self._slices = TimeSlicer(clock)
+        self._alarm = Alarm(clock, self._start_listeners)
+        self._is_due = False
+        self._work: Deferred[None] | None = None
 
     def stopService(self) -> None:
         super().stopService()
         self._alarm.cancel()
+        cancel(self._work)
 
-    def listen(self, callback: Callable[[], object]) -> None:
-        """Call back soon after an item may have got an owner."""
-        self._listeners.append(callback)
+    def listen(self, listener: Callable[[], Steps[None]]) -> None:
+        """Run a listener soon after an item may have got an owner."""
+        self._listeners.append(listener)
 
-    def changed(self) -> None:
-        """A service was registered, or a token of the agent was replaced."""
-        self._index = None
-        self._notify_soon()
-
-    def _notify_soon(self) -> None:
-        if self.running and not self._is_notifying:
-            self._is_notifying = True
+    def call_listeners(self) -> None:
+        """Run the listeners soon."""
+        if self.running and not self._is_due:
+            self._is_due = True
             self._alarm.start(COLLECT_SECONDS)
 
-    def _notify(self) -> None:
-        self._is_notifying, self._index = False, None
+    def _start_listeners(self) -> None:
+        if self._work is not None and not self._work.called:
+            self._alarm.start(COLLECT_SECONDS)
+            return
+        self._is_due = False
+        self._work = self._slices.queue(self._run_listeners())
+        self._work.addErrback(lambda reason: reason.trap(CancelledError))
+
+    def _run_listeners(self) -> Steps[None]:
         self._used = {id: tokens for id, tokens in self._used.items() if self.is_registered(id)}
+        self._index = None  # it may have former names and tokens
         for listener in self._listeners:
-            listener()
+            yield from listener()
+
+    def add_service(self, service_id: str) -> None:
+        """A service was registered or changed."""
+        if self._index is not None:
+            for key in self._keys_of(service_id):
+                self._index.setdefault(key, set()).add(service_id)
+        self.call_listeners()
 
     def add_token(self, service_id: str, token: str) -> None:
         """Note that a proxy or an application was authorized for a service with a token."""
@@ -63,9 +80,7 @@ class ItemOwners(Service):
             tokens[token] = None
             if len(tokens) > TOKENS_MAX:
                 del tokens[next(iter(tokens))]
-            if self._index is not None:
-                self._index.setdefault(("token", token), set()).add(service_id)
-            self._notify_soon()
+            self.add_service(service_id)
 
     def is_registered(self, service_id: str) -> bool:
         """Whether the agent has a service."""

@@ -1,0 +1,53 @@
+"""What an agent keeps of a token that it has requested from a server."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from txconsul.acl.token_policies import policies_of
+from txconsul.agent.requests.stored_tokens import TokenPermissions
+from txconsul.door.authorizer import TokenAuthorizer
+from txconsul.language.go.time import unpack_time
+from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
+from txconsul.state.schema.acl_tables import expires
+
+
+class OriginalToken(NamedTuple):
+    """
+    A token with its linked objects. Only servers keep it.
+
+    @ivar read_at: when the primary datacenter returned it; C{shared_at}: when the other servers last requested it.
+    """
+
+    token: ACLToken
+    roles: tuple[ACLRole, ...]
+    policies: tuple[ACLPolicy, ...]
+    read_at: float
+    shared_at: float
+
+    def permissions(self, datacenter: str) -> TokenPermissions:
+        """What it may do in a datacenter."""
+        token = self.token
+        roles, policies = {row.id: row for row in self.roles}, {row.id: row for row in self.policies}
+        effective = [(row.name, row.rules) for row in policies_of(token, roles.get, policies.get, datacenter)]
+        expires_at = unpack_time(token.expiration_time) if token.expiration_time and expires(token) else None
+        return TokenPermissions(token.accessor_id, token.description, tuple(effective), expires_at)
+
+
+class CachedToken(NamedTuple):
+    """
+    @ivar received_at: when the reply came; C{until}: when it must be requested again.
+    @ivar expires_at: when the token expires, in ns since 1970.
+    @ivar policy_version: how often the replicated policies and roles had changed before.
+    @ivar permissions: for L{StoredTokens}, if the agent has that.
+    @ivar is_stored: it is from there, and no server has confirmed it.
+    """
+
+    authorizer: TokenAuthorizer
+    received_at: float
+    until: float
+    expires_at: int | None
+    policy_version: int
+    original: OriginalToken | None
+    permissions: TokenPermissions | None = None
+    is_stored: bool = False
