@@ -6,6 +6,7 @@ import time
 from unittest.mock import patch
 
 from cryptography import x509
+from twisted.internet.defer import maybeDeferred
 
 from tests.agent.certificates.issued import BEHIND, CA, SERVER, VERIFIED, Files
 from tests.net.tls.issued import authority
@@ -269,6 +270,27 @@ class LeafTests(_WithService):
         self.wait_for_ports()
         root = self.server.ask("GET", "/v1/connect/ca/roots").json()["Roots"][0]["RootCert"]
         read_certificate(self.leaf().json()["CertPEM"]).verify_directly_issued_by(read_certificate(root))
+
+    def test_gateways(self):
+        """Gateways have certificates for other names, and tokens that only their Envoys use."""
+        self.start()
+        for kind in ("mesh-gateway", "terminating-gateway"):
+            self.client.configuration["services"].append({"name": kind, "kind": kind, "port": 8443})
+        self.reboot()
+        self.cluster.advance(3)
+        self.client.agent._requests.on_proxy_authorized("terminating-gateway", "root")
+
+        def certificates():
+            leaves = self.client.agent.leaves
+            asked = [leaves.of_mesh_gateway("root", 0, 0.0), leaves.of_service("legacy", "root", 0, 0.0)]
+            return [self.cluster.result(maybeDeferred(lambda one=one: one)).value.cert_pem for one in asked]
+
+        before = certificates()
+        self.assertTrue(self.sees_service(ROOT))
+        self.cluster.advance(1)
+        self.reboot_alone()
+        self.assertTrue(self.sees_service(ROOT))
+        self.assertEqual(certificates(), before)
 
     def test_owners(self):
         """A certificate and its token are stored from the registration of the service to its removal."""
