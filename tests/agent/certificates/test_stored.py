@@ -101,6 +101,12 @@ class OwnCertificateTests(_Restarts):
         self.assert_writes()
         self.assertEqual((self.certificate(), self.client.agent.stored.in_use), (self.first, 0))
 
+    def test_poolNotOpen(self):
+        """The first pause begins before the gossip pool has read its files."""
+        self.start()
+        with patch.object(self.client.agent.pools.lan, "node", None):
+            self.assertEqual(self.client.agent._requests.signing.spread(), 0)
+
     def test_expired(self):
         """An expired certificate is not used. A new one comes within ten seconds after the servers."""
         self.server.configuration["connect"] = {"ca_config": {"leaf_cert_ttl": "1h"}}

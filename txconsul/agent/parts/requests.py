@@ -26,6 +26,7 @@ from txconsul.agent.server_contact import ServerContact
 from txconsul.agent.stored.cluster_check import ClusterCheck
 from txconsul.agent.stored.responses import StoredResponses
 from txconsul.agent.streaming.health_streams import HealthStreams
+from txconsul.gossip.pool import GossipPool
 
 if TYPE_CHECKING:
     from txconsul.agent.server.delegate import ServerDelegate
@@ -82,7 +83,7 @@ class RequestParts:
             basic.rng,
             environment.now_utc,
             clock,
-            lambda: len(cluster.pools.lan.core.members),
+            lambda: _count_agents(cluster.pools.lan),
         )
         stored = StoredLeaves(basic.stored, basic.owners, basic.unconfirmed) if basic.stored.is_enabled else None
         self.leaves = LeafCertificates(
@@ -167,6 +168,11 @@ class RequestParts:
         basic.cache_budget.count_instances = lambda: len(server.store.tables.services.rows)
         basic.metrics.gauges(lambda: disk_gauges(server, basic.disk_usage))
         return delegate
+
+
+def _count_agents(lan: GossipPool) -> int:
+    """The members of the pool, with those of the last run that the agent has not met again. It may not be open yet."""
+    return 0 if lan.node is None else len(lan.node.members) + len(lan.missing_members())
 
 
 def _stored_tokens(basic: BasicParts) -> StoredTokens | None:
