@@ -8,9 +8,10 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
 from tests.agent.cluster.envoys import ANONYMOUS
-from tests.agent.cluster.memory_mesh import ACL, PUBLIC, MeshTestCase
+from tests.agent.cluster.memory_mesh import ACL, PUBLIC, MeshTestCase, named_sources, rules_of
 from txconsul.agent.mesh import update_rate
 from txconsul.agent.mesh.queries import SharedWatches
+from txconsul.agent.mesh.registered_proxies import RegisteredProxies
 from txconsul.agent.mesh.xds_stream import RESUME_SECONDS
 from txconsul.connect import envoy_validation
 from txconsul.driver import TimeSlicer
@@ -27,24 +28,12 @@ EXT_AUTHZ = {
 LOOKAHEAD = "/(?!public).*"
 
 
-def rules_of(listener: Any, chain: int = 0) -> Any:
-    """Return the RBAC rules of a listener."""
-    config = listener["filter_chains"][chain]["filters"][0]["typed_config"]
-    return config["http_filters"][0]["typed_config"]["rules"] if "http_filters" in config else config["rules"]
-
-
-def named_sources(listener: Any) -> list[str]:
-    """Return the sources to which a listener applies the opposite of the default, for all requests."""
-    policy = rules_of(listener).get("policies", {}).get("consul-intentions-layer4", {})
-    patterns = [id["authenticated"]["principal_name"]["safe_regex"]["regex"] for id in policy.get("principals", ())]
-    return [pattern.rpartition("/")[2].removesuffix("$") for pattern in patterns]
-
-
 class FailedQueryTests(MeshTestCase):
     """Queries that fail, or never return."""
 
     def setUp(self) -> None:
-        """Start a cluster in which queries can be broken."""
+        """Start a cluster in which queries can be broken. They run only while Envoy is connected."""
+        self.patch(RegisteredProxies, "_is_kept", lambda proxies, id: False)
         self.start()
         self.broken: dict[tuple[str, str], Any] = {}
         read = SharedWatches.send
@@ -113,14 +102,24 @@ class FailedQueryTests(MeshTestCase):
         self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
 
     def test_required(self) -> None:
-        """Without its intentions or the mesh entry, a sidecar gets nothing."""
+        """Without the mesh entry, a sidecar gets nothing."""
         self.sidecar()
-        for query in (("Intention.Match", ""), ("ConfigEntry.Get", "mesh")):
-            self.broken = {query: self.unavailable}
-            envoy, _ = self.connect()
-            self.cluster.advance(20)
-            self.assertEqual(envoy.received, [])
-            self.disconnect()
+        self.broken["ConfigEntry.Get", "mesh"] = self.unavailable
+        envoy, _ = self.connect()
+        self.cluster.advance(20)
+        self.assertEqual(envoy.received, [])
+
+    def test_intentions(self) -> None:
+        """Without intentions, only upstreams listen, although the default is to allow. A running Envoy gets nothing."""
+        self.sidecar("db")
+        self.broken["Intention.Match", ""] = self.unavailable
+        (new, _), (running, _) = self.connect(), self.connect(listeners={PUBLIC: "old"})
+        self.cluster.advance(20)
+        self.assertEqual(([*new.has[LISTENER]], running.received), (["db:127.0.0.1:9000"], []))
+        self.assertEqual(self.logged("the intentions are not known"), 1)
+        self.broken.clear()
+        self.cluster.advance(6)
+        self.assertEqual([envoy.has[LISTENER][PUBLIC]["name"] for envoy in (new, running)], [PUBLIC] * 2)
 
     def test_defaults(self) -> None:
         """Without the central configuration, only upstreams listen. The others open when it arrives."""

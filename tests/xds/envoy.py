@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from tests.xds.reading import pieces
@@ -34,6 +34,11 @@ class Envoy:
         for url in _WITHIN:
             self.say(url, node={"id": id}, initial_resource_versions=listeners if url == LISTENER else None)
 
+    def resume_secrets(self, names: Sequence[str]) -> None:
+        """Subscribe again to secrets that it has from an earlier stream."""
+        self.has[SECRET] = {name: {"name": "earlier"} for name in names}
+        self.say(SECRET, resource_names_subscribe=[*names], initial_resource_versions=dict.fromkeys(names, "old"))
+
     def say(self, url: str, **fields: Any) -> None:
         """Send a request."""
         self._say(encode_message("DeltaDiscoveryRequest", type_url=url, **fields))
@@ -45,6 +50,8 @@ class Envoy:
         if url in _WITHIN:
             self._forget(_WITHIN[url], found, [self.has[url].pop(name) for name in gone])
         self.has[url].update(found)
+        if url == SECRET:
+            self.has[url] |= {name: None for name in gone if name in self.has[url]}
         if url in _WITHIN:
             self._subscribe_to_secrets()
         if url == CLUSTER:
@@ -61,6 +68,8 @@ class Envoy:
     def _subscribe_to_secrets(self) -> None:
         """Envoy keeps a secret while any cluster or listener names it."""
         has, named = self.has[SECRET], dict.fromkeys(_secrets([self.has[CLUSTER], self.has[LISTENER]]))
+        if {"name": "earlier"} in self.has[LISTENER].values():
+            named |= has
         new, away = [name for name in named if name not in has], [name for name in has if name not in named]
         self.has[SECRET] = {name: has.get(name) for name in named}
         if new or away:

@@ -159,6 +159,7 @@ class LocalState:
     @ivar services: by id, including those that still have to be removed from the catalog; likewise C{checks}.
     @ivar node_in_sync: the catalog has the node's own addresses and metadata.
     @ivar on_service_added: called after the registration of a service; C{on_service_removed}: after its removal.
+    @ivar service_changed: called with the ID of each service that is added, replaced or removed.
     """
 
     def __init__(self, output_interval: float, discard_output: bool, rng: Random) -> None:
@@ -171,6 +172,7 @@ class LocalState:
         self.checks: LocalEntries[LocalCheck] = LocalEntries(lambda entry: entry.check.service_id)
         self.node_in_sync = False
         self.on_service_added: Callable[[str], object] = lambda id: None
+        self.service_changed: Callable[[str], object] = lambda id: None
         self.on_service_removed: Callable[[], object] = lambda: None
         self._sends_at_once = False
 
@@ -212,6 +214,7 @@ class LocalState:
         if before is not None and before.withdrawn:
             entry.withdrawn, entry.in_sync = True, False
         self.on_service_added(service.id)
+        self.service_changed(service.id)
         self._notify(service.id)
 
     def remove_service(self, id: str) -> None:
@@ -219,6 +222,7 @@ class LocalState:
         entry = self.services.get(id)
         if entry is not None and not entry.deleted:
             entry.deleted, entry.in_sync = True, False
+            self.service_changed(id)
             self._notify(id)
             self.on_service_removed()
 

@@ -319,6 +319,8 @@ class AgentContext:
     @ivar tokens: those that it uses for its own requests.
     @ivar cache: its cache, as an L{ICaller}.
     @ivar leaves: the certificates of its services.
+    @ivar builtin_proxy_runs: called with the ID of a built-in proxy, its service, and a token that may write that.
+    @ivar defaults_known: takes a service's ID, and returns a Deferred if its config entries are about to be merged.
     @ivar introduction: returns the TLS settings for a client agent's first certificate; None if none are signed.
     @ivar intention_policy: C{allow} or C{deny}: whether others may connect to its services where no intention matches;
         empty where C{acl.default_policy} decides.
@@ -338,6 +340,8 @@ class AgentContext:
     tokens: OwnTokens | None = None
     cache: ICaller | None = None
     leaves: Leaves | None = None
+    builtin_proxy_runs: Callable[[str, str, str], object] = lambda id, service, token: None
+    defaults_known: Callable[[str], Deferred[None] | None] = lambda id: None
     introspection: AgentIntrospection | None = None
     introduction: Callable[[], Introduction] | None = None
     intention_policy: str = ""

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
+from txconsul.caching.entry import CachedType
 from txconsul.connect.peering_token import check_peer_name, read_token
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import NoCommit, RowReply, Rows, Rule, read, server, write
@@ -160,6 +161,7 @@ def trust_bundles(store: Store, request: DCSpecificRequest, authorizer: Authoriz
     PeeringQuery,
     lambda request: (table(BUNDLES),),
     absent=lambda bundle: bundle is None,
+    cached_as=CachedType("peer-trust-bundle"),
     reply=RowReply("Bundle", PeeringTrustBundle),
 )
 def trust_bundle(store: Store, request: PeeringQuery, authorizer: Authorizer) -> tuple[int, PeeringTrustBundle | None]:
@@ -179,6 +181,7 @@ def _chain_keys_with_peers(store: Store, request: TrustBundleListByServiceReques
     TrustBundleListByServiceRequest,
     lambda request: (table(BUNDLES),),
     watch_state=_chain_keys_with_peers,
+    cached_as=CachedType("trust-bundles"),
     reply=Rows("Bundles", PeeringTrustBundle),
 )
 def trust_bundles_of_service(
@@ -205,6 +208,7 @@ def _export_keys_with_peers(store: Store, request: DCSpecificRequest) -> tuple[K
     DCSpecificRequest,
     lambda request: (table("peering"),),
     watch_state=_export_keys_with_peers,
+    cached_as=CachedType("exported-peered-services"),
 )
 def exported_chains(
     store: Store, request: DCSpecificRequest, authorizer: Authorizer
@@ -219,7 +223,14 @@ def exported_chains(
     return max([store.peerings.index, *indexes]), services
 
 
-@server("Peering.List", PeeringQuery, Rule.WRITE, changes=False, reply=Rows("Peerings", Peering))
+@server(
+    "Peering.List",
+    PeeringQuery,
+    Rule.WRITE,
+    changes=False,
+    cached_as=CachedType("peers"),
+    reply=Rows("Peerings", Peering),
+)
 def list_(server: ServerContext, request: PeeringQuery, authorizer: Authorizer) -> Peerings | Deferred[Peerings]:
     """One peering or all, with the status of their streams. Changes of that status wake no blocking query."""
     authorizer.require("read", "peering")

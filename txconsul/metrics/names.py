@@ -46,12 +46,17 @@ _TABLE = """
     cache.catalog-list-services.* | counter | | Hits, misses and fetches of cached results of this type
     cache.catalog-services.* | counter | | Hits, misses and fetches of cached results of this type
     cache.compiled-discovery-chain.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.config-entries.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.config-entry.* | counter | | Hits, misses and fetches of cached results of this type
     cache.connect-ca-root.* | counter | | Hits, misses and fetches of cached results of this type
     cache.entries_count | gauge | | Entries in the agent's cache
     cache.evict_expired | counter | | Cache entries removed because no request used them
     cache.evictions | counter | cache | Entries that were removed from each cache to stay within `cache.max_bytes`
+    cache.exported-peered-services.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.federation-state-list-mesh-gateways.* | counter | | Hits, misses and fetches of cached results of this type
     cache.fetch_error | counter | fatal | Failed fetches of cache entries; fatal ones remove the entry
     cache.fetch_success | counter | result_not_modified | Successful fetches of cache entries
+    cache.gateway-services.* | counter | | Hits, misses and fetches of cached results of this type
     cache.health-services.* | counter | | Hits, misses and fetches of cached results of this type
     cache.hits | counter | cache | Lookups that found their entry, for each cache
     cache.intention-match.* | counter | | Hits, misses and fetches of cached results of this type
@@ -59,14 +64,18 @@ _TABLE = """
     cache.intention-upstreams-destination.* | counter | | Hits, misses and fetches of cached results of this type
     cache.max_bytes | gauge | | The limit of the memory of all caches together
     cache.node-services.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.peer-trust-bundle.* | counter | | Hits, misses and fetches of cached results of this type
     cache.peered-upstreams.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.peers.* | counter | | Hits, misses and fetches of cached results of this type
     cache.prepared-query.* | counter | | Hits, misses and fetches of cached results of this type
+    cache.resolved-service-config.* | counter | | Hits, misses and fetches of cached results of this type
     cache.service-gateways.* | counter | | Hits, misses and fetches of cached results of this type
     cache.stored.age | gauge | | While a client agent runs on stored data: seconds since its last contact with a server
     cache.stored.bytes | gauge | | Size of what a client agent has stored for a restart without servers
     cache.stored.in_use | gauge | | Stored items that the agent uses although no server has confirmed them
     cache.stored.items | gauge | | Certificates, permissions and responses that the agent has stored
     cache.stored.written_bytes | counter | | Bytes written to the files of stored items
+    cache.trust-bundles.* | counter | | Hits, misses and fetches of cached results of this type
     catalog.connect.query | counter | service | Queries for a service's instances, mesh instances or ingress gateways
     catalog.connect.query-tags | counter | service tag | Queries for a service with a tag
     catalog.connect.not-found | counter | service | Queries for a service without a result

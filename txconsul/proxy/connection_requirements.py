@@ -26,6 +26,8 @@ from txconsul.xds.unsupported_listeners import INBOUND, OWN_LISTENER, extensions
 _MESH, _GLOBAL, _SERVICE, _INTENTIONS = "mesh", "proxy-defaults", "service-defaults", "intentions"
 #: The wildcard for all services.
 _ANY = "*"
+#: The parameter for a response from the agent's cache, which outlasts an outage of the servers.
+CACHED = {"cached": ""}
 
 
 class Requirements:
@@ -40,9 +42,12 @@ class Requirements:
     def plans(self) -> list[Plan]:
         """The watches to run. Each response must be passed to L{update}."""
         entries = {_MESH: _MESH, _GLOBAL: "global", _SERVICE: self._service}
-        match = {"by": "destination", "name": self._service}
+        match = {"by": "destination", "name": self._service, **CACHED}
         return [
-            *(Plan(kind, api_path("/v1/config", kind, name), {}, AS_IS, absent=True) for kind, name in entries.items()),
+            *(
+                Plan(kind, api_path("/v1/config", kind, name), CACHED, AS_IS, absent=True)
+                for kind, name in entries.items()
+            ),
             Plan(_INTENTIONS, "/v1/connect/intentions/match", match, AS_IS),
         ]
 
@@ -51,9 +56,14 @@ class Requirements:
         self._entries[plan.type] = entry or {}
 
     @property
-    def has_mesh_and_intentions(self) -> bool:
-        """Whether the entries that every listener needs have arrived."""
-        return _MESH in self._entries and _INTENTIONS in self._entries
+    def has_mesh(self) -> bool:
+        """Whether the C{mesh} entry has arrived. Every listener needs it."""
+        return _MESH in self._entries
+
+    @property
+    def has_intentions(self) -> bool:
+        """Whether the intentions have arrived. Incoming connections need them."""
+        return _INTENTIONS in self._entries
 
     @property
     def has_defaults(self) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -18,7 +19,7 @@ from txconsul.net.tls.certificates import TLSUnusable, certificates, pair
 from txconsul.net.tls.contexts import RenewableOptions, server_options
 from txconsul.proxy.connection_requirements import Requirements
 from txconsul.proxy.local_agent import ProxyAgent
-from txconsul.watches.plan import Plan
+from txconsul.watches.plan import Plan, parse
 from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND
 
 
@@ -34,11 +35,15 @@ class MeshIdentity(Service):
     _log = Logger("txconsul.proxy")
     incoming: RenewableOptions
 
-    def __init__(self, agent: ProxyAgent, service: str, on_change: Callable[[], object] = lambda: None) -> None:
+    def __init__(
+        self, agent: ProxyAgent, service: str, on_change: Callable[[], object] = lambda: None, proxy_id: str = ""
+    ) -> None:
         """
         @param service: the service of the certificate.
         @param on_change: called when the requirements have changed.
+        @param proxy_id: that of the proxy's registration. The agent then keeps all that this proxy needs.
         """
+        self._proxy_id = proxy_id
         self._on_change = on_change
         self.ready: Deferred[None] = Deferred()
         self.outgoing = OutgoingTLS()
@@ -51,9 +56,10 @@ class MeshIdentity(Service):
 
     def startService(self) -> None:
         super().startService()
+        leaf = parse({"type": "connect_leaf", "service": self._service})
         watches: list[tuple[Mapping[str, object] | Plan, Callable[[Any], object]]] = [
             ({"type": "connect_roots"}, self._roots_changed),
-            ({"type": "connect_leaf", "service": self._service}, self._leaf_changed),
+            (replace(leaf, params={"proxy-id": self._proxy_id} if self._proxy_id else {}), self._leaf_changed),
             *((plan, partial(self._requirement_changed, plan)) for plan in self.requirements.plans()),
         ]
         for watch, on_change in watches:
@@ -87,7 +93,7 @@ class MeshIdentity(Service):
 
     def _renew(self) -> None:
         """Use the new certificates for new connections."""
-        if self._leaf is None or not self._roots or not self.requirements.has_mesh_and_intentions:
+        if self._leaf is None or not self._roots or not self.requirements.has_mesh:
             return
         try:
             identity = pair(*self._leaf)._replace(trusted=certificates(self._roots))

@@ -18,12 +18,16 @@ from txconsul.errors import PermissionDenied, Unavailable
 from txconsul.net.dialing import DialTarget, TLSOptions, dial
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.contexts import wrap
+from txconsul.proxy.connection_requirements import CACHED
 from txconsul.proxy.identity import MeshIdentity, peer_identity
 from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.metrics import Traffic
 from txconsul.proxy.relay import AcceptedRelay, AcceptedTLSRelay, RelayProtocol
 from txconsul.proxy.settings import Public, UpstreamPort
 from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND
+
+#: Seconds after which the cached result of a prepared query is used, if the servers have not responded.
+QUERY_SECONDS = 1.0
 
 
 async def _connect(agent: ProxyAgent, target: DialTarget, seconds: float) -> RelayProtocol:
@@ -137,15 +141,16 @@ class OutboundForwarder:
     async def _healthy_instances(self) -> list[UpstreamInstance]:
         """Read the healthy instances of the upstream from the agent."""
         upstream = self._upstream
-        params = {"stale": "", **({"dc": upstream.datacenter} if upstream.datacenter else {})}
+        params = {"dc": upstream.datacenter} if upstream.datacenter else {}
         if upstream.is_query:
-            response = await self._agent.request(
-                "GET", api_path("/v1/query", upstream.name, "execute"), {**params, "connect": "true"}
-            )
+            path, params = api_path("/v1/query", upstream.name, "execute"), {**params, "connect": "true"}
+            try:
+                response = await self._agent.request("GET", path, {**params, "stale": ""}, seconds=QUERY_SECONDS)
+            except Unavailable:  # only now, since agents do not keep cached results of prepared queries current
+                response = await self._agent.request("GET", path, {**params, **CACHED})
             return [*filter(None, map(_parse_instance, response["Nodes"] or ()))]
-        response = await self._agent.request(
-            "GET", api_path("/v1/health/connect", upstream.name), {**params, "passing": "1"}
-        )
+        path = api_path("/v1/health/connect", upstream.name)
+        response = await self._agent.request("GET", path, {**params, **CACHED, "passing": "1"})
         return [*filter(None, map(_parse_instance, response or ()))]
 
 

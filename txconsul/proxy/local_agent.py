@@ -42,15 +42,18 @@ class ProxyAgent(Part[Asynchronous]):
         self.network = network
 
     @operation
-    async def request(self, method: str, path: str, params: Params | None = None, body: object = None) -> Any:
+    async def request(
+        self, method: str, path: str, params: Params | None = None, body: object = None, seconds: float | None = None
+    ) -> Any:
         """
         Send a request with a body as JSON, and return the decoded response; None if it is empty.
 
+        @param seconds: a timeout other than the usual one.
         @raise Unavailable: there was no response, or an error.
         """
         data = b"" if body is None else json.dumps(body).encode()
         try:
-            response = await self._connection.request(method, path, params or {}, data)
+            response = await self._connection.request(method, path, params or {}, data, timeout=seconds)
             return response.json() if response.body else None
         except (ClientError, ValueError) as error:
             raise Unavailable(f"a request to the agent failed: {error}") from None

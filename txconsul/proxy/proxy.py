@@ -22,11 +22,11 @@ from txconsul.proxy.listeners import InboundForwarder, OutboundForwarder
 from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.metrics import Traffic
 from txconsul.proxy.settings import BuiltinProxySettings, Public, UpstreamPort, read_service
-from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN
+from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INTENTIONS_UNKNOWN
 
 #: Seconds before a port that is in use is tried again.
 RETRY_SECONDS = 5.0
-#: The longest time in seconds that upstreams wait for C{proxy-defaults} and C{service-defaults}.
+#: The longest time in seconds that upstreams wait for C{proxy-defaults}, C{service-defaults} and intentions.
 DEFAULTS_SECONDS = 2.0
 
 
@@ -131,6 +131,8 @@ class BuiltinProxy(MultiService):
         settings, identity = self._settings, self._identity
         if settings and settings.public and identity and not identity.requirements.has_defaults:
             self._log.error("Not listening for the mesh: {error}", error=DEFAULTS_UNKNOWN)
+        elif settings and settings.public and identity and not identity.requirements.has_intentions:
+            self._log.error("Not listening for the mesh: {error}", error=INTENTIONS_UNKNOWN)
 
     def _change(self, settings: BuiltinProxySettings) -> None:
         """Use these settings from now on, except for C{telemetry}. Open connections are not affected."""
@@ -140,7 +142,9 @@ class BuiltinProxy(MultiService):
         if self._identity is None or previous is None or previous.service != settings.service:
             if self._identity is not None:
                 self._identity.disownServiceParent()
-            identity = self._identity = MeshIdentity(self._agent, settings.service, self._requirements_changed)
+            identity = self._identity = MeshIdentity(
+                self._agent, settings.service, self._requirements_changed, self._id
+            )
             self._awaits_defaults = True
             self._defaults_alarm.start(DEFAULTS_SECONDS)
             identity.ready.addCallback(lambda _: self._update_listeners())
@@ -198,7 +202,7 @@ class BuiltinProxy(MultiService):
         settings, identity = self._settings, self._identity
         if not self.running or settings is None or identity is None or not identity.ready.called:
             return {}
-        if self._awaits_defaults and not identity.requirements.has_defaults:
+        if self._awaits_defaults and not (identity.requirements.has_defaults and identity.requirements.has_intentions):
             return {}
         assert self._metrics is not None
         metrics, service = self._metrics, settings.service
@@ -208,7 +212,7 @@ class BuiltinProxy(MultiService):
             )
             for upstream in settings.upstreams
         }
-        if settings.public is not None and identity.requirements.has_defaults:
+        if settings.public is not None and identity.requirements.has_defaults and identity.requirements.has_intentions:
             traffic = Traffic(metrics, "inbound", dst=service)
             needed[identity, settings.public] = InboundForwarder(
                 self._agent, identity, traffic, service, settings.public

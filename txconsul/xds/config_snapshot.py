@@ -87,6 +87,10 @@ class ConfigSnapshot(Record, frozen=True):
         """The upstreams that extensions can name."""
         return ()
 
+    def lacks_intentions(self) -> bool:
+        """Whether a listener is closed because its intentions are unknown."""
+        return False
+
     def configure(self, out: Output) -> Steps[None]:
         """Add the resources, and name the settings that have no effect."""
         proxy = self.proxy.service.proxy

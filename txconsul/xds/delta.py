@@ -131,9 +131,14 @@ class _Kind:
 
 
 class Deltas:
-    """The state of one Envoy."""
+    """
+    The state of one Envoy.
+
+    @ivar earlier_secrets: the names of those that it still has from an earlier stream.
+    """
 
     def __init__(self) -> None:
+        self.earlier_secrets: frozenset[str] = frozenset()
         self._kinds: dict[str, _Kind] = {}
         self._there: dict[str, Mapping[str, Resource]] = {}
         self._nonce = 0
@@ -184,6 +189,8 @@ class Deltas:
             if url in _WITHIN and not subscriptions:
                 subscriptions = [_ALL]
             kind = self._kinds[url] = _Kind(set() if _ALL in subscriptions else set(had), had)
+            if url == SECRET:
+                self.earlier_secrets = frozenset(had)
         is_refusal = request.HasField("error_detail")
         replaced = len(self._replacements)
         if kind.pending and request.response_nonce == kind.pending:
@@ -192,6 +199,8 @@ class Deltas:
                 self._on_rejection(url, kind)
             elif url == CLUSTER and ROUTE in self._kinds:
                 self._kinds[ROUTE].retry_refused()  # with validate_clusters, they may have lacked these clusters
+        if url == SECRET:
+            self.earlier_secrets = self.earlier_secrets.difference(request.resource_names_unsubscribe)
         kind.unsubscribe(request.resource_names_unsubscribe)
         kind.subscribe(subscriptions)
         if len(kind.names) + len(kind.known) > 2 * NAMES_MAX:
@@ -258,7 +267,10 @@ class Deltas:
         changed = [
             name
             for name, resource in there.items()
-            if known.get(name) != resource.version and (takes_all or name in kind.names) and name not in kind.refused
+            if known.get(name) != resource.version
+            and resource.data
+            and (takes_all or name in kind.names)
+            and name not in kind.refused
         ]
         # Envoy waits for each subscribed name until it receives the resource or the information that there is none.
         gone = [name for name in sorted(kind.names - there.keys() - {_ALL}) if known.get(name) != _ABSENT]
@@ -289,6 +301,8 @@ class Deltas:
             else:
                 del kind.known[name]
         kind.known |= {resource.name: resource.version for resource in changed}
+        if url == SECRET:
+            self.earlier_secrets = self.earlier_secrets.difference(names)
         kind.sent = names
         kind.is_answered = True
         if (within := self._kinds.get(_WITHIN.get(url, ""))) is not None:

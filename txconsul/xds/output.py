@@ -93,6 +93,10 @@ class Output:
             else:
                 self._leave_out(f"{NAMES[type_url]} {name}", error)
 
+    def keep(self, type_url: str, name: str) -> None:
+        """Leave a resource as Envoy has it: it is neither sent nor removed."""
+        self._resources.append(Resource(type_url, name, "", b"", (), False))
+
     def closed(self, listener: str, why: str) -> None:
         """Log that a listener stays closed."""
         self._notes.append((_CLOSED, f"{listener}: {why}"))

@@ -27,7 +27,7 @@ class Resource(NamedTuple):
     An encoded resource.
 
     @ivar version: a hash of its content.
-    @ivar data: its part of a C{DeltaDiscoveryResponse}.
+    @ivar data: its part of a C{DeltaDiscoveryResponse}; empty if Envoy keeps the version that it has.
     @ivar needs: the names of a cluster's endpoints, or of a listener's routes.
     @ivar authorizes: whether it is a listener that applies intentions.
     """

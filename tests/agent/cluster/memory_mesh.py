@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 from twisted.internet.protocol import Factory
@@ -16,6 +17,19 @@ from txconsul.testing import MemoryCluster
 
 PUBLIC = "public_listener:0.0.0.0:21000"
 ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": SECRET, "agent": SECRET}}
+
+
+def rules_of(listener: Any, chain: int = 0) -> Any:
+    """Return the RBAC rules of a listener."""
+    config = listener["filter_chains"][chain]["filters"][0]["typed_config"]
+    return config["http_filters"][0]["typed_config"]["rules"] if "http_filters" in config else config["rules"]
+
+
+def named_sources(listener: Any) -> list[str]:
+    """Return the sources to which a listener applies the opposite of the default, for all requests."""
+    policy = rules_of(listener).get("policies", {}).get("consul-intentions-layer4", {})
+    patterns = [id["authenticated"]["principal_name"]["safe_regex"]["regex"] for id in policy.get("principals", ())]
+    return [pattern.rpartition("/")[2].removesuffix("$") for pattern in patterns]
 
 
 class MeshTestCase(SynchronousTestCase):
@@ -63,11 +77,17 @@ class MeshTestCase(SynchronousTestCase):
         self.ask("PUT", "agent/service/register", service)
 
     def connect(
-        self, id: str = "web-sidecar-proxy", listeners: dict[str, str] | None = None
+        self,
+        id: str = "web-sidecar-proxy",
+        listeners: dict[str, str] | None = None,
+        token: str = "",
+        secrets: Sequence[str] = (),
     ) -> tuple[Envoy, SingleCall]:
-        """Connect an Envoy without a token. @param listeners: the versions that it has already."""
+        """Connect an Envoy. @param listeners: the versions that it has already; likewise the names of C{secrets}."""
         calling = Calling(id, listeners)
-        call = SingleCall(PATH, "agent", calling.begin)
+        if secrets:
+            calling.envoy.resume_secrets(secrets)
+        call = SingleCall(PATH, "agent", calling.begin, [("x-consul-token", token)] if token else [])
         factory: Any = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
         self.addCleanup(lambda: call.ended.addErrback(lambda reason: reason.trap(CallLost)))
         self.cluster.client.connect(f"tcp:{self.cluster['client1'].address}:8502", factory)

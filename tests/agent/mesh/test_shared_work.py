@@ -73,6 +73,8 @@ class SharedWorkTests(MeshTestCase):
         gc.freeze()
         self.addCleanup(gc.unfreeze)
         self.disconnect()
+        self.ask("PUT", "agent/service/deregister/web")
+        self.cluster.advance(1)
         gc.collect()
         self.assertTrue(all(made))
         self.assertEqual([alive for references in made for reference in references if (alive := reference())], [])

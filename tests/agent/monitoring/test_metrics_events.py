@@ -10,6 +10,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 
 from tests.agent.monitoring.changing import MetricsTestCase, changes
+from txconsul.endpoints.methods import METHODS
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest, PartitionSpecificRequest
 from txconsul.records.query import Context, QueryOptions
@@ -161,6 +162,27 @@ class RequestTests(MetricsTestCase):
             ),
         ):
             self.cluster.result(self.cluster["client1"].agent.cache.call(f"Internal.{method}", request, Context()))
+
+    @changes(
+        "cache.config-entry.* cache.config-entries.* cache.resolved-service-config.* cache.gateway-services.*",
+        "cache.federation-state-list-mesh-gateways.* cache.exported-peered-services.*",
+        "cache.peer-trust-bundle.* cache.trust-bundles.* cache.peers.*",
+    )
+    def test_cacheOfProxies(self) -> None:
+        """A client agent caches the other queries of proxies and gateways."""
+        for method, fields in (
+            ("ConfigEntry.Get", {"kind": "mesh", "name": "mesh"}),
+            ("ConfigEntry.List", {"kind": "mesh"}),
+            ("ConfigEntry.ResolveServiceConfig", {"name": "web"}),
+            ("Catalog.GatewayServices", {"service_name": "ingress"}),
+            ("FederationState.ListMeshGateways", {}),
+            ("Internal.ExportedPeeredServices", {}),
+            ("Peering.TrustBundleRead", {"name": "other"}),
+            ("Peering.TrustBundleListByService", {"service_name": "web"}),
+            ("Peering.List", {}),
+        ):
+            request = METHODS[method].request(datacenter="dc1", options=QueryOptions(use_cache=True), **fields)
+            self.cluster.result(self.cluster["client1"].agent.cache.call(method, request, Context()))
 
     @changes("dns.query dns.domain_query dns.ptr_query cache.node-services.*")
     def test_dns(self) -> None:

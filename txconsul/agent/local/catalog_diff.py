@@ -202,7 +202,7 @@ def repairs(local: LocalState, node: RegisterRequest, tokens: AgentTokens | None
         yield [_register(local, node, None, [], tokens.agent)]
 
 
-def _token_of(entry: LocalService | LocalCheck, tokens: AgentTokens) -> str:
+def registration_token(entry: LocalService | LocalCheck, tokens: AgentTokens) -> str:
     """
     Return the token for a registration. Removals use the agent's token, since the other one may not exist any more.
     """
@@ -211,9 +211,9 @@ def _token_of(entry: LocalService | LocalCheck, tokens: AgentTokens) -> str:
 
 def _token_of_check(local: LocalState, check: LocalCheck, tokens: AgentTokens) -> str:
     if not check.uses_owners_token:
-        return _token_of(check, tokens)
+        return registration_token(check, tokens)
     owner = local.services.get(check.check.service_id)
-    return tokens.agent if owner is None else _token_of(owner, tokens)
+    return tokens.agent if owner is None else registration_token(owner, tokens)
 
 
 def _current_entry(entries: LocalEntries[E], id: str) -> E | None:
@@ -287,7 +287,7 @@ def _check_repairs(
 def _register_service(
     local: LocalState, node: RegisterRequest, entry: LocalService, check_ids: list[str], tokens: AgentTokens
 ) -> Repair:
-    token = _token_of(entry, tokens)
+    token = registration_token(entry, tokens)
     checks = [
         check
         for check in _checks_of(local, entry.service.id, check_ids)
@@ -367,7 +367,7 @@ def unreported_failures(local: LocalState, denied: Repair, tokens: AgentTokens) 
             entry.awaits_result = True
             continue
         owner = local.services.get(entry.check.service_id)
-        if denied.token != (tokens.agent if owner is None else _token_of(owner, tokens)):
+        if denied.token != (tokens.agent if owner is None else registration_token(owner, tokens)):
             entry.uses_owners_token, entry.in_sync = True, False
         elif owner is not None and not owner.withdrawn:
             failing.add(owner.service.id)

@@ -15,9 +15,11 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
+from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
 from txconsul.backoff import Backoff
 from txconsul.connect.service_config import resolve
 from txconsul.door.method_registry import call_method
+from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh.central_config import (
     is_merged,
     merge_proxy,
@@ -29,6 +31,7 @@ from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.services import NodeService
+from txconsul.records.mesh.service_config import ServiceConfigResponse
 from txconsul.records.query import Context, QueryOptions
 
 #: The pause after a failed query.
@@ -67,11 +70,15 @@ class ServiceEntries(Service):
 
     @ivar changed: called with the merged service when the entries have changed.
     @param enabled: whether configuration entries are used at all.
+    @param use_cache: whether they are read from the agent cache, so that they are known without servers.
     """
 
     _log = Logger("txconsul.agent")
 
-    def __init__(self, door: ICaller, datacenter: str, clock: IReactorTime, enabled: bool = True) -> None:
+    def __init__(
+        self, door: ICaller, datacenter: str, clock: IReactorTime, enabled: bool = True, use_cache: bool = False
+    ) -> None:
+        self._use_cache = use_cache
         self._door = door
         self._datacenter = datacenter
         self._clock = clock
@@ -153,6 +160,10 @@ class ServiceEntries(Service):
         self._waiting.append(waiting)
         return waiting.addTimeout(FETCH_SECONDS, self._clock, lambda *_: None)
 
+    def when_known(self, id: str) -> Deferred[None] | None:
+        """Like L{when_fetched}, but None unless this service has no response yet."""
+        return self.when_fetched() if self._registrations.get(id) in self._pending else None
+
     def _response_received(self, registration: _Registration) -> None:
         self._pending.discard(registration)
         if not self._pending:
@@ -174,8 +185,19 @@ class ServiceEntries(Service):
         )
 
     async def _update(self, registration: _Registration, index: int) -> int:
-        options = QueryOptions(min_query_index=index, max_query_time=_WAIT_SECONDS * SECOND)
-        request, context = replace(registration.request, options=options), Context(token=registration.token)
+        response = await self._read(registration, index, _WAIT_SECONDS)
+        # The cache also responds during an outage. The job succeeds only when that is over.
+        while response.cached is not None and response.cached.age > 0:
+            response = await self._read(registration, response.index, RETRY.first)
+        return response.index
+
+    async def _read(
+        self, registration: _Registration, index: int, seconds: float
+    ) -> ReadResponse[ServiceConfigResponse]:
+        """Send the query once, and merge its response into the service."""
+        options = QueryOptions(use_cache=self._use_cache, min_query_index=index, max_query_time=int(seconds * SECOND))
+        request = replace(registration.request, options=options)
+        context = Context(token=registration.token, source=PROXY_SOURCE if self._use_cache else "")
         response = await call_method(self._door.call, resolve_service_config, request, context)
         resolved = replace(response.value, index=0, last_contact=0, known_leader=False)
         if resolved != registration.resolved:
@@ -184,4 +206,4 @@ class ServiceEntries(Service):
             if registration.query is not None:
                 self.changed(registration.merged_service())
         self._response_received(registration)
-        return response.index
+        return response

@@ -34,7 +34,6 @@ class BlockingWatch(Generic[T]):
         self.error: TxconsulError | None = None
         self._query = query
         self._changed = changed
-        self._index = 0
         self._following = follow(self._update, clock, RETRY, job=None, failed=self._record_failure)
 
     def stop(self) -> None:
@@ -42,12 +41,13 @@ class BlockingWatch(Generic[T]):
         self._following.cancel()
 
     async def _update(self, index: int) -> int:
-        # With the index 0 after an error, the agent's cache would return the known value, as if the outage were over.
-        result = self._query(index if self.value is None else index or self._index)
+        result = self._query(index)
         response = result if isinstance(result, ReadResponse) else await result
-        self._index = response.index
-        if self.error is not None or response.value != self.value:
-            self.value, self.error = response.value, None
+        # The agent's cache also responds during an outage, and says so by the age.
+        is_outage = response.cached is not None and response.cached.age > 0 and self.value is not None
+        error = self.error if is_outage else None
+        if error is not self.error or response.value != self.value:
+            self.value, self.error = response.value, error
             self._changed()
         return response.index
 

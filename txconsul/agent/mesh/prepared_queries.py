@@ -13,11 +13,13 @@ from twisted.internet.task import deferLater
 
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
+from txconsul.caching.entry import RETENTION_SECONDS
 from txconsul.connect.sni import internal_server_name
 from txconsul.door.method_registry import call_method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound
 from txconsul.endpoints.catalog.query_execution import execute
+from txconsul.language.duration import SECOND
 from txconsul.records.catalog.nodes import CheckServiceNode, instance_key
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest, PreparedQueryExecuteResponse
 from txconsul.records.catalog.services import Upstream
@@ -40,6 +42,8 @@ POLL_SECONDS = 10
 
 #: The result of a query that does not exist.
 _NOT_FOUND = PreparedQueryExecuteResponse()
+#: The cached result counts only if the servers do not respond.
+_CURRENT_OR_CACHED = QueryOptions(use_cache=True, must_revalidate=True, stale_if_error=int(RETENTION_SECONDS) * SECOND)
 _WARNING = (HealthCheck(status=WARNING),)
 
 
@@ -58,7 +62,9 @@ def query_upstream(
     @param resolve_target: for a failover to a peer, which is reached through its gateways.
     """
     name, datacenter = upstream.destination_name, upstream.datacenter or queries.datacenter
-    result = _execute(queries, name, datacenter)
+    result = polled_result(
+        queries, PreparedQueryExecuteRequest(datacenter=datacenter, query_id_or_name=name, connect=True)
+    )
     if result is _NOT_FOUND:
         settings = settings._replace(problems=[*settings.problems, "there is no such prepared query"])
     result = result or _NOT_FOUND
@@ -88,13 +94,12 @@ def _service_name(result: PreparedQueryExecuteResponse) -> str:
     return result.service
 
 
-def _execute(queries: Queries, name: str, datacenter: str) -> PreparedQueryExecuteResponse | None:
-    """The latest result, with only what changes the proxy's configuration."""
+def polled_result(queries: Queries, request: PreparedQueryExecuteRequest) -> PreparedQueryExecuteResponse | None:
+    """The latest result of a prepared query, with only what changes the proxy's configuration."""
     call, clock = queries.sources.door.call, queries.sources.clock
     context = Context(token=queries.token, source=PROXY_SOURCE)
-    request = PreparedQueryExecuteRequest(
-        datacenter=datacenter, query_id_or_name=name, connect=True, options=QueryOptions(allow_stale=True)
-    )
+    is_local = queries.sources.has_state_of(request.datacenter)
+    request = replace(request, options=QueryOptions(allow_stale=True) if is_local else _CURRENT_OR_CACHED)
 
     async def poll(count: int) -> ReadResponse[PreparedQueryExecuteResponse]:
         if count:
@@ -109,7 +114,7 @@ def _execute(queries: Queries, name: str, datacenter: str) -> PreparedQueryExecu
         )
         return ReadResponse(count + 1, result)
 
-    return queries.result(f"the prepared query {name} in {datacenter}", poll)
+    return queries.result(f"the prepared query {request.query_id_or_name} in {request.datacenter}", poll, request)
 
 
 def _without_failed_checks(instance: CheckServiceNode) -> CheckServiceNode:

@@ -50,26 +50,28 @@ class LocalRegistration:
 
     def __init__(self, sources: ProxySources, id: str, changed: Callable[[], object]) -> None:
         """@param changed: called at each change of the service, and of the checks that it exposes."""
-        self._local = sources.local
-        self._checks = sources.exposed_checks
         self._id = id
-        self._cancellers = [self._local.watch(id, changed), self._checks.watch(id, changed)]
+        self._cancellers = [sources.local.watch(id, changed), sources.exposed_checks.watch(id, changed)]
 
     def get(self, queries: Queries) -> RegisteredProxy | None:
         """See L{RegistrationSource}."""
-        registered = self._local.services().get(self._id)
-        if registered is None:
-            return None
-        unmerged = self._local.unmerged_service(self._id)
-        service = registered if unmerged is None else replace(registered, proxy=unmerged.proxy)
-        return RegisteredProxy(
-            service,
-            needs_defaults=unmerged is not None,
-            node_locality=queries.sources.locality,
-            check_paths=self._checks.paths(self._id),
-        )
+        return registered_proxy(queries.sources, self._id)
 
     def stop(self) -> None:
         """See L{RegistrationSource}."""
         while self._cancellers:
             self._cancellers.pop()()
+
+
+def registered_proxy(sources: ProxySources, id: str) -> RegisteredProxy | None:
+    """Return a service of this agent; None if there is none with this ID."""
+    registered = sources.local.services().get(id)
+    if registered is None:
+        return None
+    unmerged = sources.local.unmerged_service(id)
+    return RegisteredProxy(
+        registered if unmerged is None else replace(registered, proxy=unmerged.proxy),
+        needs_defaults=unmerged is not None,
+        node_locality=sources.locality,
+        check_paths=sources.exposed_checks.paths(id),
+    )

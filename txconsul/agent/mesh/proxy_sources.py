@@ -26,6 +26,7 @@ class ProxySources(NamedTuple):
     @ivar domain: the end of the names of servers and ingress gateways; C{alt_domain}: a second one, or empty.
     @ivar locality: that of this agent.
     @ivar worker: runs what blocks in a thread.
+    @ivar uses_tokens: False without ACLs. All proxies then share their queries, whatever tokens they have.
     @ivar on_authorized: called with the ID and the token of a proxy, before its data is read.
     """
 
@@ -43,4 +44,9 @@ class ProxySources(NamedTuple):
     alt_domain: str = ""
     is_server: bool = False
     locality: Locality | None = None
+    uses_tokens: bool = True
     on_authorized: Callable[[str, str], object] = lambda proxy_id, token: None
+
+    def has_state_of(self, datacenter: str) -> bool:
+        """Whether this is a server of a datacenter; of its own if the name is empty."""
+        return self.is_server and datacenter in ("", self.datacenter)

@@ -1,8 +1,9 @@
 """
 Collect the data for a proxy's configuration: what all kinds need, and then that of its kind.
 
-Only the roots, the proxy's certificate, its intentions and the C{mesh} entry are required. Any other query without a
-result costs what depends on it, such as one upstream, so that it cannot hold back a change of the intentions.
+Only the roots, the C{mesh} entry and a certificate are required; that may be the one that Envoy has already. Any other
+query without a result costs what depends on it, such as one upstream, so that it cannot hold back a change of the
+intentions.
 """
 
 from __future__ import annotations

@@ -92,7 +92,7 @@ class SharedWatches:
         Send one blocking query with a minimum index. A server reads its own state, without the agent cache: it may have
         thousands of proxies, each with a token of its own, and their entries would outlast them.
         """
-        is_local = self.sources.is_server and request.datacenter in ("", self.sources.datacenter)
+        is_local = self.sources.has_state_of(request.datacenter)
         options = QueryOptions(
             allow_stale=is_local,
             use_cache=not is_local,
@@ -116,6 +116,7 @@ class Queries:
 
     @ivar authorizer: the permissions of the token in this update. Functions for L{cached} must not use it.
     @ivar locality: that of the proxy; without a region if it has none.
+    @ivar envoys_secrets: the names of the secrets that Envoy has from an earlier stream.
     """
 
     def __init__(self, token: str, watches: SharedWatches, changed: Callable[[], object]) -> None:
@@ -125,6 +126,7 @@ class Queries:
         self.datacenter = watches.sources.datacenter
         self.authorizer: Authorizer
         self.locality = Locality()
+        self.envoys_secrets: frozenset[str] = frozenset()
         self._watches = watches
         self._changed = changed
         self._subscribed: set[SharedWatch[Any]] = set()
@@ -194,10 +196,12 @@ class Queries:
 
     # ---- for the stream ----
 
-    def begin(self, authorizer: Authorizer) -> None:
+    def begin(self, authorizer: Authorizer, envoys_secrets: frozenset[str] = frozenset()) -> None:
         """Start an update."""
         self.authorizer = authorizer
         self._used, self._earlier, self._cached = {}, self._cached, {}
+        if envoys_secrets != self.envoys_secrets:
+            self.envoys_secrets, self._earlier = envoys_secrets, {}
 
     def set_locality(self, locality: Locality) -> None:
         """Set L{locality}, before data is collected. Functions for L{cached} may use it."""

@@ -25,22 +25,33 @@ from txconsul.records.query import QueryOptions
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.jwt_providers import JWTProviders
 from txconsul.xds.builders.jwt_requirements import provider_names
+from txconsul.xds.builders.secrets import KEPT_BY_ENVOY, LEAF
 from txconsul.xds.kinds.gateway_clusters import ServiceSubsets
 
 Entry = TypeVar("Entry", bound=ConfigEntry)
 
 
 def leaf_certificate(
-    queries: Queries, name: str, dns_names: tuple[str, ...] = (), *, required: bool = False
+    queries: Queries, name: str, dns_names: tuple[str, ...] = (), *, secret: str = LEAF, required: bool = False
 ) -> IssuedCert | None:
-    """The certificate of a service."""
+    """The certificate of a service; see L{or_envoys_own}."""
     leaves, token = queries.sources.leaves, queries.token
-    return queries.result(
+    issued = queries.result(
         f"the certificate of {name}",
         lambda index: leaves.of_service(name, token, index, WAIT_SECONDS, dns_names),
         dns_names,
         required=required,
     )
+    return or_envoys_own(queries, issued, secret)
+
+
+def or_envoys_own(queries: Queries, issued: IssuedCert | None, secret: str) -> IssuedCert | None:
+    """
+    Return a certificate. While the authority has not signed it, a running Envoy keeps the one that it has.
+
+    @param secret: Envoy's name for it.
+    """
+    return KEPT_BY_ENVOY if issued is None and secret in queries.envoys_secrets else issued
 
 
 def intentions_for(queries: Queries, name: str, *, required: bool = False) -> Sequence[Intention] | None:

@@ -19,8 +19,7 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.logger import LogLevel
 
 from txconsul.agent.mesh.proxy_registration import LocalRegistration, RegistrationSource
-from txconsul.agent.mesh.proxy_sources import ProxySources
-from txconsul.agent.mesh.queries import SharedWatches
+from txconsul.agent.mesh.registered_proxies import RegisteredProxies
 from txconsul.agent.mesh.update_rate import UpdateRate
 from txconsul.agent.mesh.xds_stream import StreamContext, XDSStream
 from txconsul.door.authorizer import TokenUnresolved
@@ -59,7 +58,7 @@ class XDSServer(Factory):
 
     def __init__(
         self,
-        sources: ProxySources,
+        registered: RegisteredProxies,
         clock: IReactorTime,
         metrics: Metrics,
         *,
@@ -70,9 +69,10 @@ class XDSServer(Factory):
         """@param from_catalog: takes the name of a node and a proxy's id. It returns None for proxies of this agent."""
         self._from_catalog = from_catalog
         self.rate = UpdateRate(updates_per_second, clock)
-        self._sources = sources
-        watches = SharedWatches(sources)
-        self._context = StreamContext(sources, self.rate, watches, WeakValueDictionary(), self._registration_source)
+        self._sources = sources = registered.watches.sources
+        self._context = StreamContext(
+            sources, self.rate, registered.watches, WeakValueDictionary(), self._registration_source, registered
+        )
         self.grpc = GRPCServer(
             clock, {}, ThrottledLog(clock), {_STREAM: self._accept_stream}, keepalive, GRPCMetrics(metrics, "external")
         )
@@ -172,6 +172,7 @@ class _Envoy:
         self._allowance = inf
 
     def _handle(self, request: Any) -> None:
+        secrets = self._deltas.earlier_secrets
         problem = _redact(self._deltas.handle_request(request))
         if problem and problem not in self._rejections:
             self._rejections.append(problem)
@@ -181,10 +182,10 @@ class _Envoy:
             if not self._id:
                 raise BadRequest("the first request must name the proxy: node.id")
             token = self._stream.metadata.get("x-consul-token", "")
-            self._updates = XDSStream(
-                request.node, token, self._context, self._send, self._refuse, self._deltas.has_earlier_listeners
-            )
+            self._updates = XDSStream(request.node, token, self._context, self._send, self._refuse, self._deltas)
             self._log.info(None, "Envoy connected proxy={id}", id=self._id)
+        elif self._updates is not None and self._deltas.earlier_secrets != secrets:
+            self._updates.schedule_update()
         self._stream.wake()
 
     def _refuse(self, error: TxconsulError) -> None:

@@ -15,13 +15,14 @@ from txconsul.agent.mesh.proxy_registration import RegisteredProxy, Registration
 from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.mesh.proxy_state import ProxyState, service_name_of
 from txconsul.agent.mesh.queries import Queries, SharedWatches
+from txconsul.agent.mesh.registered_proxies import RegisteredProxies
 from txconsul.agent.mesh.update_rate import UpdateRate
 from txconsul.agent.timers import cancel
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.errors import InvalidRequest, PermissionDenied, TooManyRequests, TxconsulError
 from txconsul.steps import Steps
 from txconsul.xds.config_snapshot import ConfigSnapshot
-from txconsul.xds.delta import envoy_version
+from txconsul.xds.delta import Deltas, envoy_version
 from txconsul.xds.envoy_json import LOADING
 from txconsul.xds.output import Output, ProxyResources, SharedParts
 
@@ -43,6 +44,7 @@ class StreamContext(NamedTuple):
     What all streams of an agent share.
 
     @ivar registration_source: takes Envoy's C{Node}, and a callback for changes.
+    @ivar registered: runs the queries of the agent's proxies while they have no stream.
     """
 
     sources: ProxySources
@@ -50,6 +52,7 @@ class StreamContext(NamedTuple):
     watches: SharedWatches
     parts: SharedParts
     registration_source: Callable[[Any, Callable[[], object]], RegistrationSource]
+    registered: RegisteredProxies
 
 
 class XDSStream:
@@ -64,26 +67,29 @@ class XDSStream:
         context: StreamContext,
         configured: Callable[[ProxyResources], bool],
         refused: Callable[[TxconsulError], object],
-        has_earlier_listeners: Callable[[], bool],
+        envoy: Deltas,
     ) -> None:
         """
         @param node: Envoy's C{Node}, which has the id of the proxy's registration.
         @param token: the token of Envoy.
         @param configured: called with the whole configuration after each update; returns whether it has changed.
         @param refused: called if the proxy cannot get a configuration.
-        @param has_earlier_listeners: returns whether Envoy has listeners from an earlier stream only.
+        @param envoy: knows what Envoy has from an earlier stream.
         @raise TooManyRequests: the proxy must use another server.
         """
-        self._source = context.registration_source(node, self._schedule_update)
+        self._source = context.registration_source(node, self.schedule_update)
         self._id: str = node.id
-        self._token = token
+        self._token = token = token if context.sources.uses_tokens else ""
         self._sources = context.sources
         self._rate = context.rate
         self._parts = context.parts
         self._configured = configured
         self._refused = refused
-        self._has_earlier_listeners = has_earlier_listeners
-        self._queries = Queries(token, context.watches, self._schedule_update)
+        self._envoy = envoy
+        self._registered = context.registered
+        #: Whether this stream runs the queries in the place of L{RegisteredProxies}.
+        self._has_taken_over = False
+        self._queries = Queries(token, context.watches, self.schedule_update)
         self._state = ProxyState(self._queries, envoy_version(node))
         self._output: Output | None = None
         self._authorizer: Authorizer | None = None
@@ -109,7 +115,10 @@ class XDSStream:
             cancel(timer)
         if self._updating is not None:
             self._updating.cancel()
-        self._rate.slices.run(self._queries.stop_in_steps())
+        if self._has_taken_over:
+            self._registered.disconnected(self._id, self._queries)
+        else:
+            self._rate.slices.run(self._queries.stop_in_steps())
         self._output = None
         del self._source  # it may refer to this object
 
@@ -132,7 +141,7 @@ class XDSStream:
         else:
             before, self._authorizer = self._authorizer, authorizer
             if before is None or before.decision is not authorizer.decision:
-                self._schedule_update()
+                self.schedule_update()
 
     def _on_token_error(self, error: BaseException) -> None:
         if isinstance(error, PermissionDenied) and not self._is_stopped:
@@ -148,7 +157,8 @@ class XDSStream:
 
     # ---- updates ----
 
-    def _schedule_update(self) -> None:
+    def schedule_update(self) -> None:
+        """Compute the configuration again soon."""
         if self._updating is not None:
             self._is_outdated = True
         elif not self._is_scheduled and not self._is_stopped:
@@ -185,11 +195,11 @@ class XDSStream:
         if not is_changed:
             self._rate.refund()
         if self._is_outdated:
-            self._schedule_update()
+            self.schedule_update()
 
     def _build_configuration(self, authorizer: Authorizer) -> Steps[ProxyResources | None]:
         """Start missing queries, and return the configuration if the required data is there."""
-        self._queries.begin(authorizer)
+        self._queries.begin(authorizer, self._envoy.earlier_secrets)
         # Envoy continues to listen after a deregistration, so it still needs the changes of its intentions.
         self._registration = self._source.get(self._queries) or self._registration
         self._authorize(authorizer)
@@ -204,6 +214,8 @@ class XDSStream:
                 return None
         cancel(self._waiting)
         self._waiting = None
+        if not self._has_taken_over and self._registration is not None and not self._queries.was_pending():
+            self._has_taken_over = self._registered.connected(self._id, self._token)
         if snapshot is None:
             return None
         output = Output(snapshot.proxy.options, self._parts, self._output)
@@ -215,14 +227,16 @@ class XDSStream:
         """Whether it is better to send nothing yet than to send this incomplete data."""
         clock = self._sources.clock
         is_incomplete = snapshot.proxy.lacks_defaults or snapshot.proxy.options.envoy_api is LOADING
-        if is_incomplete and self._has_earlier_listeners():
+        if snapshot.lacks_intentions() and self._envoy.has_earlier_listeners():
+            return True  # its listener has the last known ones
+        if is_incomplete and self._envoy.has_earlier_listeners():
             if self._resuming is None:
-                self._resuming = clock.callLater(RESUME_SECONDS, self._schedule_update)
+                self._resuming = clock.callLater(RESUME_SECONDS, self.schedule_update)
             if self._resuming.active():
                 return True
         if self._queries.was_pending():
             if self._waiting is None:
-                self._waiting = clock.callLater(PENDING_SECONDS, self._schedule_update)
+                self._waiting = clock.callLater(PENDING_SECONDS, self.schedule_update)
             if self._waiting.active():
                 return True
             self._queries.stop_waiting()

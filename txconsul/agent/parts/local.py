@@ -20,6 +20,7 @@ class LocalParts:
     """
     What runs on this node: services, checks, and the commands of user events.
 
+    @ivar entries: merges config entries into the registrations of proxies.
     @ivar catalog: anti-entropy. It has no parent yet: it must not start before all services are loaded.
     """
 
@@ -38,7 +39,17 @@ class LocalParts:
             lambda id, status, output: local.update_check(id, status, output, clock.seconds()),
             basic.servers_back,
         )
-        entries = ServiceEntries(as_agent, datacenter, clock, enabled=configuration.enable_central_service_config)
+        # A server has the entries itself.
+        source = (
+            as_agent if configuration.server else with_token(requests.cache, lambda: tokens.agent, configuration.acl)
+        )
+        self.entries = entries = ServiceEntries(
+            source,
+            datacenter,
+            clock,
+            enabled=configuration.enable_central_service_config,
+            use_cache=not configuration.server,
+        )
         entries.setServiceParent(basic.parent)
         self.registrations = Registrations(
             node,

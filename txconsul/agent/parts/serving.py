@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
@@ -31,6 +31,7 @@ from txconsul.records.operator.promotion import PromotionCheck, PromotionCheckRe
 from txconsul.storage.limited_worker import LimitedWorker
 
 if TYPE_CHECKING:
+    from txconsul.agent.mesh.registered_proxies import RegisteredProxies
     from txconsul.agent.mesh.xds_server import XDSServer
 
 
@@ -79,6 +80,8 @@ class ServingParts:
             tokens=basic.tokens,
             cache=requests.cache,
             leaves=requests.leaves,
+            builtin_proxy_runs=lambda id, service, token: self._proxies.builtin_proxy_runs(id, service, token),
+            defaults_known=local.entries.when_known,
             introspection=self.introspection,
             introduction=cluster.tls.introduction if configuration.auto_encrypt.allow_tls else None,
             intention_policy=configuration.default_intention_policy,
@@ -131,17 +134,15 @@ class ServingParts:
             auditing=auditing,
         )
 
-    def _make_xds_server(self, dns: DNSServer) -> XDSServer:
-        """Make the server of the gRPC ports. Only an agent with such a port loads the code for Envoys."""
+    @cached_property
+    def _proxies(self) -> RegisteredProxies:
+        """Only an agent with a gRPC port or a built-in proxy loads the queries of proxies."""
         from txconsul.agent.mesh.proxy_sources import ProxySources
-        from txconsul.agent.mesh.xds_server import XDSServer
-        from txconsul.agent.public_grpc import PublicServices
-        from txconsul.grpc.server import Keepalive
+        from txconsul.agent.mesh.registered_proxies import RegisteredProxies
 
         basic, requests, registrations = self._basic, self._requests, self._local.registrations
-        configuration, context, performance = basic.configuration, requests.context, basic.configuration.performance
-        services = PublicServices(configuration, requests.door, context, dns, self._cluster.routing, requests.server)
-        proxies = ProxySources(
+        configuration, context = basic.configuration, requests.context
+        sources = ProxySources(
             registrations,
             requests.leaves,
             requests.cache,
@@ -157,9 +158,24 @@ class ServingParts:
             is_server=configuration.server,
             locality=configuration.locality,
             on_authorized=requests.on_proxy_authorized,
+            uses_tokens=configuration.acl.sends_tokens,
         )
+        proxies = RegisteredProxies(sources, basic.local, basic.tokens, requests.cache.watch_token)
+        proxies.setServiceParent(basic.parent)
+        return proxies
+
+    def _make_xds_server(self, dns: DNSServer) -> XDSServer:
+        """Make the server of the gRPC ports. Only an agent with such a port loads the code for Envoys."""
+        from txconsul.agent.mesh.xds_server import XDSServer
+        from txconsul.agent.public_grpc import PublicServices
+        from txconsul.grpc.server import Keepalive
+
+        basic, requests = self._basic, self._requests
+        configuration, context, performance = basic.configuration, requests.context, basic.configuration.performance
+        services = PublicServices(configuration, requests.door, context, dns, self._cluster.routing, requests.server)
+        self._proxies.serve_envoys()
         server = XDSServer(
-            proxies,
+            self._proxies,
             basic.clock,
             basic.metrics,
             from_catalog=services.catalog_registration,

@@ -76,7 +76,7 @@ def _cached_roots_request(api: API, target: RequestTarget, rest: bytes) -> DCSpe
 
 def _leaf_request(api: API, target: RequestTarget, rest: bytes) -> LeafRequest:
     """The request for a leaf certificate. It is always for the agent's own datacenter."""
-    return LeafRequest(service=decode_path(rest), options=options_of(api, target))
+    return LeafRequest(service=decode_path(rest), proxy_id=target.get("proxy-id"), options=options_of(api, target))
 
 
 def _with_token(api: API, call: RouteCall, request: Request) -> LeafRequest:

@@ -136,7 +136,7 @@ def _serve_get(api: API, call: RouteCall, request: Request) -> HTTPResponse | De
         return respond(api, call, config_entries.list_all, list_request, render_value)
     if b"/" not in call.path_suffix:
         return respond(api, call, config_entries.list_, call.prepared, render_value)
-    return respond(api, call, config_entries.get, call.prepared, _render_entry)
+    return respond(api, call, config_entries.get, query, _render_entry, api.cache if query.options.use_cache else None)
 
 
 def _render_entry(api: API, call: RouteCall, result: ReadResponse[object]) -> HTTPResponse:

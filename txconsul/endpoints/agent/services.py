@@ -140,6 +140,9 @@ def service(
 ) -> AgentServiceResponse | Deferred[AgentServiceResponse]:
     """One service. With a hash, the call returns when the service no longer has that hash, or when the time is up."""
     current = _service_with_hash(server, request.id, authorizer)
+    if not request.hash and (merging := server.agent.defaults_known(request.id)) is not None:
+        # Envoy's bootstrap configuration is made from this response, perhaps just after the agent's start.
+        return merging.addCallback(lambda _: _service_with_hash(server, request.id, authorizer))
     if not request.hash or request.hash != current.content_hash or server.closing:
         return current
 

@@ -149,6 +149,8 @@ def leaf(
     if not request.service:
         raise InvalidRequest("URI must be either service, agent, server, or kind")
     authorizer.require("write", "service", request.service)
+    if request.proxy_id:
+        server.agent.builtin_proxy_runs(request.proxy_id, request.service, request.token)
     leaves, options = (
         require_part(server.agent.leaves, "This server holds no certificates of services"),
         request.options,

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
+from txconsul.caching.entry import CachedType
 from txconsul.connect.chain_config_entries import Read
 from txconsul.connect.service_config import resolve
 from txconsul.door import long_reads
@@ -237,7 +238,13 @@ def _entry_keys_of_request(store: Store, request: ServiceConfigRequest) -> list[
     return keys
 
 
-@read("ConfigEntry.ResolveServiceConfig", ServiceConfigRequest, lambda request: (), watch_state=_entry_keys_of_request)
+@read(
+    "ConfigEntry.ResolveServiceConfig",
+    ServiceConfigRequest,
+    lambda request: (),
+    watch_state=_entry_keys_of_request,
+    cached_as=CachedType("resolved-service-config"),
+)
 def resolve_service_config(
     store: Store, request: ServiceConfigRequest, authorizer: Authorizer
 ) -> tuple[int, ServiceConfigResponse]:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 
+from txconsul.caching.entry import CachedType
 from txconsul.codec.gohash import hash_in_steps
 from txconsul.connect.certificate_parsing import BadCertificate
 from txconsul.door import long_reads
@@ -214,6 +215,7 @@ def _may_read(authorizer: Authorizer, entry: ConfigEntry) -> bool:
     ConfigEntryQuery,
     lambda request: (config_entry(request.kind, request.name),),
     absent=lambda entry: entry is None,
+    cached_as=CachedType("config-entry"),
 )
 def get(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> tuple[int, ConfigEntry | None]:
     """One config entry by kind and name; None if there is none."""
@@ -226,6 +228,7 @@ def get(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> tupl
     ConfigEntryQuery,
     lambda request: (config_entries(request.kind) if request.kind else table("config-entries"),),
     absent=lambda entries: not entries,
+    cached_as=CachedType("config-entries"),
 )
 def list_(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> long_reads.Rows[list[Any]]:
     """All config entries of one kind, whose class follows from the request; without a kind, all entries."""

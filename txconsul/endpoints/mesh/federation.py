@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
+from txconsul.caching.entry import CachedType
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rule, read, write
 from txconsul.endpoints.acl import filters as acl_filters
@@ -61,7 +62,12 @@ def list_(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> t
     return _states_index(store), _sorted_states(store)
 
 
-@read("FederationState.ListMeshGateways", DCSpecificRequest, lambda request: (_STATES,))
+@read(
+    "FederationState.ListMeshGateways",
+    DCSpecificRequest,
+    lambda request: (_STATES,),
+    cached_as=CachedType("federation-state-list-mesh-gateways"),
+)
 def mesh_gateways(
     store: Store, request: DCSpecificRequest, authorizer: Authorizer
 ) -> tuple[int, dict[str, list[CheckServiceNode]]]:

@@ -70,6 +70,7 @@ def _linked_service_keys(store: Store, request: ServiceSpecificRequest) -> list[
     ServiceSpecificRequest,
     lambda request: (table("config-entries"),),
     watch_state=_linked_service_keys,
+    cached_as=CachedType("gateway-services"),
     reply=Rows("Services", GatewayService),
 )
 def gateway_services(

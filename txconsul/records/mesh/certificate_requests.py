@@ -32,8 +32,10 @@ class LeafRequest(ReadRequest, frozen=True):
     Request a service's leaf certificate from an agent, which caches it.
 
     @ivar token: for the request to the servers.
+    @ivar proxy_id: that of the built-in proxy that sends the request, if it is registered.
     """
 
+    proxy_id: str = ""
     service: str = ""
     token: str = ""
 

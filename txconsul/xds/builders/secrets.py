@@ -20,6 +20,8 @@ from txconsul.xds.tls import tls_parameters
 
 #: The names of the secrets with the proxy's own certificate, and with the roots of this cluster.
 LEAF, ROOTS = "leaf", "roots"
+#: Stands for a certificate that Envoy has, and the agent does not.
+KEPT_BY_ENVOY = IssuedCert()
 
 
 class UpstreamTLS(Record, frozen=True):
@@ -38,9 +40,17 @@ class UpstreamTLS(Record, frozen=True):
 # ---- secrets ----
 
 
+def linked_leaf_name(service: str) -> str:
+    """The name of the secret with a service's certificate at a terminating gateway."""
+    return f"{LEAF}:{service}"
+
+
 def add_leaf(out: Output, leaf: IssuedCert, name: str = LEAF) -> None:
     """Add the secret with a certificate and its key."""
-    out.part(_add_certificate, f"secret {name}", name, leaf.cert_pem, leaf.private_key_pem)
+    if leaf is KEPT_BY_ENVOY:
+        out.keep(SECRET, name)
+    else:
+        out.part(_add_certificate, f"secret {name}", name, leaf.cert_pem, leaf.private_key_pem)
 
 
 def _add_certificate(out: Output, name: str, chain: str, key: str) -> None:

@@ -36,7 +36,7 @@ from txconsul.xds.kinds.original_destination import ORIGINAL_DESTINATION, permis
 from txconsul.xds.kinds.transparent_proxy import Outbound, add_outbound
 from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import Invalid
-from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INBOUND, OUTBOUND
+from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INBOUND, INTENTIONS_UNKNOWN, OUTBOUND
 
 #: The prefix of the name of the listener for the mesh.
 PUBLIC = "public_listener"
@@ -46,14 +46,14 @@ class Sidecar(ConfigSnapshot, frozen=True):
     """
     The state of a sidecar proxy.
 
-    @ivar leaf: the certificate of its service; C{intentions}: those for it, by precedence.
+    @ivar leaf: the certificate of its service; C{intentions}: those for it, by precedence; None if unknown.
     @ivar upstreams: those whose discovery chains are known.
     @ivar peers: those that can reach its service.
     @ivar outbound: None unless it is a transparent proxy.
     """
 
     leaf: IssuedCert
-    intentions: Sequence[Intention]
+    intentions: Sequence[Intention] | None
     upstreams: Sequence[ResolvedUpstream] = ()
     peers: Sequence[PeerTrust] = ()
     outbound: Outbound | None = None
@@ -64,8 +64,10 @@ class Sidecar(ConfigSnapshot, frozen=True):
         add_leaf(out, self.leaf)
         add_roots(out, proxy.roots)
         out.part(add_local_cluster, f"cluster {LOCAL}", proxy)
-        if proxy.service.port:
-            out.part(_add_public_listener, PUBLIC, proxy, self._inbound(out))
+        if proxy.service.port and self.intentions is None:
+            out.closed(PUBLIC, INTENTIONS_UNKNOWN)
+        elif proxy.service.port and self.intentions is not None:
+            out.part(_add_public_listener, PUBLIC, proxy, self._inbound(out, self.intentions))
         add_exposed_paths(out, proxy, [*(config.expose.paths or ()), *(proxy.check_paths or ())])
         if self.outbound is not None:
             yield from add_outbound(out, self.outbound)
@@ -78,12 +80,15 @@ class Sidecar(ConfigSnapshot, frozen=True):
         implicit = [upstream.resolved for upstream in self.outbound.upstreams] if self.outbound else []
         return [upstream.routing for upstream in (*self.upstreams, *implicit)]
 
-    def _inbound(self, out: Output) -> Inbound:
+    def lacks_intentions(self) -> bool:
+        return self.intentions is None
+
+    def _inbound(self, out: Output, intentions: Sequence[Intention]) -> Inbound:
         proxy = self.proxy
         peers = trusted_peers(proxy.roots.trust_domain, self.peers)
         return Inbound(
             protocol=proxy.settings.protocol,
-            intentions=self.intentions,
+            intentions=intentions,
             leaf=LEAF,
             roots=add_roots(out, proxy.roots, peers),
             peers={peer.name: peer.trust_domain for peer in peers},

@@ -34,7 +34,7 @@ from txconsul.xds.builders.routes import (
     balancer_problems,
     hash_policy_fields,
 )
-from txconsul.xds.builders.secrets import LEAF, add_leaf, add_roots
+from txconsul.xds.builders.secrets import add_leaf, add_roots, linked_leaf_name
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.envoy_protobuf import Message, duration, prebuilt, typed
 from txconsul.xds.kinds.bind_addresses import gateway_addresses
@@ -116,7 +116,7 @@ def _add_service(
         protocol=linked.protocol,
         intentions=linked.intentions,
         jwt_providers=linked.jwt_providers,
-        leaf=f"{LEAF}:{service.name}",
+        leaf=linked_leaf_name(service.name),
         roots=add_roots(out, roots, peers),
         peers={peer.name: peer.trust_domain for peer in peers},
     )

@@ -16,9 +16,10 @@ from txconsul.records.config_entry.ingress_gateway import (
     IngressServiceConfig,
 )
 from txconsul.steps import Steps
+from txconsul.xds.builders.secrets import KEPT_BY_ENVOY
 from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.ingress_gateway import IngressGateway, IngressPort
-from txconsul.xds.kinds.ingress_tls import leaf_names, listener_tls
+from txconsul.xds.kinds.ingress_tls import INGRESS_LEAF, leaf_names, listener_tls
 
 
 def collect(queries: Queries, proxy: Proxy) -> Steps[IngressGateway | None]:
@@ -31,7 +32,8 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[IngressGateway | None]:
         ports.append((yield from _port(queries, proxy, entry, listener)))
     dns_names = leaf_names(entry, queries.datacenter, (queries.sources.domain, queries.sources.alt_domain))
     # While the authority does not sign new names, the other certificate keeps the ports and their connections open.
-    ingress_leaf = (leaf_certificate(queries, name, dns_names) or leaf) if dns_names else None
+    other = None if leaf is KEPT_BY_ENVOY else leaf
+    ingress_leaf = (leaf_certificate(queries, name, dns_names, secret=INGRESS_LEAF) or other) if dns_names else None
     return None if leaf is None else IngressGateway(proxy=proxy, leaf=leaf, ports=ports, ingress_leaf=ingress_leaf)
 
 

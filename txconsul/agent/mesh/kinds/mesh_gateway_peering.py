@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from txconsul.agent.mesh.peer_queries import dialed_peers, imported_instances, peers_of_service
 from txconsul.agent.mesh.queries import WAIT_SECONDS, Queries
-from txconsul.agent.mesh.service_queries import service_instances
+from txconsul.agent.mesh.service_queries import or_envoys_own, service_instances
 from txconsul.agent.mesh.upstreams import compiled_chain
 from txconsul.connect.peering_token import server_name
 from txconsul.endpoints.mesh.implicit_upstreams import peered_upstreams
@@ -25,6 +25,7 @@ from txconsul.records.peering import PeerTrust
 from txconsul.steps import Steps
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.inbound import trusted_peers
+from txconsul.xds.builders.secrets import LEAF
 from txconsul.xds.builders.upstreams import exported_upstream, peer_metadata
 from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.mesh_gateway_peering import ExportedChain, GatewayPeering
@@ -91,7 +92,10 @@ def _certificate(queries: Queries) -> IssuedCert | None:
     # The agent keeps a certificate until it expires, also if the token has lost its permission.
     if not queries.authorizer.may("write", "mesh"):
         return None
-    return queries.result("the gateway's certificate", lambda index: leaves.of_mesh_gateway(token, index, WAIT_SECONDS))
+    issued = queries.result(
+        "the gateway's certificate", lambda index: leaves.of_mesh_gateway(token, index, WAIT_SECONDS)
+    )
+    return or_envoys_own(queries, issued, LEAF)
 
 
 def _imported(queries: Queries, name: str, peer: PeerTrust) -> dict[str, Instances]:

@@ -13,7 +13,7 @@ from txconsul.xds.kinds.sidecar import Sidecar
 
 
 def collect(queries: Queries, proxy: Proxy) -> Steps[Sidecar | None]:
-    """Return the snapshot; None without the certificate or the intentions."""
+    """Return the snapshot; None without the certificate."""
     config = proxy.service.proxy
     leaf = leaf_certificate(queries, config.destination_service_name, required=True)
     intentions = intentions_for(queries, config.destination_service_name, required=True)
@@ -27,7 +27,7 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[Sidecar | None]:
         if resolved := resolve_upstream(queries, upstream, proxy.roots.trust_domain, config.mesh_gateway):
             upstreams.append(resolved)
     outbound = yield from collect_outbound(queries, proxy)
-    if leaf is None or intentions is None:
+    if leaf is None:
         return None
     return Sidecar(
         proxy=proxy,

@@ -18,6 +18,7 @@ from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.steps import Steps
+from txconsul.xds.builders.secrets import linked_leaf_name
 from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.kinds.terminating_gateway import RepresentedService, TerminatingGateway
 
@@ -39,7 +40,7 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[TerminatingGateway]:
 def _linked_service(queries: Queries, link: GatewayService) -> RepresentedService | None:
     """Return one service; None without the data that protects it."""
     name = link.service.name
-    leaf, intentions = leaf_certificate(queries, name), intentions_for(queries, name)
+    leaf, intentions = leaf_certificate(queries, name, secret=linked_leaf_name(name)), intentions_for(queries, name)
     chain = compiled_chain(queries, Upstream(destination_name=name))
     resolver = config_entry(queries, ServiceResolverConfigEntry, name)
     peers = peers_of_service(queries, name)

@@ -1,0 +1,217 @@
+"""A client agent has all data of its registered proxies, and configures them without servers or an authority."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from twisted.internet.defer import Deferred
+
+from tests.agent.cluster.envoys import SECRET
+from tests.agent.cluster.memory_mesh import ACL, PUBLIC, MeshTestCase, named_sources
+from txconsul.agent.mesh.leaf_certificates import LeafCertificates
+from txconsul.agent.mesh.queries import SharedWatch
+from txconsul.agent.requests.agent_cache import AgentCache
+from txconsul.agent.requests.cache_settings import CACHED
+from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
+from txconsul.xds.envoy_protobuf import ENDPOINT, LISTENER
+from txconsul.xds.envoy_protobuf import SECRET as SECRETS
+
+GATEWAYS = ("api-gateway", "ingress-gateway", "mesh-gateway", "terminating-gateway")
+
+
+class ProxiesTestCase(MeshTestCase):
+    """A proxy of each kind."""
+
+    def register_all(self) -> list[str]:
+        """Register the proxies with their entries, and return their IDs."""
+        self.add_instance("db", "10.1.0.1")
+        self.ask("POST", "query", {"Name": "near", "Service": {"Service": "db"}})
+        self.ask("PUT", "config", {"Kind": "mesh", "Peering": {"PeerThroughMeshGateways": True}})
+        listeners = [{"Port": 81, "Services": [{"Name": "db"}]}]
+        self.write("ingress-gateway", "ingress-gateway", Listeners=listeners, TLS={"Enabled": True})
+        self.write("terminating-gateway", "terminating-gateway", Services=[{"Name": "old"}])
+        self.write("api-gateway", "api-gateway", Listeners=[{"Name": "a", "Port": 82, "Protocol": "tcp"}])
+        self.write("tcp-route", "db", Parents=[{"Name": "api-gateway"}], Services=[{"Name": "db"}])
+        upstreams = [
+            {"DestinationName": "db", "LocalBindPort": 9000},
+            {"DestinationName": "near", "DestinationType": "prepared_query", "LocalBindPort": 9001},
+            {"DestinationName": "db", "DestinationPeer": "other", "LocalBindPort": 9002},
+        ]
+        sidecar = {"Proxy": {"Mode": "transparent", "Upstreams": upstreams}}
+        self.ask("PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": {"SidecarService": sidecar}})
+        for kind in GATEWAYS:
+            self.gateway(kind)
+        self.cluster.advance(12)
+        return ["web-sidecar-proxy", *GATEWAYS]
+
+    def add_instance(self, name: str, address: str) -> None:
+        """Register an instance on a node of its own."""
+        service = {"Service": name, "Port": 1, "Connect": {"Native": True}}
+        self.ask("PUT", "catalog/register", {"Node": address, "Address": address, "Service": service})
+
+    def stop_server(self) -> None:
+        """Kill the server, and wait until the queries have failed."""
+        self.cluster["server1"].kill()
+        self.cluster.advance(20)
+
+    def token(self, service: str = "web") -> Any:
+        """Create a token with a service identity."""
+        return self.ask("PUT", "acl/token", {"ServiceIdentities": [{"ServiceName": service}]}).json()
+
+
+class WithoutEnvoyTests(ProxiesTestCase):
+    """The queries run while no Envoy is connected."""
+
+    def count_queries(self) -> set[Any]:
+        """Return a set that has the running queries."""
+        running: set[Any] = set()
+        start, stop = SharedWatch.__init__, SharedWatch.stop
+        self.patch(SharedWatch, "__init__", lambda watch, *more: running.add(watch) or start(watch, *more))
+        self.patch(SharedWatch, "stop", lambda watch: running.remove(watch) or stop(watch))
+        return running
+
+    def test_everyKind(self) -> None:
+        """An Envoy that first starts without servers gets the same as one that starts with them."""
+        self.start(acl=ACL)
+        ids = self.register_all()
+        self.stop_server()
+        without = [self.connect(id, token=SECRET)[0].has for id in ids]
+        self.cluster["server1"].start()
+        self.cluster.advance(70)
+        for id, has in zip(ids, without, strict=True):
+            self.assertTrue(has[LISTENER], id)
+        self.disconnect()
+        self.assertEqual([self.connect(id, token=SECRET)[0].has for id in ids], without)
+
+    def test_everyReadIsCached(self) -> None:
+        """No read of a proxy passes the agent cache, since only its responses are stored."""
+        reads: set[tuple[str, bool]] = set()
+        call = AgentCache.call
+
+        def record(cache: AgentCache, method: str, request: Any, context: Any) -> Any:
+            if context.source == PROXY_SOURCE:
+                reads.add((method, method in CACHED and request.options.use_cache))
+            return call(cache, method, request, context)
+
+        self.patch(AgentCache, "call", record)
+        self.start()
+        self.register_all()
+        self.assertEqual([method for method, is_cached in reads if not is_cached], [])
+        self.assertGreaterEqual(len(reads), 17, reads)
+
+    def test_changesWhileAway(self) -> None:
+        """Envoy gets a denial and a new target from while it was away, although the registration's token is gone."""
+        self.start(acl=ACL, default_intention_policy="allow")
+        registering, envoys = self.token(), self.token()["SecretID"]
+        sidecar = {"Proxy": {"Upstreams": [{"DestinationName": "db", "LocalBindPort": 9000}]}}
+        service = {"Name": "web", "Port": 80, "Connect": {"SidecarService": sidecar}}
+        headers = {"X-Consul-Token": registering["SecretID"]}
+        self.cluster["client1"].ask("PUT", "/v1/agent/service/register", service, headers)
+        self.connect(token=envoys)
+        self.disconnect()
+        self.ask("DELETE", f"acl/token/{registering['AccessorID']}")
+        self.cluster.advance(40)
+        self.add_instance("replica", "10.1.0.2")
+        self.write("service-resolver", "db", Redirect={"Service": "replica"})
+        self.deny("shop")
+        self.stop_server()
+        envoy, _ = self.connect(token=envoys)
+        self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["shop"])
+        self.assertIn("10.1.0.2", str(envoy.has[ENDPOINT]))
+
+    def test_end(self) -> None:
+        """The queries end with the registration, and with the permission of the last token."""
+        running = self.count_queries()
+        self.start(acl=ACL)
+        self.sidecar("db")
+        self.cluster.advance(2)
+        self.assertEqual(len(running), 8)
+        self.ask("PUT", "agent/service/deregister/web")
+        self.cluster.advance(1)
+        self.assertEqual(running, set())
+        token = self.token()
+        service = {"Name": "web", "Port": 80, "Connect": {"SidecarService": {}}}
+        self.cluster["client1"].ask("PUT", "/v1/agent/service/register", service, {"X-Consul-Token": token["SecretID"]})
+        self.cluster.advance(2)
+        self.assertEqual(len(running), 6)
+        self.ask("DELETE", f"acl/token/{token['AccessorID']}")
+        self.cluster.advance(40)
+        self.assertEqual(running, set())
+
+    def test_withoutGRPC(self) -> None:
+        """An agent to which no Envoy can connect runs no query for one."""
+        running = self.count_queries()
+        self.start(ports={"grpc": -1})
+        self.sidecar("db")
+        self.cluster.advance(2)
+        self.assertEqual(running, set())
+
+    def test_builtinProxy(self) -> None:
+        """After a built-in proxy has named itself, all its requests get a response without servers."""
+        self.start(ports={"grpc": -1}, acl=ACL)
+        self.register_all()
+        self.ask("GET", "agent/connect/ca/leaf/web?proxy-id=web-sidecar-proxy")
+        self.cluster.advance(2)
+        self.stop_server()
+        for path, status in (
+            ("agent/connect/ca/roots?", 200),
+            ("config/mesh/mesh?", 200),
+            ("config/proxy-defaults/global?", 404),
+            ("config/service-defaults/web?", 404),
+            ("connect/intentions/match?by=destination&name=web&", 200),
+            ("health/connect/db?passing=1&", 200),
+            ("query/near/execute?connect=true&", 200),
+        ):
+            self.ask("GET", f"{path}cached", status=status)
+
+
+class WithoutAuthorityTests(ProxiesTestCase):
+    """The agent has no certificates, as after a restart without stored ones, and the authority does not sign."""
+
+    def setUp(self) -> None:
+        """Register the proxies."""
+        self.is_signing = False
+        self.unsigned: list[Deferred[None]] = []
+        sign = LeafCertificates._sign
+
+        async def sign_later(leaves: LeafCertificates, *arguments: Any) -> Any:
+            if not self.is_signing:
+                self.unsigned.append(Deferred())
+                await self.unsigned[-1]
+            return await sign(leaves, *arguments)
+
+        self.patch(LeafCertificates, "_sign", sign_later)
+        self.start()
+        self.register_all()
+
+    def test_running(self) -> None:
+        """Each running Envoy keeps its certificates and gets all else. New ones follow when they are signed."""
+        secrets = {
+            "web-sidecar-proxy": ["leaf"],
+            "api-gateway": ["leaf"],
+            "ingress-gateway": ["leaf", "ingress-leaf"],
+            "terminating-gateway": ["leaf:old"],
+        }
+        listeners = dict.fromkeys([PUBLIC, "default:0.0.0.0:8443", "db:0.0.0.0:81"], "old")
+        envoys = {id: self.connect(id, listeners, secrets=names)[0] for id, names in secrets.items()}
+        self.deny("shop")
+        self.deny("shop", "old")
+        self.assertEqual(named_sources(envoys["web-sidecar-proxy"].has[LISTENER][PUBLIC]), ["shop"])
+        self.assertIn("/svc/shop", str(envoys["terminating-gateway"].has[LISTENER]))
+        for id, envoy in envoys.items():
+            self.assertTrue(envoy.has[LISTENER] and "earlier" not in str(envoy.has[LISTENER]), id)
+            self.assertEqual(
+                [envoy.has[SECRETS][name] for name in secrets[id]], [{"name": "earlier"}] * len(secrets[id])
+            )
+        self.is_signing = True
+        for waiting in self.unsigned:
+            waiting.callback(None)
+        self.cluster.advance(3)
+        for id, envoy in envoys.items():
+            for name in secrets[id]:
+                self.assertIn("PRIVATE KEY", str(envoy.has[SECRETS][name]))
+
+    def test_new(self) -> None:
+        """An Envoy gets nothing that needs a certificate that it does not have: it would wait for that."""
+        self.assertEqual(self.connect()[0].received, [])
+        self.assertNotIn("leaf:old", str(self.connect("terminating-gateway")[0].has))

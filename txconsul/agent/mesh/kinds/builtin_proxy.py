@@ -1,0 +1,47 @@
+"""The data of a built-in proxy. It reads this by HTTP from the agent cache, so these requests must equal its own."""
+
+from __future__ import annotations
+
+from txconsul.agent.mesh.prepared_queries import polled_result
+from txconsul.agent.mesh.queries import Queries
+from txconsul.agent.mesh.service_queries import config_entry, intentions_for, leaf_certificate
+from txconsul.endpoints.catalog import reads
+from txconsul.endpoints.mesh import ca
+from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest
+from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
+from txconsul.records.catalog.services import NodeService
+from txconsul.records.config_entry.mesh import MeshConfigEntry
+from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
+from txconsul.records.query import QuerySource
+from txconsul.steps import Steps
+from txconsul.xds.builders.upstreams import PREPARED_QUERY
+
+
+def collect(queries: Queries, proxy: NodeService) -> Steps[None]:
+    """Start or continue the queries."""
+    service = proxy.proxy.destination_service_name
+    queries.read("the CA's roots", ca.roots, DCSpecificRequest(datacenter=queries.datacenter))
+    leaf_certificate(queries, service)
+    intentions_for(queries, service)
+    config_entry(queries, MeshConfigEntry, "mesh")
+    config_entry(queries, ProxyConfigEntry, "global")
+    config_entry(queries, ServiceConfigEntry, service)
+    agent = QuerySource(datacenter=queries.datacenter, node=queries.sources.local.node)
+    for upstream in proxy.proxy.upstreams or ():
+        yield
+        name, datacenter = upstream.destination_name, upstream.datacenter or queries.datacenter
+        if upstream.destination_type == PREPARED_QUERY:
+            query = PreparedQueryExecuteRequest(
+                agent=agent,
+                datacenter=datacenter,
+                query_id_or_name=name,
+                source=QuerySource(datacenter=datacenter),
+                connect=True,
+            )
+            polled_result(queries, query)
+        elif not upstream.centrally_configured and not upstream.destination_peer:
+            request = ServiceSpecificRequest(
+                datacenter=datacenter, service_name=name, connect=True, must_be_passing=True
+            )
+            queries.read(f"the healthy instances of {name} in {datacenter}", reads.health_service_nodes, request)

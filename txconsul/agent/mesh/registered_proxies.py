@@ -1,0 +1,258 @@
+"""
+Keep the data of a client agent's proxies current for as long as they are registered, so that it is in the agent cache
+when a proxy starts while no server runs.
+
+While Envoy is connected, its stream runs these queries. At other times they run here, with the last token of Envoy or
+of the built-in proxy. If there is none, or it is refused, they run with the token of the registration.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+from twisted.application.service import Service
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.agent.local.catalog_diff import registration_token
+from txconsul.agent.local_state import LocalState
+from txconsul.agent.mesh.kinds import builtin_proxy
+from txconsul.agent.mesh.proxy_registration import registered_proxy
+from txconsul.agent.mesh.proxy_sources import ProxySources
+from txconsul.agent.mesh.proxy_state import KINDS, ProxyState, service_name_of
+from txconsul.agent.mesh.queries import Queries, SharedWatches
+from txconsul.agent.mesh.update_rate import UpdateRate
+from txconsul.agent.tokens import AgentTokens
+from txconsul.door.authorizer import TokenUnresolved
+from txconsul.errors import PermissionDenied, TxconsulError
+from txconsul.metrics.jobs import NoJob
+from txconsul.steps import Steps
+
+#: Calls back after each change of a token's permissions, and returns a function that ends this.
+WatchToken = Callable[[str, Callable[[], object]], Callable[[], None]]
+
+
+class RegisteredProxies(Service):
+    """
+    The proxies of an agent that have no stream. A server has none here, since it has the state itself.
+
+    @ivar watches: the queries of all proxies, also of those with a stream.
+    """
+
+    jobs = NoJob("its queries only fill the cache; a proxy's stream logs their errors")
+
+    def __init__(self, sources: ProxySources, local: LocalState, tokens: AgentTokens, watch_token: WatchToken) -> None:
+        self.watches = SharedWatches(sources)
+        self._sources = sources
+        self._local = local
+        self._tokens = tokens
+        self._watch_token = watch_token
+        self._rate = UpdateRate(0, sources.clock)
+        self._serves_envoys = False
+        #: By the ID of the proxy: its last token, and whether that came from a built-in proxy.
+        self._last_tokens: dict[str, tuple[str, bool]] = {}
+        self._streams: Counter[str] = Counter()
+        self._running: dict[str, _ProxyQueries] = {}
+
+    def startService(self) -> None:
+        super().startService()
+        self._local.service_changed = self._review
+        self._review_all()
+
+    def stopService(self) -> None:
+        super().stopService()
+        self._review_all()
+
+    def serve_envoys(self) -> None:
+        """The agent has a gRPC port, so an Envoy may start for any proxy."""
+        self._serves_envoys = True
+        self._review_all()
+
+    def connected(self, id: str, token: str) -> bool:
+        """A stream runs the queries of a proxy. Return whether it must call L{disconnected} at its end."""
+        if not self._is_kept(id):
+            return False
+        self._streams[id] += 1
+        self._last_tokens[id] = (token, False)
+        self._review(id)
+        return True
+
+    def disconnected(self, id: str, queries: Queries) -> None:
+        """A stream has ended. Its queries end when they run here."""
+        self._streams[id] -= 1
+        if not self._streams[id]:
+            del self._streams[id]
+        self._review(id)
+        if id in self._running:
+            self._running[id].replaced.append(queries)
+        else:
+            self._rate.slices.run(queries.stop_in_steps())
+
+    def builtin_proxy_runs(self, id: str, service: str, token: str) -> None:
+        """A built-in proxy has requested the certificate of a service, with a token that permits it."""
+        proxy = self._local.service(id)
+        if proxy is None or proxy.kind != "connect-proxy" or service_name_of(proxy) != service:
+            return
+        if self._is_kept(id) and self._last_tokens.get(id) != (token, True):
+            self._last_tokens[id] = (token, True)
+            self._sources.on_authorized(id, token)
+            self._review(id)
+
+    def _is_kept(self, id: str) -> bool:
+        service = self._local.service(id)
+        return bool(self.running) and not self._sources.is_server and service is not None and service.kind in KINDS
+
+    def _review_all(self) -> None:
+        for id in dict.fromkeys([*self._local.services, *self._running]):
+            self._review(id)
+
+    def _review(self, id: str) -> None:
+        """Start, update or end the queries of a service."""
+        is_kept = self._is_kept(id)
+        if not is_kept:
+            self._last_tokens.pop(id, None)
+        if is_kept and id not in self._streams and (self._serves_envoys or id in self._last_tokens):
+            if id not in self._running:
+                tokens = partial(self._tokens_of, id)
+                self._running[id] = _ProxyQueries(id, tokens, self.watches, self._rate, self._watch_token)
+            self._running[id].schedule_update()
+        elif id in self._running:
+            self._running.pop(id).stop()
+
+    def _tokens_of(self, id: str) -> list[tuple[str, bool]]:
+        """The tokens to try for a proxy, each with whether it is a built-in one."""
+        last = self._last_tokens.get(id)
+        own = registration_token(self._local.services[id], self._tokens) if self._sources.uses_tokens else ""
+        return [(own, False)] if last is None else [last, (own, last[1])]
+
+
+class _ProxyQueries:
+    """
+    The queries of one proxy without a stream. None runs unless a token may write its service.
+
+    @ivar replaced: earlier queries. They end after the next update, so that those that it shares are not interrupted.
+    """
+
+    _log = Logger("txconsul.agent")
+
+    def __init__(
+        self,
+        id: str,
+        tokens: Callable[[], list[tuple[str, bool]]],
+        watches: SharedWatches,
+        rate: UpdateRate,
+        watch_token: WatchToken,
+    ) -> None:
+        self.replaced: list[Queries] = []
+        self._id = id
+        self._tokens = tokens
+        self._watches = watches
+        self._rate = rate
+        self._watch_token = watch_token
+        self._watched_tokens: dict[str, Callable[[], None]] = {}
+        self._refused: set[str] = set()
+        self._current: tuple[Queries, ProxyState] | None = None
+        self._updating: Deferred[None] | None = None
+        self._is_outdated = self._is_stopped = False
+
+    def schedule_update(self) -> None:
+        """Find out soon which queries the proxy needs now."""
+        if self._updating is not None:
+            self._is_outdated = True
+        elif not self._is_stopped:
+            self._rate.request(self._update)
+
+    def stop(self) -> None:
+        """End all queries."""
+        self._is_stopped = True
+        self._rate.withdraw(self._update)
+        if self._updating is not None:
+            self._updating.cancel()
+        self._watch_only([])
+        self._replace_queries()
+        self._stop_replaced()
+
+    def _update(self) -> None:
+        self._is_outdated = False
+        self._updating = self._rate.slices.queue(self._run_queries())
+        self._updating.addBoth(self._on_update_done)
+
+    def _on_update_done(self, result: Failure | None) -> None:
+        self._updating = None
+        if result is not None and not result.check(CancelledError):
+            self._log.failure("Cannot read the data of a proxy proxy={id}", result, id=self._id)
+        if self._is_outdated:
+            self.schedule_update()
+
+    def _run_queries(self) -> Steps[None]:
+        sources, tried = self._watches.sources, []
+        registration = registered_proxy(sources, self._id)
+        assert registration is not None
+        for token, is_builtin in self._tokens():
+            tried.append(token)
+            if token in self._refused:
+                continue
+            try:
+                authorizer = sources.authorizer(token)
+                authorizer.require("write", "service", service_name_of(registration.service))
+            except PermissionDenied:
+                continue
+            except TxconsulError as error:
+                if isinstance(error, TokenUnresolved):
+                    error.known.addCallbacks(
+                        lambda _: self.schedule_update(), self._on_token_error, errbackArgs=(token,)
+                    )
+                self._watch_only(tried)
+                return
+            queries, state = self._queries_with(token)
+            queries.begin(authorizer)
+            with suppress(PermissionDenied):  # the stream will log it
+                if is_builtin:
+                    yield from builtin_proxy.collect(queries, registration.service)
+                else:
+                    yield from state.snapshot(registration)
+                yield from queries.stop_unused()
+            break
+        else:
+            self._replace_queries()
+        self._watch_only(tried)
+        self._stop_replaced()
+
+    def _on_token_error(self, reason: Failure, token: str) -> None:
+        """After any other error, the watch of the token repeats the request."""
+        if reason.check(PermissionDenied):
+            self._refused.add(token)
+            self.schedule_update()
+
+    def _on_permissions_changed(self) -> None:
+        self._refused.clear()
+        self.schedule_update()
+
+    def _queries_with(self, token: str) -> tuple[Queries, ProxyState]:
+        if self._current is None or self._current[0].token != token:
+            self._replace_queries()
+            # A callback of its own, since the replaced queries may still be subscribers.
+            queries = Queries(token, self._watches, partial(self.schedule_update))
+            self._current = queries, ProxyState(queries, "")
+        return self._current
+
+    def _replace_queries(self) -> None:
+        if self._current is not None:
+            self.replaced.append(self._current[0])
+            self._current = None
+
+    def _stop_replaced(self) -> None:
+        while self.replaced:
+            self._rate.slices.run(self.replaced.pop().stop_in_steps())
+
+    def _watch_only(self, tokens: list[str]) -> None:
+        """Update after each change of the permissions of these tokens, and of no others."""
+        for token in [token for token in self._watched_tokens if token not in tokens]:
+            self._watched_tokens.pop(token)()
+        for token in tokens:
+            if token not in self._watched_tokens:
+                self._watched_tokens[token] = self._watch_token(token, self._on_permissions_changed)
