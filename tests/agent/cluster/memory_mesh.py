@@ -14,6 +14,7 @@ from tests.xds.envoy import Envoy
 from txconsul.errors import CallLost
 from txconsul.grpc.client import SingleCall
 from txconsul.testing import MemoryCluster
+from txconsul.testing.cache_disk import CacheDisk
 
 PUBLIC = "public_listener:0.0.0.0:21000"
 ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": SECRET, "agent": SECRET}}
@@ -35,9 +36,13 @@ def named_sources(listener: Any) -> list[str]:
 class MeshTestCase(SynchronousTestCase):
     """A server, and a client agent with the proxies."""
 
-    def start(self, datacenters: tuple[str, ...] = ("dc1",), **configuration: Any) -> None:
+    def start(
+        self, datacenters: tuple[str, ...] = ("dc1",), cache_disk: CacheDisk | None = None, **configuration: Any
+    ) -> None:
         """Start the cluster, and record its log."""
-        self.cluster = MemoryCluster(1, 1, datacenters=datacenters, configuration={**PORTS, **configuration}).start()
+        self.cluster = MemoryCluster(1, 1, datacenters=datacenters, configuration={**PORTS, **configuration})
+        self.cluster["client1"].cache_disk = cache_disk
+        self.cluster.start()
         self.addCleanup(self.cluster.stop)
         self.cluster.advance(3)
         self.calls: list[SingleCall] = []

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import re
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -13,6 +15,7 @@ from txconsul.agent.mesh.queries import SharedWatch
 from txconsul.agent.requests.agent_cache import AgentCache
 from txconsul.agent.requests.cache_settings import CACHED
 from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
+from txconsul.testing.cache_disk import CacheDisk
 from txconsul.xds.envoy_protobuf import ENDPOINT, LISTENER
 from txconsul.xds.envoy_protobuf import SECRET as SECRETS
 
@@ -21,6 +24,18 @@ GATEWAYS = ("api-gateway", "ingress-gateway", "mesh-gateway", "terminating-gatew
 
 class ProxiesTestCase(MeshTestCase):
     """A proxy of each kind."""
+
+    def start(self, *arguments: Any, **configuration: Any) -> None:
+        """Start the cluster, with a disk for the client agent's cache."""
+        self.definitions: list[Any] = []
+        super().start(*arguments, cache_disk=CacheDisk(), **configuration)
+
+    def ask(self, method: str, path: str, body: Any = b"", status: int = 200) -> Any:
+        """Send a request. A registration is noted in the form of a configuration file."""
+        if path == "agent/service/register":
+            text = re.sub(r'"[A-Z]\w*":', lambda key: re.sub(r"\B([A-Z])", r"_\1", key[0]).lower(), json.dumps(body))
+            self.definitions.append({**json.loads(text), "token": SECRET})
+        return super().ask(method, path, body, status)
 
     def register_all(self) -> list[str]:
         """Register the proxies with their entries, and return their IDs."""
@@ -54,6 +69,13 @@ class ProxiesTestCase(MeshTestCase):
         self.cluster["server1"].kill()
         self.cluster.advance(20)
 
+    def restart_client(self) -> None:
+        """Kill the client agent, and start it again. In memory, only services of its configuration come back."""
+        self.cluster["client1"].kill()
+        self.cluster["client1"].configuration["services"] = self.definitions
+        self.cluster["client1"].start()
+        self.cluster.advance(0.5)
+
     def token(self, service: str = "web") -> Any:
         """Create a token with a service identity."""
         return self.ask("PUT", "acl/token", {"ServiceIdentities": [{"ServiceName": service}]}).json()
@@ -71,17 +93,56 @@ class WithoutEnvoyTests(ProxiesTestCase):
         return running
 
     def test_everyKind(self) -> None:
-        """An Envoy that first starts without servers gets the same as one that starts with them."""
+        """Without servers, also after the agent's restart, an Envoy's first start brings what it would with them."""
         self.start(acl=ACL)
         ids = self.register_all()
         self.stop_server()
-        without = [self.connect(id, token=SECRET)[0].has for id in ids]
-        self.cluster["server1"].start()
-        self.cluster.advance(70)
-        for id, has in zip(ids, without, strict=True):
-            self.assertTrue(has[LISTENER], id)
+        from_memory = [self.connect(id, token=SECRET)[0].has for id in ids]
         self.disconnect()
-        self.assertEqual([self.connect(id, token=SECRET)[0].has for id in ids], without)
+        self.restart_client()
+        from_disk = [self.connect(id, token=SECRET)[0].has for id in ids]
+        self.disconnect()
+        self.cluster["server1"].start()
+        self.cluster.advance(30)
+        for id, *earlier in zip(ids, from_memory, from_disk, strict=True):
+            has = self.connect(id, token=SECRET)[0].has
+            self.assertTrue(has[LISTENER], id)
+            self.assertEqual(earlier, [has, has], id)
+
+    def test_mergedDefaults(self) -> None:
+        """The first response about a proxy after a restart without servers has the values of config entries."""
+        self.start(acl=ACL)
+        self.write("proxy-defaults", "global", Config={"envoy_stats_bind_addr": "127.0.0.1:9102"})
+        self.sidecar()
+        self.cluster.advance(2)
+        self.stop_server()
+        self.restart_client()
+        config = self.ask("GET", "agent/service/web-sidecar-proxy").json()["Proxy"]["Config"]
+        self.assertEqual(config["envoy_stats_bind_addr"], "127.0.0.1:9102")
+
+    def test_runningEnvoy(self) -> None:
+        """An Envoy that connects again just after the agent's restart never loses an upstream's instances."""
+        self.start(acl=ACL)
+        self.add_instance("db", "10.1.0.1")
+        self.sidecar("db")
+        token = self.token()["SecretID"]
+        self.connect(token=token)
+        self.cluster.advance(6)
+        self.stop_server()
+        self.disconnect()
+        self.restart_client()
+        envoy, _ = self.connect(token=token, listeners={PUBLIC: "old"})
+        self.assertEqual(envoy.received.count(ENDPOINT), 1)
+        self.assertIn("10.1.0.1", str(envoy.has[ENDPOINT]))
+
+    def test_oneToken(self) -> None:
+        """When Envoy comes with another token, the agent stops refreshing what it has read with the registration's."""
+        self.start(acl=ACL)
+        self.sidecar("db")
+        self.cluster.advance(2)
+        count = len(self.cluster["client1"].agent.cache)
+        self.connect(token=self.token()["SecretID"])
+        self.assertEqual(len(self.cluster["client1"].agent.cache), count + 1)  # the agent still merges the defaults
 
     def test_everyReadIsCached(self) -> None:
         """No read of a proxy passes the agent cache, since only its responses are stored."""
@@ -152,7 +213,9 @@ class WithoutEnvoyTests(ProxiesTestCase):
         self.register_all()
         self.ask("GET", "agent/connect/ca/leaf/web?proxy-id=web-sidecar-proxy")
         self.cluster.advance(2)
+        self.cluster.advance(6)
         self.stop_server()
+        self.restart_client()
         for path, status in (
             ("agent/connect/ca/roots?", 200),
             ("config/mesh/mesh?", 200),

@@ -119,7 +119,7 @@ class BudgetTests(SynchronousTestCase):
         self.assertEqual(len(self.read_as_proxy().value), 1)
         self.assertEqual(self.client.ask("GET", ROOTS).headers["x-cache"], "HIT")
         self.assertEqual(self.client.ask("GET", "/v1/agent/connect/ca/leaf/api").json(), leaf)
-        self.assertEqual(len(self.client.agent.cache), 2)
+        self.assertEqual(len(self.client.agent.cache), 3)  # with the proxy's defaults
         self.client.ask("PUT", "/v1/agent/service/deregister/p")
         self.client.agent.budget.trim()
         self.assertEqual(len(self.client.agent.cache), 1)

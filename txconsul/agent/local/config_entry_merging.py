@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
@@ -31,7 +32,7 @@ from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.services import NodeService
-from txconsul.records.mesh.service_config import ServiceConfigResponse
+from txconsul.records.mesh.service_config import ServiceConfigRequest, ServiceConfigResponse
 from txconsul.records.query import Context, QueryOptions
 
 #: The pause after a failed query.
@@ -70,15 +71,21 @@ class ServiceEntries(Service):
 
     @ivar changed: called with the merged service when the entries have changed.
     @param enabled: whether configuration entries are used at all.
-    @param use_cache: whether they are read from the agent cache, so that they are known without servers.
+    @param keep: with it, they are read from the agent cache, so that they are known without servers. It is called
+        with a service's ID, token and request.
     """
 
     _log = Logger("txconsul.agent")
 
     def __init__(
-        self, door: ICaller, datacenter: str, clock: IReactorTime, enabled: bool = True, use_cache: bool = False
+        self,
+        door: ICaller,
+        datacenter: str,
+        clock: IReactorTime,
+        enabled: bool = True,
+        keep: Callable[[str, str, ServiceConfigRequest], object] | None = None,
     ) -> None:
-        self._use_cache = use_cache
+        self._keep = keep
         self._door = door
         self._datacenter = datacenter
         self._clock = clock
@@ -185,6 +192,9 @@ class ServiceEntries(Service):
         )
 
     async def _update(self, registration: _Registration, index: int) -> int:
+        if self._keep is not None and not index:
+            await deferLater(self._clock, 0)  # a new service is registered by then
+            self._keep(registration.service.id, registration.token, registration.request)
         response = await self._read(registration, index, _WAIT_SECONDS)
         # The cache also responds during an outage. The job succeeds only when that is over.
         while response.cached is not None and response.cached.age > 0:
@@ -195,9 +205,11 @@ class ServiceEntries(Service):
         self, registration: _Registration, index: int, seconds: float
     ) -> ReadResponse[ServiceConfigResponse]:
         """Send the query once, and merge its response into the service."""
-        options = QueryOptions(use_cache=self._use_cache, min_query_index=index, max_query_time=int(seconds * SECOND))
+        options = QueryOptions(
+            use_cache=self._keep is not None, min_query_index=index, max_query_time=int(seconds * SECOND)
+        )
         request = replace(registration.request, options=options)
-        context = Context(token=registration.token, source=PROXY_SOURCE if self._use_cache else "")
+        context = Context(token=registration.token, source=PROXY_SOURCE if options.use_cache else "")
         response = await call_method(self._door.call, resolve_service_config, request, context)
         resolved = replace(response.value, index=0, last_contact=0, known_leader=False)
         if resolved != registration.resolved:

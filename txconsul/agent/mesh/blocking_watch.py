@@ -9,7 +9,7 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.backoff import Backoff
 from txconsul.door.read_responses import ReadResponse
-from txconsul.errors import PermissionDenied, TxconsulError
+from txconsul.errors import PermissionDenied, StoredDataDropped, TxconsulError
 from txconsul.following import follow
 
 #: The pause after a failed query.
@@ -24,7 +24,8 @@ class BlockingWatch(Generic[T]):
     """
     The result of one query, which is repeated after every kind of failure.
 
-    @ivar value: the latest result; None before the first response, and while the token has no permission.
+    @ivar value: the latest result; None before the first response, while the token has no permission, and after a
+        stored one has become too old.
     @ivar error: why the latest attempt failed; None if it did not.
     """
 
@@ -52,11 +53,12 @@ class BlockingWatch(Generic[T]):
         return response.index
 
     def _record_failure(self, error: TxconsulError) -> None:
-        """Store and report the first error of an outage. L{PermissionDenied} counts apart, and discards the value."""
+        """Store and report the first error of an outage. Those that discard the value count apart."""
         is_refusal = isinstance(error, PermissionDenied)
-        if self.error is not None and is_refusal == isinstance(self.error, PermissionDenied):
+        is_dropped = isinstance(error, StoredDataDropped) and self.value is not None
+        if self.error is not None and is_refusal == isinstance(self.error, PermissionDenied) and not is_dropped:
             return
         self.error = error
-        if is_refusal:
+        if is_refusal or is_dropped:
             self.value = None
         self._changed()

@@ -100,6 +100,7 @@ def polled_result(queries: Queries, request: PreparedQueryExecuteRequest) -> Pre
     context = Context(token=queries.token, source=PROXY_SOURCE)
     is_local = queries.sources.has_state_of(request.datacenter)
     request = replace(request, options=QueryOptions(allow_stale=True) if is_local else _CURRENT_OR_CACHED)
+    queries.keep(execute, request)
 
     async def poll(count: int) -> ReadResponse[PreparedQueryExecuteResponse]:
         if count:

@@ -8,9 +8,9 @@ from typing import NamedTuple
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.local.exposed_checks import ExposedChecks
+from txconsul.agent.requests.agent_cache import AgentCache
 from txconsul.door.agent_context import Leaves, LocalServices
 from txconsul.door.authorizer import Authorizer
-from txconsul.interfaces import ICaller
 from txconsul.records.catalog.services import Locality
 from txconsul.storage.disk_thread import Worker
 
@@ -32,7 +32,7 @@ class ProxySources(NamedTuple):
 
     local: LocalServices
     leaves: Leaves
-    door: ICaller
+    door: AgentCache
     datacenter: str
     default_allow: bool
     clock: IReactorTime

@@ -117,15 +117,18 @@ class Queries:
     @ivar authorizer: the permissions of the token in this update. Functions for L{cached} must not use it.
     @ivar locality: that of the proxy; without a region if it has none.
     @ivar envoys_secrets: the names of the secrets that Envoy has from an earlier stream.
+    @ivar reads: if it is set, it gets each method with its request.
     """
 
-    def __init__(self, token: str, watches: SharedWatches, changed: Callable[[], object]) -> None:
+    def __init__(self, proxy_id: str, token: str, watches: SharedWatches, changed: Callable[[], object]) -> None:
         """@param changed: called when a result has changed, or a query has failed."""
         self.token = token
+        self._proxy_id = proxy_id
         self.sources = watches.sources
         self.datacenter = watches.sources.datacenter
         self.authorizer: Authorizer
         self.locality = Locality()
+        self.reads: set[tuple[str, ReadRequest]] | None = None
         self.envoys_secrets: frozenset[str] = frozenset()
         self._watches = watches
         self._changed = changed
@@ -165,7 +168,14 @@ class Queries:
         self, method: Method[Request, ReadResponse[T]], request: Request
     ) -> Callable[[int], Deferred[ReadResponse[T]]]:
         """Return a function that sends a blocking query with a minimum index."""
+        self.keep(method, request)
         return partial(self._watches.send, self.token, method, request)
+
+    def keep(self, method: Method[Request, ReadResponse[T]], request: Request) -> None:
+        """Store the responses to a read in the data directory, if the proxy is registered at this client agent."""
+        self.sources.door.keep_for(self._proxy_id, self.token, method.name, request)
+        if self.reads is not None:
+            self.reads.add((method.name, request))
 
     def cached(
         self, compute: Callable[Concatenate[Queries, P], T], key: Hashable, /, *arguments: P.args, **keywords: P.kwargs
@@ -202,6 +212,10 @@ class Queries:
         self._used, self._earlier, self._cached = {}, self._cached, {}
         if envoys_secrets != self.envoys_secrets:
             self.envoys_secrets, self._earlier = envoys_secrets, {}
+
+    def forget_cached(self) -> None:
+        """Let the next update call all functions for L{cached} again."""
+        self._cached, self._earlier = {}, {}
 
     def set_locality(self, locality: Locality) -> None:
         """Set L{locality}, before data is collected. Functions for L{cached} may use it."""

@@ -8,7 +8,6 @@ of the built-in proxy. If there is none, or it is refused, they run with the tok
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -26,14 +25,12 @@ from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.mesh.proxy_state import KINDS, ProxyState, service_name_of
 from txconsul.agent.mesh.queries import Queries, SharedWatches
 from txconsul.agent.mesh.update_rate import UpdateRate
+from txconsul.agent.requests.proxy_tokens import ProxyTokens
 from txconsul.agent.tokens import AgentTokens
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.errors import PermissionDenied, TxconsulError
 from txconsul.metrics.jobs import NoJob
 from txconsul.steps import Steps
-
-#: Calls back after each change of a token's permissions, and returns a function that ends this.
-WatchToken = Callable[[str, Callable[[], object]], Callable[[], None]]
 
 
 class RegisteredProxies(Service):
@@ -45,17 +42,19 @@ class RegisteredProxies(Service):
 
     jobs = NoJob("its queries only fill the cache; a proxy's stream logs their errors")
 
-    def __init__(self, sources: ProxySources, local: LocalState, tokens: AgentTokens, watch_token: WatchToken) -> None:
+    def __init__(
+        self, sources: ProxySources, local: LocalState, tokens: AgentTokens, proxy_tokens: ProxyTokens
+    ) -> None:
         self.watches = SharedWatches(sources)
         self._sources = sources
         self._local = local
         self._tokens = tokens
-        self._watch_token = watch_token
+        self._proxy_tokens = proxy_tokens
         self._rate = UpdateRate(0, sources.clock)
         self._serves_envoys = False
         #: By the ID of the proxy: its last token, and whether that came from a built-in proxy.
         self._last_tokens: dict[str, tuple[str, bool]] = {}
-        self._streams: Counter[str] = Counter()
+        self._streams: dict[str, list[Queries]] = {}
         self._running: dict[str, _ProxyQueries] = {}
 
     def startService(self) -> None:
@@ -72,18 +71,18 @@ class RegisteredProxies(Service):
         self._serves_envoys = True
         self._review_all()
 
-    def connected(self, id: str, token: str) -> bool:
+    def connected(self, id: str, queries: Queries) -> bool:
         """A stream runs the queries of a proxy. Return whether it must call L{disconnected} at its end."""
         if not self._is_kept(id):
             return False
-        self._streams[id] += 1
-        self._last_tokens[id] = (token, False)
+        self._streams.setdefault(id, []).append(queries)
+        self._last_tokens[id] = (queries.token, False)
         self._review(id)
         return True
 
     def disconnected(self, id: str, queries: Queries) -> None:
         """A stream has ended. Its queries end when they run here."""
-        self._streams[id] -= 1
+        self._streams[id].remove(queries)
         if not self._streams[id]:
             del self._streams[id]
         self._review(id)
@@ -115,18 +114,23 @@ class RegisteredProxies(Service):
         is_kept = self._is_kept(id)
         if not is_kept:
             self._last_tokens.pop(id, None)
+        elif id in self._streams and id not in self._last_tokens:  # registered again, and its stored data is gone
+            for queries in self._streams[id]:
+                queries.forget_cached()
+                self._last_tokens[id] = (queries.token, False)
         if is_kept and id not in self._streams and (self._serves_envoys or id in self._last_tokens):
             if id not in self._running:
                 tokens = partial(self._tokens_of, id)
-                self._running[id] = _ProxyQueries(id, tokens, self.watches, self._rate, self._watch_token)
+                self._running[id] = _ProxyQueries(id, tokens, self.watches, self._rate)
             self._running[id].schedule_update()
         elif id in self._running:
-            self._running.pop(id).stop()
+            self._running.pop(id).stop(is_replaced=is_kept)
 
     def _tokens_of(self, id: str) -> list[tuple[str, bool]]:
         """The tokens to try for a proxy, each with whether it is a built-in one."""
         last = self._last_tokens.get(id)
         own = registration_token(self._local.services[id], self._tokens) if self._sources.uses_tokens else ""
+        self._proxy_tokens.add(id, own, "registration")
         return [(own, False)] if last is None else [last, (own, last[1])]
 
 
@@ -145,14 +149,12 @@ class _ProxyQueries:
         tokens: Callable[[], list[tuple[str, bool]]],
         watches: SharedWatches,
         rate: UpdateRate,
-        watch_token: WatchToken,
     ) -> None:
         self.replaced: list[Queries] = []
         self._id = id
         self._tokens = tokens
         self._watches = watches
         self._rate = rate
-        self._watch_token = watch_token
         self._watched_tokens: dict[str, Callable[[], None]] = {}
         self._refused: set[str] = set()
         self._current: tuple[Queries, ProxyState] | None = None
@@ -166,13 +168,16 @@ class _ProxyQueries:
         elif not self._is_stopped:
             self._rate.request(self._update)
 
-    def stop(self) -> None:
-        """End all queries."""
+    def stop(self, is_replaced: bool) -> None:
+        """End all queries. @param is_replaced: by a stream, so that the cache needs only what that reads."""
         self._is_stopped = True
         self._rate.withdraw(self._update)
         if self._updating is not None:
             self._updating.cancel()
         self._watch_only([])
+        if is_replaced and self._current is not None:
+            self._rate.slices.run(_stop_and_release(self._current[0]))
+            self._current = None
         self._replace_queries()
         self._stop_replaced()
 
@@ -236,7 +241,8 @@ class _ProxyQueries:
         if self._current is None or self._current[0].token != token:
             self._replace_queries()
             # A callback of its own, since the replaced queries may still be subscribers.
-            queries = Queries(token, self._watches, partial(self.schedule_update))
+            queries = Queries(self._id, token, self._watches, partial(self.schedule_update))
+            queries.reads = set()
             self._current = queries, ProxyState(queries, "")
         return self._current
 
@@ -255,4 +261,14 @@ class _ProxyQueries:
             self._watched_tokens.pop(token)()
         for token in tokens:
             if token not in self._watched_tokens:
-                self._watched_tokens[token] = self._watch_token(token, self._on_permissions_changed)
+                self._watched_tokens[token] = self._watches.sources.door.watch_token(
+                    token, self._on_permissions_changed
+                )
+
+
+def _stop_and_release(queries: Queries) -> Steps[None]:
+    """End queries, and the cache's refreshing of their responses. That would go on for days."""
+    yield from queries.stop_in_steps()
+    for method, request in queries.reads or ():
+        queries.sources.door.release(queries.token, method, request)
+        yield

@@ -89,7 +89,7 @@ class XDSStream:
         self._registered = context.registered
         #: Whether this stream runs the queries in the place of L{RegisteredProxies}.
         self._has_taken_over = False
-        self._queries = Queries(token, context.watches, self.schedule_update)
+        self._queries = Queries(self._id, token, context.watches, self.schedule_update)
         self._state = ProxyState(self._queries, envoy_version(node))
         self._output: Output | None = None
         self._authorizer: Authorizer | None = None
@@ -215,7 +215,7 @@ class XDSStream:
         cancel(self._waiting)
         self._waiting = None
         if not self._has_taken_over and self._registration is not None and not self._queries.was_pending():
-            self._has_taken_over = self._registered.connected(self._id, self._token)
+            self._has_taken_over = self._registered.connected(self._id, self._queries)
         if snapshot is None:
             return None
         output = Output(snapshot.proxy.options, self._parts, self._output)

@@ -13,7 +13,9 @@ from txconsul.agent.parts.cluster import ClusterParts
 from txconsul.agent.parts.requests import RequestParts
 from txconsul.agent.pools.recent_user_events import UserEvents
 from txconsul.agent.requests.default_token import with_token
+from txconsul.endpoints.mesh.central_config import resolve_service_config
 from txconsul.language.duration import SECOND
+from txconsul.records.query import ReadRequest
 
 
 class LocalParts:
@@ -39,6 +41,12 @@ class LocalParts:
             lambda id, status, output: local.update_check(id, status, output, clock.seconds()),
             basic.servers_back,
         )
+
+        def keep_defaults(id: str, token: str, request: ReadRequest) -> None:
+            token = token or (tokens.agent if configuration.acl.sends_tokens else "")
+            requests.proxy_tokens.add(id, token, "defaults")
+            requests.cache.keep_for(id, token, resolve_service_config.name, request)
+
         # A server has the entries itself.
         source = (
             as_agent if configuration.server else with_token(requests.cache, lambda: tokens.agent, configuration.acl)
@@ -48,7 +56,7 @@ class LocalParts:
             datacenter,
             clock,
             enabled=configuration.enable_central_service_config,
-            use_cache=not configuration.server,
+            keep=None if configuration.server else keep_defaults,
         )
         entries.setServiceParent(basic.parent)
         self.registrations = Registrations(

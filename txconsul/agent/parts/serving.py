@@ -160,7 +160,7 @@ class ServingParts:
             on_authorized=requests.on_proxy_authorized,
             uses_tokens=configuration.acl.sends_tokens,
         )
-        proxies = RegisteredProxies(sources, basic.local, basic.tokens, requests.cache.watch_token)
+        proxies = RegisteredProxies(sources, basic.local, basic.tokens, requests.proxy_tokens)
         proxies.setServiceParent(basic.parent)
         return proxies
 

@@ -194,6 +194,13 @@ class AgentCache:
             if self._stored.add_owner(service_id, key):
                 self._store_present(key)
 
+    def release(self, token: str, method: str, request: ReadRequest) -> None:
+        """Stop refreshing a proxy's response, unless a request waits for it, or it could not be fetched again now."""
+        entry = self._core.entry(self._key(method, request, token))
+        if entry is not None and entry.kind.by_token and not entry.waiters and entry.lost_at is None:
+            self._core.remove(entry, NoCachedResponse())
+            self._driver.drain()
+
     def watch(
         self, calls: Iterable[tuple[str, Any]], callback: Callable[[], object], token: str = ""
     ) -> Callable[[], None] | None:

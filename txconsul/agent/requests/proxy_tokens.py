@@ -7,6 +7,9 @@ from collections.abc import Callable
 #: The source in the context of a proxy's queries.
 PROXY_SOURCE = "proxy"
 
+#: The ID of a proxy, and the purpose of its token.
+_Use = tuple[str, str]
+
 
 class ProxyTokens:
     """
@@ -18,21 +21,26 @@ class ProxyTokens:
 
     def __init__(self, is_registered: Callable[[str], bool]) -> None:
         self._is_registered = is_registered
-        self._tokens: dict[str, str] = {}
-        self._proxies: dict[str, set[str]] = {}
+        self._tokens: dict[_Use, str] = {}
+        self._proxies: dict[str, set[_Use]] = {}
 
-    def add(self, proxy_id: str, token: str) -> None:
-        """A proxy was authorized with a token."""
-        if self._tokens.get(proxy_id) == token or not self._is_registered(proxy_id):
+    def add(self, proxy_id: str, token: str, purpose: str = "") -> None:
+        """
+        A proxy was authorized with a token.
+
+        @param purpose: for a token with which the agent itself reads for the proxy. It replaces only one like it.
+        """
+        use = (proxy_id, purpose)
+        if self._tokens.get(use) == token or not self._is_registered(proxy_id):
             return
-        for id in [id for id in self._tokens if id == proxy_id or not self._is_registered(id)]:
-            earlier = self._tokens.pop(id)
-            self._proxies[earlier].remove(id)
+        for old in [old for old in self._tokens if old == use or not self._is_registered(old[0])]:
+            earlier = self._tokens.pop(old)
+            self._proxies[earlier].remove(old)
             if not self._proxies[earlier]:
                 del self._proxies[earlier]
-        self._tokens[proxy_id] = token
-        self._proxies.setdefault(token, set()).add(proxy_id)
+        self._tokens[use] = token
+        self._proxies.setdefault(token, set()).add(use)
 
     def has(self, token: str) -> bool:
         """Whether a registered proxy uses a token."""
-        return any(map(self._is_registered, self._proxies.get(token, ())))
+        return any(self._is_registered(id) for id, _ in self._proxies.get(token, ()))
