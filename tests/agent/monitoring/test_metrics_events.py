@@ -15,6 +15,7 @@ from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest, PartitionSpecificRequest
 from txconsul.records.query import Context, QueryOptions
 from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.testing.cache_disk import CacheDisk
 
 try:
     import jwt
@@ -144,6 +145,21 @@ class RequestTests(MetricsTestCase):
         for _ in range(2):
             self.ask("GET", "catalog/services?cached", agent="client1")
         self.cluster["client1"].agent.budget.change(1000)
+
+    @changes("cache.stored.age cache.stored.bytes cache.stored.in_use cache.stored.items cache.stored.written_bytes")
+    def test_storedData(self) -> None:
+        """A client agent stores the roots, and uses them after a restart without servers."""
+        client = self.cluster["client1"]
+        client.kill()
+        client.cache_disk = CacheDisk()
+        for _ in range(2):
+            client.start()
+            self.cluster.advance(1)
+            self.ask("GET", "agent/connect/ca/roots", agent="client1")
+            self.cluster.advance(1)
+            self.readings()
+            for agent in self.cluster.agents.values():
+                agent.kill()
 
     @changes(
         "cache.intention-upstreams.* cache.intention-upstreams-destination.*",

@@ -50,12 +50,20 @@ class RestartingTestCase(LoggingTestCase):
         entry = {"Kind": "service-intentions", "Name": "web", "Sources": [{"Name": "api", "Action": action}]}
         self.assertEqual(ask(self.cluster.leader(), "PUT", "config", entry).status, 200)
 
+    def authorize(self, secret=ROOT):
+        """Whether C{api} may connect to C{web}; None after an error."""
+        asked = {"Target": "web", "ClientCertURI": "spiffe://x/ns/default/dc/dc1/svc/api", "ClientCertSerial": "1"}
+        response = ask(self.client, "POST", "agent/connect/authorize", asked, secret)
+        return response.json()["Authorized"] if response.status == 200 else None
+
     def match(self, secret=ROOT):
-        """Request the intentions of C{web} as C{/v1/agent/connect/authorize} does."""
+        """Request the intentions of C{web} from the cache, as L{authorize} does."""
         return ask(self.client, "GET", "connect/intentions/match?by=destination&name=web&cached", secret=secret)
 
     def action(self, secret=ROOT):
         """What the client agent knows of the intention; None if nothing."""
+        if self.cluster.leader() is not None:
+            self.authorize(secret)
         response = self.match(secret)
         return response.json()["web"][0]["Action"] if response.status == 200 else None
 

@@ -30,11 +30,15 @@ class UseTests(RestartingTestCase):
         self.assertEqual(len(self.lines("Running on stored data")), 1)
         self.assertFalse([name for name, data in self.disk.contents.items() if ROOT.encode() in data])
         self.assertEqual(self.disk.blocking_calls, [])
+        for secret in (ROOT, "unknown"):
+            findings = ask(self.client, "GET", "txconsul/diagnosis", secret=secret).json()["Findings"]
+            self.assertIn("stored-data", [finding["Problem"] for finding in findings])
 
         self.server.start()
         self.cluster.until(lambda: self.server.leads)
         self.intend("deny")
-        self.cluster.until(lambda: not self.client.agent.stored.in_use, 150)
+        self.cluster.until(lambda: not self.client.agent.stored.in_use, 10)
+        self.cluster.advance(0.1)
         self.assertEqual((self.action(), self.match().headers["age"]), ("deny", "0"))
 
     def test_serversFirst(self):
@@ -200,6 +204,22 @@ class DenialTests(RestartingTestCase):
         self.stop_servers()
         self.reboot()
         self.assertEqual((self.action(token["SecretID"]), self.action()), (None, "allow"))
+
+    def test_expiredToken(self):
+        """Its responses end with it, also after another restart."""
+        self.allow()
+        policies = self.token(WEB)["Policies"]
+        secret = ask(self.server, "PUT", "acl/token", {"Policies": policies, "ExpirationTTL": "60s"}).json()["SecretID"]
+        self.assertTrue(self.authorize(secret))
+        self.cluster.advance(1)
+        self.stop_servers()
+        self.reboot()
+        self.assertTrue(self.authorize(secret))
+        self.assertEqual(self.action(secret), "allow")
+        self.cluster.advance(62)
+        self.assertIsNone(self.action(secret))
+        self.reboot()
+        self.assertIsNone(self.action(secret))
 
     def test_serverIsBehind(self):
         """The only server that runs has no leader, and has missed the denial."""

@@ -160,7 +160,8 @@ class Examiner:
         leaders = await self._ask_each(self._other_servers(), "Status.Leader", request, "")
         if (server := as_server(self._context)) is not None:
             leaders.append(server.consensus.leader_address)
-        return diagnose_without_token(leaders, self._datacenter, self._wall_ns())
+        own = self._reporter.with_stored_data(AgentReport())
+        return diagnose_without_token(leaders, self._datacenter, self._wall_ns(), own)
 
     # ---- other datacenters ----
 

@@ -15,6 +15,7 @@ from txconsul.agent.doctor.port_probes import PortProbes
 from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.agent.pools.pools import Pools
+from txconsul.agent.stored.items import StoredItems
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server
@@ -71,6 +72,7 @@ class Reporter:
         jobs: Callable[[], Sequence[JobStatus]],
         directory: str,
         writer: FileWriter,
+        stored: StoredItems,
     ) -> None:
         """
         @param listener_certificates: returns those that nothing renews by itself.
@@ -91,6 +93,7 @@ class Reporter:
         self._unencrypted_wan = unencrypted_wan
         self._primaries = primaries
         self._jobs = jobs
+        self._stored = stored
         self.history = MemberHistory(pools.lan, wall_ns, self._group, directory, writer)
         pools.listen(self.history.on_event)
 
@@ -132,7 +135,15 @@ class Reporter:
             failed_client_count=len(failed),
             lost_servers=self.history.lost_servers(),
         )
-        return self._with_raft(report)
+        return self._with_raft(self.with_stored_data(report))
+
+    def with_stored_data(self, report: AgentReport) -> AgentReport:
+        """Add whether this agent runs on stored data. That needs no permission."""
+        stored = self._stored
+        if not stored.in_use:
+            return report
+        age, max_age = round(stored.age() * SECOND), round(stored.max_age * SECOND)
+        return replace(report, stored_items=stored.in_use, stored_age=age, stored_max_age=max_age)
 
     def _group(self) -> Sequence[Server]:
         return () if self._server is None else self._server.consensus.configuration.servers

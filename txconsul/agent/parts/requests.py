@@ -48,6 +48,7 @@ class RequestParts:
         local, wait = basic.local, configuration.default_query_time
         self.proxy_tokens = ProxyTokens(lambda id: id in local.services and not local.services[id].deleted)
         self._owners = basic.owners
+        self._stored_tokens: StoredTokens | None = None
         self.coalescer = QueryCoalescer(cluster.routing.forwarder, clock, wait, configuration.max_query_time, budget)
 
         self.server: ServerService | None = None
@@ -61,20 +62,8 @@ class RequestParts:
         if (path := last_seen_file(configuration)) is not None:
             LastSeen(path, environment.now_utc, clock, basic.stores.worker).setServiceParent(basic.parent)
 
-        stored = None
-        if basic.stored.is_enabled:
-            stored = StoredResponses(basic.stored, local, configuration.datacenter, clock, configuration.dns.use_cache)
-            check = ClusterCheck(
-                basic.stored,
-                self.delegate.door.call,
-                lambda: [server.id for server in cluster.routing.router.locals()],
-                configuration.datacenter,
-                clock,
-            )
-            check.setServiceParent(basic.parent)
-            cluster.pools.listen(check.on_event)
-
-        self.cache = agent_cache(configuration, self.door, clock, basic.rng, budget, self.proxy_tokens.has, stored)
+        responses = self._make_stored_responses(basic, cluster) if basic.stored.is_enabled else None
+        self.cache = agent_cache(configuration, self.door, clock, basic.rng, budget, self.proxy_tokens.has, responses)
         measure(self.cache, basic.metrics)
         self.contact = self._watch_servers(basic, cluster)
         self.signing = SigningContext(
@@ -112,8 +101,21 @@ class RequestParts:
         back.listen(self.cache.retry_now)
         return contact
 
+    def _make_stored_responses(self, basic: BasicParts, cluster: ClusterParts) -> StoredResponses:
+        datacenter, clock, router = basic.configuration.datacenter, basic.clock, cluster.routing.router
+        check = ClusterCheck(
+            basic.stored, self.delegate.door.call, lambda: [server.id for server in router.locals()], datacenter, clock
+        )
+        check.setServiceParent(basic.parent)
+        cluster.pools.listen(check.on_event)
+        responses = StoredResponses(basic.stored, basic.owners, datacenter, clock, basic.configuration.dns.use_cache)
+        if (tokens := self._stored_tokens) is not None:
+            responses.has_expired = lambda secret: tokens.has_expired(secret, basic.environment.wall_ns())
+            tokens.on_refused = responses.delete_token
+        return responses
+
     def _make_client(self, basic: BasicParts, cluster: ClusterParts) -> ClientDelegate:
-        streams = None
+        self._stored_tokens, streams = _stored_tokens(basic), None
         if basic.configuration.use_streaming_backend:
             streams = HealthStreams(
                 basic.configuration,
@@ -138,7 +140,7 @@ class RequestParts:
             metrics=basic.metrics,
             budget=basic.budget,
             is_proxy_token=self.proxy_tokens.has,
-            stored_tokens=_stored_tokens(basic),
+            stored_tokens=self._stored_tokens,
         )
 
     def _make_server(self, basic: BasicParts, cluster: ClusterParts) -> ServerDelegate:

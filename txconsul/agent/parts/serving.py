@@ -203,6 +203,7 @@ class ServingParts:
             jobs=basic.job_registry.statuses,
             directory=basic.stores.serf,
             writer=basic.file_writer,
+            stored=basic.stored,
         )
         return Examiner(reporter, cluster.pools, cluster.routing, context, basic.environment.wall_ns)
 

@@ -16,7 +16,7 @@ from typing import Any
 from weakref import ref
 
 import msgspec
-from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -24,6 +24,7 @@ from zope.interface import implementer
 
 from txconsul.agent.requests.default_token import WatchableCaller
 from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
+from txconsul.agent.requests.stored_entries import Loaded, StoredEntries, as_response, is_refusal
 from txconsul.agent.stored.response_owners import ResponseKey
 from txconsul.agent.stored.responses import StoredResponses
 from txconsul.agent.timers import cancel
@@ -38,10 +39,7 @@ from txconsul.door.token_resolver import ACLNotFound
 from txconsul.driver import Driver
 from txconsul.endpoints.mesh import ca, intentions
 from txconsul.errors import (
-    InvalidRequest,
-    RequestRefused,
     StoredDataDropped,
-    TooManyRequests,
     TxconsulError,
     Unavailable,
 )
@@ -49,7 +47,6 @@ from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.records.memory_size import memory_size
 from txconsul.records.query import Context, QueryOptions, ReadRequest
-from txconsul.rpc_api.remote_errors import HOP
 from txconsul.sized_cache import Budget
 
 #: Seconds that a background fetch waits for a change before it is repeated.
@@ -108,9 +105,9 @@ class AgentCache:
         self._numbers = count()
         self._core = Cache(limits, rng, self._budget, self._is_pinned, lambda: self._driver.schedule_drain())
         self._fetches: dict[int, Deferred[object]] = {}
-        self._stored = stored
-        self._loading: dict[CacheEntry, Deferred[None]] = {}
+        self._stored = None
         if stored is not None:
+            self._stored = StoredEntries(stored, door.call, self._is_roots, self._on_loaded)
             stored.on_dropped = self._on_stored_dropped
         self._closed = False
         self.on_unavailable: Callable[[str], object] = lambda datacenter: None
@@ -162,10 +159,8 @@ class AgentCache:
         is_for_proxy, is_for_dns = context.source == PROXY_SOURCE, context.source == DNS_SOURCE
         if not (self._budget.bytes_max or is_for_proxy or self._is_roots(method, request)):
             key = (*key[:3], next(self._numbers))  # caches are off, so no other request shares the entry
-        elif (is_for_dns or method == intentions.match.name) and self._stored is not None:
-            is_needed = self._stored.add_request(key[:3], request, is_for_dns)
-            if is_needed:
-                self._store_present(key)
+        elif is_for_dns or context.source == intentions.AUTHORIZE_SOURCE:
+            self._keep(key[:3], request, is_for_dns)
         cached = self._core.ask(
             key,
             kind,
@@ -191,7 +186,7 @@ class AgentCache:
         """Store the responses to a read in the data directory, for as long as a service is registered."""
         if self._stored is not None and method in self._kinds:
             key = self._key(method, request, token)
-            if self._stored.add_owner(service_id, key):
+            if self._stored.responses.add_owner(service_id, key):
                 self._store_present(key)
 
     def release(self, token: str, method: str, request: ReadRequest) -> None:
@@ -266,47 +261,39 @@ class AgentCache:
         return self._key(method, request, "") == self._key(method, type(request)(datacenter=request.datacenter), "")
 
     def _on_new_entry(self, entry: CacheEntry) -> None:
-        _, request, context = entry.request
-        unwatch = self._door.watch_token(context.token, partial(self._refetch, entry)) if entry.kind.by_token else None
+        token = entry.request[2].token
+        unwatch = self._door.watch_token(token, partial(self._on_token_changed, entry)) if entry.kind.by_token else None
         entry.on_removed = partial(self._on_removed, entry, unwatch)
-        if (key := self._stored_key(entry)) and self._stored is not None and self._stored.has(key):
-            entry.awaits_stored = True
-            loading = self._loading[entry] = Deferred.fromCoroutine(self._stored.load(key, request))  # type: ignore[arg-type]
-            loading.addErrback(self._on_load_failed).addCallback(self._on_loaded, entry)
+        if self._stored is not None:
+            self._stored.on_added(entry)
 
     def _on_removed(self, entry: CacheEntry, unwatch: Callable[[], None] | None) -> None:
         if unwatch is not None:
             unwatch()
-        cancel(self._loading.get(entry))
-        if (key := self._stored_key(entry)) and self._stored is not None and not self._closed:
-            self._stored.on_removed(key)
+        if self._stored is not None:
+            self._stored.on_removed(entry, self._closed)
 
     # ---- stored responses ----
 
-    def _stored_key(self, entry: CacheEntry) -> ResponseKey | None:
-        """None if the entry cannot be stored."""
-        key: Any = entry.key
-        return key if self._stored is not None and len(key) == 3 else None
+    def _keep(self, key: ResponseKey, request: Any, is_for_dns: bool) -> None:
+        """Store the responses to a request of DNS, or of C{/v1/agent/connect/authorize}."""
+        if self._stored is not None:
+            responses = self._stored.responses
+            if responses.add_dns_request(key) if is_for_dns else responses.add_authorization(key, request):
+                self._store_present(key)
 
     def _store_present(self, key: Hashable) -> None:
-        """Store a response that was fetched before it was known to be needed."""
+        """Fetch a response again that came before it was known to be needed, so that it is stored."""
         entry = self._core.entry(key)
-        if entry is not None and isinstance(entry.value, ReadResponse) and not entry.is_stored:
+        if entry is not None and entry.index and not entry.is_stored:
             self._refetch(entry)
 
-    def _on_load_failed(self, failure: Failure) -> None:
-        if not failure.check(CancelledError):
-            self._log.failure("a stored response cannot be used", failure)
-
-    def _on_loaded(self, loaded: tuple[ReadResponse[object], float] | None, entry: CacheEntry) -> None:
-        del self._loading[entry]
-        if loaded is None:
-            self._core.on_stored(entry, None, 0, self._clock.seconds())
-        else:
+    def _on_loaded(self, entry: CacheEntry, loaded: Loaded) -> None:
+        stored, size = None, 0
+        if loaded is not None:
             response, size = self._with_view(entry, loaded[0])
-            self._core.on_stored(
-                entry, CachedResponse(response.index, response, True, loaded[1]), size, self._clock.seconds()
-            )
+            stored = CachedResponse(response.index, response, True, loaded[1])
+        self._core.on_stored(entry, stored, size, self._clock.seconds())
         self._driver.drain()
 
     def _on_stored_dropped(self, key: ResponseKey) -> None:
@@ -314,30 +301,6 @@ class AgentCache:
         if entry is not None and entry.is_stored:
             self._core.remove(entry, StoredDataDropped())
             self._driver.drain()
-
-    async def _store(self, result: object, entry: CacheEntry, key: ResponseKey) -> ReadResponse[object]:
-        """Return the response that may be applied, when the disk has no older one any more."""
-        assert self._stored is not None
-        method, request, context = entry.request
-        response = _as_response(result)
-        if self._stored.is_behind(key, response.index):
-            at_leader = msgspec.structs.replace(request, options=QueryOptions(filter=request.options.filter))
-            response = _as_response(await maybeDeferred(self._door.call, method, at_leader, context))
-        cancel(self._loading.get(entry))
-        before = None if entry.is_stored else entry.value
-        if written := self._stored.store(key, request, response, before, self._is_roots(method, request)):
-            await written
-        return response
-
-    def _on_store_failed(self, failure: Failure, entry: CacheEntry, key: ResponseKey) -> Failure | Deferred[Failure]:
-        """Pass on the error of a fetch. A refusal first deletes the stored response."""
-        assert self._stored is not None
-        error = failure.value
-        if _is_refusal(error, entry):
-            return self._stored.delete(key, is_token_gone=ACLNotFound.text in str(error)).addCallback(lambda _: failure)
-        if isinstance(error, TxconsulError) and self._stored.on_failure(key):
-            return Failure(StoredDataDropped())
-        return failure
 
     # ---- waiting requests ----
 
@@ -373,8 +336,13 @@ class AgentCache:
         else:
             waiter.client[0].callback(_cached_response(cached))
 
+    def _on_token_changed(self, entry: CacheEntry) -> None:
+        """The permissions of an entry's token have changed. Its end needs no server."""
+        if self._stored is not None and self._stored.responses.has_expired(entry.request[2].token):
+            self._core.remove(entry, ACLNotFound())
+        self._refetch(entry)
+
     def _refetch(self, entry: CacheEntry) -> None:
-        """The permissions of an entry's token have changed."""
         self._core.refetch(entry, self._clock.seconds())
         self._driver.drain()
 
@@ -390,16 +358,14 @@ class AgentCache:
             filter=request.options.filter,
         )
         request = msgspec.structs.replace(request, options=options)
-        if key := self._stored_key(fetch.entry):
-            response = maybeDeferred(self._door.call, method, request, context)
-            response.addCallback(lambda result: Deferred.fromCoroutine(self._store(result, fetch.entry, key)))
-            response.addErrback(self._on_store_failed, fetch.entry, key)
-        else:
-            try:
+        try:
+            if self._stored is None:
                 response = self._door.call(method, request, context)
-            except TxconsulError as error:
-                self._on_fetch_failed(Failure(error), fetch)
-                return
+            else:
+                response = self._stored.fetch(fetch.entry, request)
+        except TxconsulError as error:
+            self._on_fetch_failed(Failure(error), fetch)
+            return
         if type(response) is not Deferred:
             self._on_fetched(response, fetch)
             return
@@ -420,7 +386,7 @@ class AgentCache:
         return msgspec.structs.replace(response, view=view), size
 
     def _on_fetched(self, result: object, fetch: Fetch) -> None:
-        response, size = self._with_view(fetch.entry, _as_response(result))
+        response, size = self._with_view(fetch.entry, as_response(result))
         entry, now = fetch.entry, self._clock.seconds()
         # Changed permissions and a restore may leave the index as it is.
         before = entry.value
@@ -441,13 +407,13 @@ class AgentCache:
         if not isinstance(error, TxconsulError):
             self._log.failure("a fetch failed: {method}", failure, method=fetch.entry.request[0])
             error = TxconsulError()
-        if not _is_refusal(error, fetch.entry):
+        if not is_refusal(error, fetch.entry):
             self.on_unavailable(getattr(fetch.entry.request[1], "datacenter", ""))
         last = fetch.entry.value
         if isinstance(last, ReadResponse) and last.streamed and not fetch.entry.failures:  # its subscription has ended
             self._core.on_growth(fetch.entry, last, memory_size(last.value))
         self._core.on_fetch_failed(
-            fetch.entry, fetch.number, error, _is_refusal(error, fetch.entry), self._clock.seconds()
+            fetch.entry, fetch.number, error, is_refusal(error, fetch.entry), self._clock.seconds()
         )
         self._driver.drain()
 
@@ -496,20 +462,6 @@ class _Watcher:
             self._core.unwatch(key, self)
         if self.stop_uncached is not None:
             self.stop_uncached()
-
-
-def _as_response(result: object) -> ReadResponse[object]:
-    return result if type(result) is ReadResponse else ReadResponse(1, result)
-
-
-def _is_refusal(error: BaseException | None, entry: CacheEntry) -> bool:
-    """
-    Whether the source has refused a request. A server's error with an unknown text counts as an invalid request. If
-    the request was valid before, it is rather a failure, such as a leader that this server cannot reach.
-    """
-    if type(error) is InvalidRequest and str(error).startswith(HOP) and (entry.index or entry.awaits_stored):
-        return False
-    return isinstance(error, RequestRefused) and not isinstance(error, TooManyRequests)
 
 
 def _value_size(response: ReadResponse[object]) -> int:

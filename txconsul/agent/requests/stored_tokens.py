@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import msgspec
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, DeferredList, succeed
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.stored.items import StoredItem, StoredItems, secret_hash
@@ -38,12 +38,14 @@ class TokenPermissions(msgspec.Struct, frozen=True):
 class StoredTokens:
     """
     @ivar cached: returns the permissions of a token that the resolver has, unless they may just be changing.
+    @ivar on_refused: deletes what else is stored for a token.
     """
 
     def __init__(
         self, stored: StoredItems, owners: ItemOwners, unconfirmed: UnconfirmedItems, clock: IReactorTime
     ) -> None:
         self.cached: Callable[[str], TokenPermissions | None] = lambda secret: None
+        self.on_refused: Callable[[str], Deferred[None]] = lambda secret: succeed(None)
         self.clock = clock
         self._stored = stored
         self._owners = owners
@@ -61,6 +63,15 @@ class StoredTokens:
     def has(self, secret: str) -> bool:
         """Whether a token is stored."""
         return self._stored.get(_KIND, secret_hash(secret)) is not None
+
+    def has_expired(self, secret: str, now: int) -> bool:
+        """Whether a stored token has ended. @param now: in ns since 1970."""
+        item = self._stored.get(_KIND, secret_hash(secret))
+        try:
+            end = None if item is None else msgspec.msgpack.decode(item.data, type=TokenPermissions).expires_at
+        except (msgspec.DecodeError, ValueError):
+            return True
+        return end is not None and end <= now
 
     def use(self, secret: str) -> TokenPermissions | None:
         """Return the stored permissions of a token, and report that the agent runs on them."""
@@ -87,7 +98,8 @@ class StoredTokens:
 
     def delete(self, secret: str) -> Deferred[None]:
         """Delete a token that a server has refused. Apply that only after the Deferred has fired."""
-        return self._stored.delete(_KIND, secret_hash(secret))
+        deleted = [self._stored.delete(_KIND, secret_hash(secret)), self.on_refused(secret)]
+        return DeferredList(deleted, consumeErrors=True).addCallback(lambda _: None)
 
     def _put(self, secret: str, permissions: TokenPermissions, *, from_server: bool) -> Deferred[None]:
         key = secret_hash(secret)

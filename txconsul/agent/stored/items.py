@@ -7,7 +7,7 @@ All of them are also in memory, as bytes, so only changes wait for the disk. doc
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import sha256
 from math import inf
 
@@ -19,23 +19,22 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.stored.files import CacheDirectory, DirectoryContent, FileContent, file_name
+from txconsul.agent.stored.lazy_writes import LazyWrites
 from txconsul.agent.stored.write_queue import StoredFileQueue
-from txconsul.driver import Alarm, TimeSlicer
+from txconsul.driver import Alarm
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
 from txconsul.net.throttled_log import ThrottledLog
-from txconsul.steps import Steps, finish
+from txconsul.steps import Steps
 
-#: Seconds for which the changes of L{StoredItems.put_later} are collected.
-LAZY_SECONDS = 5.0
-#: After a large write they are collected longer: to stay below so many bytes per second, but for a minute at most.
-LAZY_BYTES_PER_SECOND, LAZY_SECONDS_MAX = 100_000, 60.0
 #: Seconds between two notes of the contact with a server.
 CONTACT_SECONDS = 3600.0
 #: Seconds that the clock may be before the last contact. Beyond that, the age of the items is unknown.
 CLOCK_ERROR_SECONDS = 600.0
 #: Seconds that the start waits for the files, and that the stop waits for the last writes.
 LOAD_SECONDS, STOP_SECONDS = 10.0, 3.0
+#: The most IDs of servers that are noted.
+SERVERS_MAX = 64
 #: The most bytes of all items together.
 BYTES_MAX = 128 << 20
 
@@ -138,16 +137,12 @@ class StoredItems(Service):
         self._listeners: dict[str, list[Callable[[StoredItem], object]]] = {}
         self._waiting_for_load: list[Deferred[None]] = []
         self._changed_before_load: set[str] = set()
-        self._lazy: dict[str, tuple[StoredItem, Callable[[], Steps[bytes]]]] = {}
-        self._lazy_at = -inf
-        self._encoding: Deferred[None] | None = None
+        self._lazy: LazyWrites[StoredItem] = LazyWrites(clock, self._items.__contains__, self._write_encoded)
         self._is_registered: Callable[[str], bool] | None = None
         self._cluster: ClusterMarks | None = None
         #: The last contact with a server: by the time of day, by the reactor's clock, and as the disk has it.
         self._contact_utc, self._contact_at, self._noted_utc = -inf, -inf, -inf
-        self._slices = TimeSlicer(clock)
         self._load_alarm = Alarm(clock, self._on_slow_load)
-        self._lazy_alarm = Alarm(clock, self._start_encoding)
         self._age_alarm = Alarm(clock, self.drop_expired)
         self._owner_alarm = Alarm(clock, self._delete_ownerless)
 
@@ -179,6 +174,10 @@ class StoredItems(Service):
     def items(self, kind: str) -> list[StoredItem]:
         """Return the items of a kind that are not too old."""
         return [item for item in self._items.values() if item.kind == kind and self.age(item) <= self.max_age]
+
+    def keys(self, kind: str) -> list[str]:
+        """Return the keys of all items of a kind, also of those that wait to be written."""
+        return [*dict.fromkeys(item.key for item in (*self._items.values(), *self._lazy) if item.kind == kind)]
 
     def age(self, item: StoredItem | None = None) -> float:
         """Seconds since the last contact with a server, or since an item is outdated if that is longer."""
@@ -242,7 +241,7 @@ class StoredItems(Service):
         if not self.is_enabled:
             return succeed(None)
         name = file_name(kind, key)
-        self._lazy.pop(name, None)
+        self._lazy.discard(name)
         if from_server:
             self.note_contact()
             self._set_in_use(name, False)
@@ -260,12 +259,7 @@ class StoredItems(Service):
             name = file_name(kind, key)
             self.note_contact()
             self._set_in_use(name, False)
-            now = self._clock.seconds()
-            if not self._lazy:
-                self._lazy_at = max(self._lazy_at, now + LAZY_SECONDS)
-            if not self._lazy or name not in self._items:  # the first version does not wait
-                self._lazy_alarm.set(self._lazy_at if name in self._items else now)
-            self._lazy[name] = StoredItem(kind, key, b"", frozenset(owners), now), encode
+            self._lazy.put(name, StoredItem(kind, key, b"", frozenset(owners), self._clock.seconds()), encode)
 
     def confirm(self, kind: str, key: str) -> bool:
         """A server has sent again what was stored last. Return whether the item exists."""
@@ -273,12 +267,11 @@ class StoredItems(Service):
         self._set_in_use(name, False)
         for item in self._versions(name):
             item.put_at, item.outdated_since = self._clock.seconds(), None
-        return name in self._items or name in self._lazy
+        return bool(self._versions(name))
 
     def _versions(self, name: str) -> list[StoredItem]:
         """An item, and the one that waits to replace it."""
-        versions = [self._items[name]] if name in self._items else []
-        return [*versions, self._lazy[name][0]] if name in self._lazy else versions
+        return [item for item in (self._items.get(name), self._lazy.get(name)) if item is not None]
 
     def delete(self, kind: str, key: str) -> Deferred[None]:
         """
@@ -289,7 +282,7 @@ class StoredItems(Service):
         if not self.is_enabled:
             return succeed(None)
         name = file_name(kind, key)
-        self._lazy.pop(name, None)
+        self._lazy.discard(name)
         return self._write_now(name, self._remove(name))
 
     def drop_damaged(self, kind: str, key: str, error: object) -> None:
@@ -300,8 +293,8 @@ class StoredItems(Service):
     def set_owners(self, kind: str, key: str, owners: Iterable[str]) -> None:
         """Replace the owners of an item, if it exists."""
         name, owners = file_name(kind, key), frozenset(owners)
-        if name in self._lazy:
-            self._lazy[name][0].owners = owners
+        if (lazy := self._lazy.get(name)) is not None:
+            lazy.owners = owners
         item = self._items.get(name)
         if item is not None and item.owners != owners and self._queue is not None:
             item.owners = owners
@@ -353,39 +346,11 @@ class StoredItems(Service):
         owners = tuple(sorted(item.owners))
         return FileContent(item.kind, item.key, item.data, owners, self._datacenter, self._contact_utc)
 
-    def _start_encoding(self) -> None:
-        if self._encoding is None:
-            self._encoding = self._slices.queue(self._encode_lazy(self._clock.seconds() >= self._lazy_at))
-            self._encoding.addErrback(self._on_encoding_failed).addCallback(self._on_encoded)
-
-    def _encode_lazy(self, is_due: bool) -> Steps[None]:
-        """@param is_due: otherwise only new items are written."""
-        size = 0
-        for name in [name for name in self._lazy if is_due or name not in self._items]:
-            if (lazy := self._lazy.get(name)) is None:
-                continue
-            item, encode = lazy
-            item.data = yield from encode()
-            latest = self._lazy.get(name)
-            if latest is lazy:
-                del self._lazy[name]
-            if latest is not None and self._set(name, item) and self._queue is not None:
-                self._queue.write(name)
-                size += len(item.data)
-            yield
-        if is_due:
-            pause = min(max(LAZY_SECONDS, size / LAZY_BYTES_PER_SECOND), LAZY_SECONDS_MAX)
-            self._lazy_at = self._clock.seconds() + pause
-
-    def _on_encoding_failed(self, failure: Failure) -> None:
-        if self.running:
-            self._log.failure("Cannot encode data for a restart without servers", failure)
-            self._lazy.clear()
-
-    def _on_encoded(self, _: None) -> None:
-        self._encoding = None
-        if self._lazy and self.running:
-            self._lazy_alarm.set(self._lazy_at if self._lazy.keys() <= self._items.keys() else self._clock.seconds())
+    def _write_encoded(self, name: str, item: StoredItem, data: bytes) -> bool:
+        is_changed = self._set(name, replace(item, data=data))
+        if is_changed and self._queue is not None:
+            self._queue.write(name)
+        return is_changed
 
     # ---- the limits of their use ----
 
@@ -394,7 +359,10 @@ class StoredItems(Service):
         if not self.is_enabled or not self.running:
             return
         self.has_contact = True
-        self._contact_utc, self._contact_at = self._now_utc(), self._clock.seconds()
+        before, self._contact_utc, self._contact_at = self._contact_utc, self._now_utc(), self._clock.seconds()
+        if self._queue is not None and self._contact_utc < before - CLOCK_ERROR_SECONDS:
+            for name in self._items:  # the clock was corrected, and the next start would refuse the times in the files
+                self._queue.write(name)
         self._age_alarm.start(self.max_age + 0.001)
         if self._items and abs(self._contact_utc - self._noted_utc) >= min(CONTACT_SECONDS, self.max_age / 10):
             self._write_contact()
@@ -409,9 +377,13 @@ class StoredItems(Service):
         if known is None:
             self._drop([item for item in self._items.values() if item.put_at == -inf], "its cluster is not known")
         elif not known.is_same_cluster(cluster):
-            self._lazy = {name: lazy for name, lazy in self._lazy.items() if lazy[0].put_at >= met_at}
+            for item in [item for item in self._lazy if item.put_at < met_at]:
+                self._lazy.discard(file_name(item.kind, item.key))
             self._drop([item for item in self._items.values() if item.put_at < met_at], "it is of another cluster")
-        if known != cluster:
+        else:  # servers that are down now may be the first to return
+            servers = (*cluster.servers, *[id for id in known.servers if id not in cluster.servers])
+            self._cluster = ClusterMarks(cluster.roots, tuple(sorted(servers[:SERVERS_MAX])))
+        if known != self._cluster:
             self._write_contact()
         self.note_contact()
         self.drop_expired()
@@ -433,7 +405,7 @@ class StoredItems(Service):
 
     def _delete_ownerless(self) -> None:
         if (is_registered := self._is_registered) is not None:
-            for item in [*self._items.values(), *[item for item, _ in self._lazy.values()]]:
+            for item in [*self._items.values(), *self._lazy]:
                 if item.owners and not any(map(is_registered, item.owners)):
                     self.delete(item.kind, item.key)
             for callback in self.on_services_removed:
@@ -538,13 +510,11 @@ class StoredItems(Service):
     def stopService(self) -> Deferred[None]:
         """Write what is pending, and the time of the last contact."""
         super().stopService()
-        if self._encoding is not None:
-            self._encoding.cancel()
-        finish(self._encode_lazy(is_due=True))
+        self._lazy.close()
         if self._items:
             self._write_contact()
         self.is_enabled = False
         self._finish_load()
-        for alarm in (self._lazy_alarm, self._age_alarm, self._owner_alarm):
+        for alarm in (self._age_alarm, self._owner_alarm):
             alarm.cancel()
         return succeed(None) if self._queue is None else self._queue.close(STOP_SECONDS)

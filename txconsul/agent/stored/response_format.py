@@ -66,6 +66,6 @@ def has_hidden_rows(data: bytes) -> bool:
     return data[8:9] == b"\x01"
 
 
-def is_same_value(data: bytes, other: bytes) -> bool:
-    """Whether two items differ in nothing but the index."""
-    return data[8:] == other[8:]
+def value_of(data: bytes) -> bytes:
+    """All but the index."""
+    return data[8:]

@@ -11,17 +11,17 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any
 
 from twisted.internet.defer import Deferred, DeferredList
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
-from txconsul.agent.local_state import LocalState
 from txconsul.agent.stored import response_format
 from txconsul.agent.stored.items import StoredItem, StoredItems, secret_hash
-from txconsul.agent.stored.response_format import index_of, is_same_value, item_key, request_of
+from txconsul.agent.stored.owners import ItemOwners
+from txconsul.agent.stored.response_format import index_of, item_key, value_of
 from txconsul.agent.stored.response_owners import ResponseKey, ResponseOwners
+from txconsul.agent.stored.response_versions import ResponseVersions
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.read_responses import ReadResponse
@@ -54,15 +54,17 @@ class StoredResponses:
     The stored items of the agent cache.
 
     @ivar on_dropped: called with the key of a response in use that must not be used any more.
+    @ivar has_expired: whether a token is known to have ended.
     """
 
     def __init__(
-        self, items: StoredItems, local: LocalState, datacenter: str, clock: IReactorTime, uses_dns: bool
+        self, items: StoredItems, services: ItemOwners, datacenter: str, clock: IReactorTime, uses_dns: bool
     ) -> None:
         """@param uses_dns: whether DNS uses the cache at the start. Otherwise its responses are deleted."""
         self.on_dropped: Callable[[ResponseKey], object] = lambda key: None
+        self.has_expired: Callable[[str], bool] = lambda secret: False
         self._items = items
-        self._local = local
+        self._services = services
         self._datacenter = datacenter
         self._clock = clock
         self._slices = TimeSlicer(clock)
@@ -70,8 +72,7 @@ class StoredResponses:
         #: The keys of the items for DNS, in the order of their last request; and the responses that DNS has requested.
         self._dns_items: dict[str, None] = {}
         self._for_dns: set[ResponseKey] = set()
-        #: The keys of the items that can deny, by their requests. Some may have been deleted.
-        self._by_request: dict[str, set[str]] = {}
+        self._versions = ResponseVersions()
         #: The responses that are used although no server has confirmed them, by the keys of their items.
         self._in_use: dict[str, ResponseKey] = {}
         #: Those of them that had to be dropped.
@@ -86,8 +87,8 @@ class StoredResponses:
     def _on_loaded(self, uses_dns: bool) -> None:
         for item in (*self._items.items(MESH), *self._items.items(DNS)):
             self._items.set_outdated(item.kind, item.key)
-            if item.kind == MESH:
-                self._by_request.setdefault(request_of(item.key), set()).add(item.key)
+            if item.kind == MESH and item.key.partition(" ")[0] not in _INSTANCES:
+                self._versions.add(item.key, item.data)
         for item in sorted(self._items.items(DNS), key=self._items.age, reverse=True):
             if uses_dns:
                 self._dns_items[item.key] = None
@@ -98,25 +99,28 @@ class StoredResponses:
 
     def add_owner(self, service_id: str, key: ResponseKey) -> bool:
         """Store a response for as long as a service is registered. Return whether its present value is needed."""
-        if service_id in self._owners.of(key) or self._local.service(service_id) is None:
+        if service_id in self._owners.of(key) or not self._services.is_registered(service_id):
             return False
         for lost in self._owners.add(service_id, key):
             self._set_owners(lost, without=service_id)
         return not self._set_owners(key)
 
-    def add_request(self, key: ResponseKey, request: Any, is_for_dns: bool) -> bool:
-        """Note a request of DNS, or for the intentions of a local service. Return as L{add_owner}."""
-        if is_for_dns:
-            is_new = key not in self._for_dns
-            self._for_dns.add(key)
-            if (name := item_key(key)) in self._dns_items:
-                self._dns_items[name] = self._dns_items.pop(name)
-            return is_new
-        if self._owners.of(key) or not (destination := _destination(request, self._datacenter)):
-            return False
-        services = self._local.current_services().values()
-        needed = [self.add_owner(service.id, key) for service in services if service.service == destination]
-        return any(needed)
+    def add_dns_request(self, key: ResponseKey) -> bool:
+        """Store a response for DNS. Return as L{add_owner}."""
+        is_new = key not in self._for_dns
+        self._for_dns.add(key)
+        if (name := item_key(key)) in self._dns_items:
+            self._dns_items[name] = self._dns_items.pop(name)
+        return is_new
+
+    def add_authorization(self, key: ResponseKey, request: IntentionQueryRequest) -> bool:
+        """Store the intentions with which local services authorize connections, and the token. As L{add_owner}."""
+        assert request.match is not None and request.match.entries
+        is_needed = False
+        for service_id in sorted(self._services.of_name(request.match.entries[0].name)):
+            self._services.add_token(service_id, key[2])
+            is_needed |= self.add_owner(service_id, key)
+        return is_needed
 
     def _set_owners(self, key: ResponseKey, without: str = "") -> bool:
         """Update the owners of an item, and return whether it exists."""
@@ -126,29 +130,24 @@ class StoredResponses:
             if owners := self._owners_of(key, item) - {without}:
                 self._items.set_owners(MESH, name, owners)
             else:
+                self._versions.discard(name)
                 self._items.delete(MESH, name)
         return item is not None
 
     def _owners_of(self, key: ResponseKey, item: StoredItem | None) -> set[str]:
         """Those of an earlier run count too: their Envoys may not have connected yet."""
         owners = {*self._owners.of(key), *(item.owners if item else ())}
-        return {id for id in owners if self._local.service(id) is not None}
+        return set(filter(self._services.is_registered, owners))
 
     def _on_services_removed(self) -> None:
-        self._owners.keep_only(lambda id: self._local.service(id) is not None)
-        self._by_request = {
-            request: stored
-            for request, names in self._by_request.items()
-            if (stored := {name for name in names if self._items.get(MESH, name)})
-        }
+        self._owners.keep_only(self._services.is_registered)
+        self._versions.keep_only(lambda name: self._items.get(MESH, name) is not None)
 
     # ---- writing ----
 
     def is_behind(self, key: ResponseKey, index: int) -> bool:
         """Whether a response might undo a stored denial: its server is behind, or a snapshot was restored."""
-        if key[0] in _INSTANCES or not self._by_request:
-            return False
-        return any(index < index_of(item.data) for item in self._same_request(item_key(key)))
+        return key[0] not in _INSTANCES and index < self._versions.highest_index(item_key(key))
 
     def store(
         self, key: ResponseKey, request: ReadRequest, response: ReadResponse[object], before: object, is_roots: bool
@@ -182,22 +181,13 @@ class StoredResponses:
         return self._slices.run(encode()).addCallback(self._put, name, by_kind)
 
     def _put(self, data: bytes, name: str, owners: dict[str, set[str]]) -> Deferred[None]:
-        changes, old = [], self._items.get(MESH, name)
-        if old is not None and is_same_value(old.data, data) and index_of(old.data) <= index_of(data):
-            data = old.data
-        else:
-            others = [item for item in self._same_request(name) if item.key != name and _contradicts(item.data, data)]
-            changes = [self._items.delete(MESH, item.key) for item in others]
-        if MESH in owners:
-            self._by_request.setdefault(request_of(name), set()).add(name)
-        changes += [self._items.put(kind, name, data, ids) for kind, ids in owners.items()]
-        return _when_all(changes)
-
-    def _same_request(self, name: str) -> list[StoredItem]:
-        names = self._by_request.get(request_of(name), set())
-        items = [item for other in sorted(names) if (item := self._items.get(MESH, other))]
-        names.intersection_update([item.key for item in items])
-        return items
+        changes = []
+        if MESH in owners and name.partition(" ")[0] not in _INSTANCES:
+            changes = [self._items.delete(MESH, other) for other in self._versions.replace(name, data)]
+            old = self._items.get(MESH, name)
+            if old is not None and value_of(old.data) == value_of(data) and index_of(old.data) <= index_of(data):
+                data = old.data  # the index of most reads grows with each change of any config entry
+        return _when_all([*changes, *[self._items.put(kind, name, data, ids) for kind, ids in owners.items()]])
 
     def _add_dns_item(self, name: str) -> None:
         self._dns_items.setdefault(name)
@@ -212,15 +202,20 @@ class StoredResponses:
 
         @param is_token_gone: delete all responses for its token.
         """
-        names = {(MESH, item_key(key)), (DNS, item_key(key))}
-        if is_token_gone:
-            end = f" {secret_hash(key[2])}"
-            names |= {(item.kind, item.key) for item in self._items.items(MESH) if item.key.endswith(end)}
-            names |= {(DNS, name) for name in self._dns_items if name.endswith(end)}
         self._dropped.discard(key)
-        for _, name in names:
+        return self.delete_token(key[2]) if is_token_gone and key[2] else self._delete([item_key(key)])
+
+    def delete_token(self, secret: str) -> Deferred[None]:
+        """Delete all responses for a token that a server has refused."""
+        end = f" {secret_hash(secret)}"
+        names = self._items.keys(MESH) + self._items.keys(DNS) if secret else []  # the roots have no token
+        return self._delete([name for name in names if name.endswith(end)])
+
+    def _delete(self, names: list[str]) -> Deferred[None]:
+        for name in names:
             self._dns_items.pop(name, None)
-        return _when_all([self._items.delete(kind, name) for kind, name in sorted(names)])
+            self._versions.discard(name)
+        return _when_all([self._items.delete(kind, name) for name in names for kind in (MESH, DNS)])
 
     def on_failure(self, key: ResponseKey) -> bool:
         """A fetch has failed, so the response ages. Return whether it was in use and had to be dropped."""
@@ -244,7 +239,7 @@ class StoredResponses:
 
     def has(self, key: ResponseKey) -> bool:
         """Whether a response is stored."""
-        return len(self._items) > 0 and self._find(item_key(key)) is not None
+        return len(self._items) > 0 and self._find(item_key(key)) is not None and not self.has_expired(key[2])
 
     async def load(self, key: ResponseKey, request: ReadRequest) -> tuple[ReadResponse[object], float] | None:
         """
@@ -263,7 +258,7 @@ class StoredResponses:
         except BadMessage as error:
             self._items.drop_damaged(item.kind, name, error)
             return None
-        if self._find(name) is not item:
+        if self._find(name) is not item or self.has_expired(key[2]):
             return None
         self._in_use[name] = key
         self._items.set_in_use(item.kind, name, True)
@@ -275,17 +270,11 @@ class StoredResponses:
     def _on_item_dropped(self, item: StoredItem) -> None:
         if item.kind == DNS:
             self._dns_items.pop(item.key, None)
+        else:
+            self._versions.discard(item.key)
         if (key := self._in_use.pop(item.key, None)) is not None:
             self._dropped.add(key)
             self.on_dropped(key)
-
-
-def _destination(request: IntentionQueryRequest, datacenter: str) -> str:
-    """The service for which a request asks as C{/v1/agent/connect/authorize} does; empty for other requests."""
-    match = request.match
-    if match is None or match.type != "destination" or request.options.filter or request.datacenter != datacenter:
-        return ""
-    return match.entries[0].name if match.entries and len(match.entries) == 1 else ""
 
 
 def _has_answer(value: object) -> bool:
@@ -304,14 +293,6 @@ def _may_be_revocation(before: object, response: ReadResponse[object]) -> bool:
     if not isinstance(before, ReadResponse):
         return response.hidden or not _has_answer(response.value)
     return (response.hidden and not before.hidden) or (_has_answer(before.value) and not _has_answer(response.value))
-
-
-def _contradicts(other: bytes, data: bytes) -> bool:
-    """Whether the item of another token is outdated by a new response, or is from before a restore."""
-    if index_of(other) > index_of(data):
-        return True
-    is_filtered = response_format.has_hidden_rows(other) or response_format.has_hidden_rows(data)
-    return index_of(other) < index_of(data) and not is_filtered and not is_same_value(other, data)
 
 
 def _when_all(changes: list[Deferred[None]]) -> Deferred[None]:

@@ -53,6 +53,8 @@ if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
     from txconsul.state.store import Store
 
+#: The source in the context of the read that authorizes a connection.
+AUTHORIZE_SOURCE = "authorize"
 _CONSUL = "consul"
 _DESCRIPTION_BYTES_MAX = 512
 _ENTERPRISE = "Namespaces is a Consul Enterprise feature"
@@ -361,7 +363,7 @@ def authorize(
         options=QueryOptions(use_cache=True),
     )
     ask = server.ask if server.agent.cache is None else server.agent.cache.call
-    matching = call_method(ask, match, match_request, Context(token=request.token))
+    matching = call_method(ask, match, match_request, Context(token=request.token, source=AUTHORIZE_SOURCE))
     return matching.addCallback(_decide_connection, id, server, authorizer)
 
 

@@ -154,6 +154,8 @@ class AgentReport(Record, frozen=True):
     @ivar failed_clients: some that the token may read, of C{failed_client_count}.
     @ivar failed_datacenters: those of which this server sees failed servers in the WAN pool, and no living one.
     @ivar primaries: those of the servers in the WAN pool, if they are not all the same.
+    @ivar stored_items: how many stored items a client agent uses that no server has confirmed.
+    @ivar stored_age: the time since its last contact with a server then, and C{stored_max_age} the limit for that.
     """
 
     node: str = ""
@@ -184,6 +186,9 @@ class AgentReport(Record, frozen=True):
     lost_servers: tuple[LostServer, ...] = ()
     failed_datacenters: Annotated[tuple[str, ...], OMIT_JSON] = ()
     primaries: Annotated[tuple[PrimaryChoice, ...], OMIT_JSON, OMIT_WIRE] = ()
+    stored_items: Annotated[int, OMIT_JSON, OMIT_WIRE] = 0
+    stored_age: Annotated[Duration, OMIT_JSON, OMIT_WIRE] = 0
+    stored_max_age: Annotated[Duration, OMIT_JSON, OMIT_WIRE] = 0
 
 
 class SilentServer(Record, frozen=True):

@@ -5,7 +5,13 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
-from txconsul.endpoints.operator.diagnosis_rules.wording import format_size, join_names, only_name, plain_error
+from txconsul.endpoints.operator.diagnosis_rules.wording import (
+    format_age,
+    format_size,
+    join_names,
+    only_name,
+    plain_error,
+)
 from txconsul.language.duration import SECOND
 from txconsul.records.operator.doctor import AGENT, CRITICAL, MESH, SERVERS, WARNING, AgentReport, Examination, Finding
 
@@ -22,7 +28,7 @@ FREE_SHARE, FREE_BYTES = 0.05, 1 << 30
 def check_agents(examination: Examination, datacenter: str) -> Iterator[Finding]:
     """All rules of this module."""
     yield from _check_clocks(examination)
-    for rule in (_check_report, _check_disk_space, _check_disk_speed):
+    for rule in (_check_report, _check_disk_space, _check_disk_speed, check_stored_data):
         for report in examination.reports:
             yield from rule(report)
     for report in examination.reports:
@@ -32,6 +38,25 @@ def check_agents(examination: Examination, datacenter: str) -> Iterator[Finding]
 
 def _area(report: AgentReport) -> str:
     return SERVERS if report.address else AGENT
+
+
+def check_stored_data(report: AgentReport) -> Iterator[Finding]:
+    """Report a client agent that uses what it stored before its last start."""
+    if report.stored_items:
+        name = report.node or "This agent"
+        age, left = report.stored_age // SECOND, max(report.stored_max_age - report.stored_age, 0) // SECOND
+        yield Finding(
+            problem="stored-data",
+            title=f"{name} runs on stored data",
+            cause=f"{name} uses stored certificates, permissions or responses that no server has confirmed"
+            f" ({report.stored_items} in all). Its last contact with a server was {format_age(age)} ago. Without"
+            f" another, it deletes them in {format_age(left)}.",
+            action="Start the servers, or repair the connection to them and to the datacenters of upstreams. The agent"
+            " then updates its data by itself.",
+            severity=WARNING,
+            area=AGENT,
+            subject=report.node,
+        )
 
 
 def _check_clocks(examination: Examination) -> Iterator[Finding]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from txconsul.endpoints.operator.diagnosis_rules.agents import check_agents
+from txconsul.endpoints.operator.diagnosis_rules.agents import check_agents, check_stored_data
 from txconsul.endpoints.operator.diagnosis_rules.certificates import check_certificates, summarize_certificates
 from txconsul.endpoints.operator.diagnosis_rules.coverage import checked, not_checked
 from txconsul.endpoints.operator.diagnosis_rules.jobs import check_jobs, summarize_jobs
@@ -13,7 +13,16 @@ from txconsul.endpoints.operator.diagnosis_rules.primaries import check_primarie
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import failure_tolerance, summarize_servers
 from txconsul.endpoints.operator.diagnosis_rules.servers import START_MISSING_SERVERS, START_SERVERS, check_servers
 from txconsul.language.go.time import pack_time
-from txconsul.records.operator.doctor import CRITICAL, LEADER, SERVERS, Diagnosis, Examination, Finding, Summary
+from txconsul.records.operator.doctor import (
+    CRITICAL,
+    LEADER,
+    SERVERS,
+    AgentReport,
+    Diagnosis,
+    Examination,
+    Finding,
+    Summary,
+)
 
 
 def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
@@ -47,12 +56,15 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     )
 
 
-def diagnose_without_token(leaders: Sequence[str], datacenter: str, now: int) -> Diagnosis:
+def diagnose_without_token(
+    leaders: Sequence[str], datacenter: str, now: int, own: AgentReport | None = None
+) -> Diagnosis:
     """
     What anybody may know while no server can check a token. It has no names and no addresses.
 
     @param leaders: the leader of each server that responds, as C{/v1/status/leader} shows it without a token.
     @param now: in nanoseconds since 1970.
+    @param own: says only whether this agent runs on stored data.
     """
     if not leaders:
         problem, title = "no-servers", "No server responds"
@@ -67,7 +79,7 @@ def diagnose_without_token(leaders: Sequence[str], datacenter: str, now: int) ->
         cause = "There is a leader, but no server has checked the token in time."
         action = "Look for errors in the logs of this agent and of the servers, and check the primary datacenter."
     finding = Finding(problem=problem, title=title, cause=cause, action=action, severity=CRITICAL, area=SERVERS)
-    return _limited(finding, datacenter, now)
+    return _limited((finding, *check_stored_data(own or AgentReport())), datacenter, now)
 
 
 def diagnose_unreachable(datacenter: str, now: int) -> Diagnosis:
@@ -81,12 +93,12 @@ def diagnose_unreachable(datacenter: str, now: int) -> Diagnosis:
         severity=CRITICAL,
         area=SERVERS,
     )
-    return _limited(finding, datacenter, now)
+    return _limited((finding,), datacenter, now)
 
 
-def _limited(finding: Finding, datacenter: str, now: int) -> Diagnosis:
+def _limited(findings: tuple[Finding, ...], datacenter: str, now: int) -> Diagnosis:
     return Diagnosis(
-        findings=(finding,),
+        findings=findings,
         datacenter=datacenter,
         time=pack_time(now),
         not_checked=("everything else: no server has checked the token",),

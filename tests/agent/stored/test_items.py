@@ -1,0 +1,169 @@
+"""The stored items of a client agent, on a simulated disk."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from random import Random
+
+from twisted.internet.task import Clock
+
+from tests.agent.cluster.secured import LoggingTestCase
+from txconsul.agent.stored import items
+from txconsul.agent.stored.files import MAGIC, CacheDirectory, file_name
+from txconsul.agent.stored.items import ClusterMarks, StoredItems
+from txconsul.storage.disk_thread import Inline
+from txconsul.storage.file_system import Files
+from txconsul.testing.cache_disk import CacheDisk
+
+HOUR = 3600
+CLUSTER = ClusterMarks(("root",), ("server",))
+
+
+class ItemTests(LoggingTestCase):
+    def setUp(self):
+        super().setUp()
+        self.disk, self.clock, self.offset = CacheDisk(), Clock(), 1e9
+        self.start()
+        self.stored.note_cluster(CLUSTER, 0.0)
+        self.put("a", b"old")
+
+    def start(self, datacenter="dc1", is_enabled=True, seed=1):
+        """Start after a power failure."""
+        self.disk.interrupt(Random(seed), loses_power=True)
+        self.offset, self.clock = self.offset + self.clock.seconds(), Clock()
+        directory = self.disk.mount(self.clock)
+        self.stored = StoredItems(directory, self.clock, self.now, datacenter, 72 * HOUR, is_enabled)
+        self.stored.startService()
+        self.settle()
+
+    def now(self):
+        return self.offset + self.clock.seconds()
+
+    def settle(self):
+        self.clock.pump([0.002] * 20)
+
+    def put(self, key, data, owners=()):
+        self.stored.put("test", key, data, owners)
+        self.settle()
+
+    def get(self, key="a"):
+        item = self.stored.get("test", key)
+        return item and item.data
+
+    def test_mode(self):
+        path = os.path.abspath(self.mktemp())
+        stored = StoredItems(CacheDirectory(path, Files(), Inline()), self.clock, self.now, "dc1", HOUR)
+        stored.startService()
+        stored.put("test", "a", b"key")
+        self.assertEqual([file.stat().st_mode & 0o777 for file in Path(path).iterdir()], [0o600])
+
+    def test_damaged(self):
+        """A file is dropped with a warning if it is cut, has any other byte, or is a copy. The others stay."""
+        self.put("b", b"other")
+        name, contents = file_name("test", "a"), self.disk.contents
+        data = contents[name]
+        changed = [data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :] for at in range(0, len(data), 5)]
+        for damaged in (b"", data[:20], data[:-1], data + b"x", contents[file_name("test", "b")], *changed):
+            self.events.clear()
+            self.disk.overwrite(name, damaged)
+            self.start()
+            self.assertEqual((self.get(), self.get("b"), len(self.lines("damaged"))), (None, b"other", 1))
+            self.assertNotIn(name, self.disk.contents)
+        self.disk.overwrite(name, MAGIC + b"\2" + data[len(MAGIC) + 1 :])
+        self.start()
+        self.assertTrue(self.lines("has version 2"))
+
+    def test_neverOld(self):
+        """Once many changes may be applied, no power failure brings an old version back."""
+        keys = [str(number) for number in range(6)]
+        for seed in range(20):
+            for key in keys:
+                self.put(key, b"old")
+            done = [self.stored.put("test", key, b"new") for key in keys]
+            while not done[-1].called:
+                self.clock.advance(0.002)
+            self.assertLess(self.clock.seconds(), 0.5)
+            self.start(seed=seed)
+            self.assertNotIn(b"old", [self.get(key) for key in keys])
+
+    def test_notUsed(self):
+        """The files are deleted in another datacenter, when switched off, after 72 h, and if the clock went back."""
+        for seconds, more in ((0, {"datacenter": "dc2"}), (0, {"is_enabled": False}), (73 * HOUR, {}), (-HOUR, {})):
+            self.start()
+            self.put("a", b"old")
+            self.offset += seconds
+            self.start(**more)
+            self.assertEqual((self.get(), self.disk.contents), (None, {}))
+
+    def test_age(self):
+        """Restarts do not extend the use."""
+        for _ in range(2):
+            self.clock.advance(35 * HOUR)
+            self.start()
+        dropped = []
+        self.stored.on_dropped("test", dropped.append)
+        self.assertEqual((self.get(), round(self.stored.age() / HOUR)), (b"old", 70))
+        self.clock.pump([2 * HOUR, 1, 1])
+        self.assertEqual((self.get(), len(dropped)), (None, 1))
+
+    def test_correctedClock(self):
+        """Files that were written while the clock was far ahead stay usable."""
+        self.offset += 1000 * HOUR
+        self.put("a", b"new")
+        self.offset -= 1000 * HOUR
+        self.stored.note_contact()
+        self.settle()
+        self.start()
+        self.assertEqual(self.get(), b"new")
+
+    def test_idle(self):
+        """Only the contact is written, once an hour. It keeps all items but those that are not refreshed."""
+        self.put("b", b"outdated")
+        self.stored.set_outdated("test", "b")
+        self.disk.writes.clear()
+        for _ in range(4 * 80):
+            self.clock.advance(HOUR / 4)
+            self.stored.note_contact()
+            self.put("a", b"old")
+        self.assertEqual([name for _, name in self.disk.writes], [file_name("contact", "")] * 80)
+        self.start()
+        self.assertEqual((self.get(), self.get("b")), (b"old", None))
+
+    def test_cluster(self):
+        """A root that stays identifies the cluster; without a mesh, any server that was seen."""
+        for marks, expected in (
+            (ClusterMarks(("next", "root"), ("restored",)), b"old"),
+            (ClusterMarks((), ("server",)), b"old"),
+            (ClusterMarks((), ("new",)), None),
+        ):
+            self.start()
+            self.stored.note_cluster(marks, 0.0)
+            self.settle()
+            self.assertEqual(self.get(), expected)
+
+    def test_owners(self):
+        """An item goes with its last owner, also if that was deregistered while the agent was stopped."""
+        self.put("b", b"shared", ["web", "db"])
+        self.put("c", b"own", ["web"])
+        self.start()
+        self.stored.follow_services({"db"}.__contains__)
+        self.assertEqual([self.get(key) for key in "abc"], [b"old", b"shared", None])
+
+    def test_hangingAtStart(self):
+        """The agent starts without the files, and never uses them: it may have applied denials meanwhile."""
+        self.disk.hangs = True
+        self.start()
+        loaded = self.stored.when_loaded()
+        self.clock.pump([items.LOAD_SECONDS, 0])
+        self.successResultOf(loaded)
+        self.disk.hangs = False
+        self.settle()
+        self.assertEqual((self.get(), self.disk.contents), (None, {}))
+
+    def test_limit(self):
+        """A version that does not fit deletes the one before."""
+        self.patch(items, "BYTES_MAX", 1000)
+        self.put("a", bytes(1001))
+        self.assertTrue(self.lines("More than 1000 bytes"))
+        self.assertNotIn(file_name("test", "a"), self.disk.contents)

@@ -1,0 +1,103 @@
+"""Collect the changes of items that change often, and encode only their last versions, in slices."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from math import inf
+from typing import Generic, TypeVar
+
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.agent.timers import cancel
+from txconsul.driver import Alarm, TimeSlicer
+from txconsul.steps import Steps, finish
+
+#: Seconds for which changes are collected.
+LAZY_SECONDS = 5.0
+#: After a large write they are collected longer: to stay below so many bytes per second, but for a minute at most.
+BYTES_PER_SECOND, LAZY_SECONDS_MAX = 100_000, 60.0
+
+Item = TypeVar("Item")
+
+
+class LazyWrites(Generic[Item]):
+    """The items that wait to be encoded, by the names of their files. The first version of an item does not wait."""
+
+    _log = Logger("txconsul.cache")
+
+    def __init__(
+        self, clock: IReactorTime, exists: Callable[[str], bool], write: Callable[[str, Item, bytes], bool]
+    ) -> None:
+        """
+        @param exists: whether a version is stored.
+        @param write: stores an item with its data, and returns whether that has changed.
+        """
+        self._clock = clock
+        self._exists = exists
+        self._write = write
+        self._waiting: dict[str, tuple[Item, Callable[[], Steps[bytes]]]] = {}
+        self._due_at = -inf
+        self._encoding: Deferred[None] | None = None
+        self._slices = TimeSlicer(clock)
+        self._alarm = Alarm(clock, self._start_encoding)
+
+    def __iter__(self) -> Iterator[Item]:
+        return (item for item, _ in self._waiting.values())
+
+    def get(self, name: str) -> Item | None:
+        """The item that waits."""
+        return self._waiting[name][0] if name in self._waiting else None
+
+    def put(self, name: str, item: Item, encode: Callable[[], Steps[bytes]]) -> None:
+        """Add an item, in place of an earlier version."""
+        now = self._clock.seconds()
+        if not self._waiting:
+            self._due_at = max(self._due_at, now + LAZY_SECONDS)
+            self._alarm.set(self._due_at)
+        if not self._exists(name):
+            self._alarm.set(now)
+        self._waiting[name] = item, encode
+
+    def discard(self, name: str) -> None:
+        """Do not write an item."""
+        self._waiting.pop(name, None)
+
+    def close(self) -> None:
+        """Write all items now."""
+        cancel(self._encoding)
+        self._alarm.cancel()
+        finish(self._encode(is_due=True))
+
+    def _start_encoding(self) -> None:
+        if self._encoding is None:
+            self._encoding = self._slices.queue(self._encode(self._clock.seconds() >= self._due_at))
+            self._encoding.addErrback(self._on_failure).addCallback(self._on_encoded)
+
+    def _encode(self, is_due: bool) -> Steps[None]:
+        """@param is_due: otherwise only new items are written."""
+        size = 0
+        for name in [name for name in self._waiting if is_due or not self._exists(name)]:
+            if (waiting := self._waiting.get(name)) is None:
+                continue
+            data = yield from waiting[1]()
+            latest = self._waiting.get(name)
+            if latest is waiting:
+                del self._waiting[name]
+            if latest is not None and self._write(name, latest[0], data):
+                size += len(data)
+            yield
+        if is_due:
+            self._due_at = self._clock.seconds() + min(max(LAZY_SECONDS, size / BYTES_PER_SECOND), LAZY_SECONDS_MAX)
+
+    def _on_failure(self, failure: Failure) -> None:
+        if not failure.check(CancelledError):
+            self._log.failure("Cannot encode data for a restart without servers", failure)
+            self._waiting.clear()
+
+    def _on_encoded(self, _: None) -> None:
+        self._encoding = None
+        if self._waiting:
+            self._alarm.set(self._due_at if all(map(self._exists, self._waiting)) else self._clock.seconds())

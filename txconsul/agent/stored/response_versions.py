@@ -1,0 +1,87 @@
+"""Compare the stored responses that different tokens got for one request. None of them may undo a newer denial."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from hashlib import sha256
+
+from txconsul.agent.stored.response_format import has_hidden_rows, index_of, request_of, value_of
+
+#: Stands for all values from which ACLs hid rows. They cannot be compared.
+_FILTERED = b""
+
+
+class _Versions:
+    """
+    The items of one request.
+
+    @ivar index: the highest one that was stored since the last restore.
+    @ivar by_value: by a digest of the value, the keys of the items with their indexes.
+    """
+
+    def __init__(self) -> None:
+        self.index = 0
+        self.by_value: dict[bytes, dict[str, int]] = {}
+
+    def discard(self, key: str) -> None:
+        for digest, indexes in [*self.by_value.items()]:
+            if indexes.pop(key, None) is not None and not indexes:
+                del self.by_value[digest]
+
+
+class ResponseVersions:
+    """The indexes and values of stored responses, by their requests. Each proxy may have a token of its own."""
+
+    def __init__(self) -> None:
+        self._requests: dict[str, _Versions] = {}
+
+    def highest_index(self, key: str) -> int:
+        """The highest index that any token has got for the request of an item."""
+        versions = self._requests.get(request_of(key))
+        return 0 if versions is None else versions.index
+
+    def add(self, key: str, data: bytes) -> None:
+        """Note an item that is stored."""
+        versions = self._requests.setdefault(request_of(key), _Versions())
+        versions.discard(key)
+        versions.by_value.setdefault(_digest(data), {})[key] = index_of(data)
+        versions.index = max(versions.index, index_of(data))
+
+    def replace(self, key: str, data: bytes) -> list[str]:
+        """
+        Note a new response. If its index is lower than an earlier one, it must be from the leader.
+
+        @return: the keys of the other items that it outdates, or that are from before a restore. They are forgotten.
+        """
+        versions = self._requests.setdefault(request_of(key), _Versions())
+        versions.discard(key)
+        digest, index = _digest(data), index_of(data)
+        outdated = []
+        for other, indexes in versions.by_value.items():
+            if index < versions.index:
+                outdated += [name for name, seen_at in indexes.items() if seen_at > index]
+            if other != digest and _FILTERED not in (other, digest):
+                outdated += [name for name, seen_at in indexes.items() if seen_at < index]
+        for name in outdated:
+            versions.discard(name)
+        versions.index = index
+        versions.by_value.setdefault(digest, {})[key] = index
+        return outdated
+
+    def discard(self, key: str) -> None:
+        """Forget an item."""
+        if (versions := self._requests.get(request_of(key))) is not None:
+            versions.discard(key)
+            if not versions.by_value:
+                del self._requests[request_of(key)]
+
+    def keep_only(self, exists: Callable[[str], bool]) -> None:
+        """Forget the items that were deleted."""
+        keys = [key for versions in self._requests.values() for keys in versions.by_value.values() for key in keys]
+        for key in keys:
+            if not exists(key):
+                self.discard(key)
+
+
+def _digest(data: bytes) -> bytes:
+    return _FILTERED if has_hidden_rows(data) else sha256(value_of(data)).digest()
