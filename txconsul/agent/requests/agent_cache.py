@@ -24,7 +24,7 @@ from zope.interface import implementer
 
 from txconsul.agent.requests.default_token import WatchableCaller
 from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
-from txconsul.agent.requests.stored_entries import Loaded, StoredEntries, as_response, is_refusal
+from txconsul.agent.requests.stored_entries import EntryStorage, Loaded, as_response, is_refusal
 from txconsul.agent.stored.response_owners import ResponseKey
 from txconsul.agent.stored.responses import StoredResponses
 from txconsul.agent.timers import cancel
@@ -107,7 +107,7 @@ class AgentCache:
         self._fetches: dict[int, Deferred[object]] = {}
         self._stored = None
         if stored is not None:
-            self._stored = StoredEntries(stored, door.call, self._is_roots, self._on_loaded)
+            self._stored = EntryStorage(stored, door.call, self._is_roots, self._on_loaded)
             stored.on_dropped = self._on_stored_dropped
         self._closed = False
         self.on_unavailable: Callable[[str], object] = lambda datacenter: None

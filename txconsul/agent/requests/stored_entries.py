@@ -40,7 +40,7 @@ def is_refusal(error: BaseException | None, entry: CacheEntry) -> bool:
     return isinstance(error, RequestRefused) and not isinstance(error, TooManyRequests)
 
 
-class StoredEntries:
+class EntryStorage:
     """
     Loads the stored responses of new entries, and stores what is fetched.
 
