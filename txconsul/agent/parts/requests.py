@@ -74,9 +74,9 @@ class RequestParts:
             clock,
             lambda: _count_agents(cluster.pools.lan),
         )
-        stored = StoredLeaves(basic.stored, basic.owners, basic.unconfirmed) if basic.stored.is_enabled else None
+        leaves = StoredLeaves(basic.stored, basic.owners, basic.unconfirmed) if basic.stored.is_enabled else None
         self.leaves = LeafCertificates(
-            configuration.datacenter, self.cache, self.signing, wait=wait, budget=budget, stored=stored
+            configuration.datacenter, self.cache, self.signing, wait=wait, budget=budget, stored=leaves
         )
         self.leaves.setServiceParent(basic.parent)
 
