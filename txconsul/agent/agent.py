@@ -268,6 +268,7 @@ class Agent(ReportingMultiService):
                 ),
                 exhausted=self._basic.failed,
                 contact=self._requests.contact,
+                more_sources=self._cluster.join_sources,
                 rng=Random(f"{self._basic.stores.node_id} search"),
             )
             joins.setServiceParent(self)

@@ -7,7 +7,6 @@ Departure: in Consul each part waits until its own pause is over, for up to thre
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from random import Random
 
 from twisted.application.service import Service
@@ -90,25 +89,28 @@ class ServerContact(Service):
 
     def _on_failure(self, datacenter: str) -> None:
         for name in dict.fromkeys((self._router.datacenter, datacenter or self._router.datacenter, self._primary)):
-            self._doubt(name, partial(self._check, name))
+            self._doubt(name, lambda: 0.0)
 
     def _on_event(self, pool: GossipPool, event: Event) -> None:
         """All agents get such an event together, so its check is spread."""
         if pool is not self._pools.lan or not isinstance(event, MemberEvent):
             return
         if event.kind in (EventKind.FAILED, EventKind.LEAVE) and server_of(event.member) is not None:
-            self._doubt(self._router.datacenter, partial(self._check_later, self._router.datacenter))
+            self._doubt(self._router.datacenter, self._pause)
 
-    def _doubt(self, datacenter: str, start: Callable[[], None]) -> None:
+    def _doubt(self, datacenter: str, delay: Callable[[], float]) -> None:
+        """Check a datacenter after a delay, or after the pause of its last check."""
         if datacenter in self._pending:
             self._doubted.add(datacenter)
         elif self.running and (len(self._pending) < DATACENTERS_MAX or datacenter == self._router.datacenter):
             self._doubted.add(datacenter)
-            start()
+            self._check_in(delay(), datacenter)
 
-    def _check_later(self, datacenter: str) -> None:
+    def _pause(self) -> float:
         node = self._pools.lan.node
-        seconds = CHECK_SECONDS + self._rng.random() * spread_seconds(0 if node is None else len(node.members))
+        return CHECK_SECONDS + self._rng.random() * spread_seconds(0 if node is None else len(node.members))
+
+    def _check_in(self, seconds: float, datacenter: str) -> None:
         self._pending[datacenter] = self._clock.callLater(seconds, self._check, datacenter)
 
     def _check(self, datacenter: str) -> None:
@@ -133,7 +135,7 @@ class ServerContact(Service):
     def _on_checked(self, leader: str, datacenter: str) -> None:
         if not self.running:
             return
-        self._check_later(datacenter)
+        self._check_in(self._pause(), datacenter)
         if not leader:
             self._lost.add(datacenter)
         elif datacenter in self._lost:

@@ -51,6 +51,8 @@ _READ, _PRIMARY, _HERE = Rule.READ, Rule.PRIMARY, NextHop.HERE
 
 #: The state or token that a request needs is not there yet, so it waits. Users do not see these errors.
 _NOT_YET = (NotCaughtUp, NotYetWritten, TokenUnresolved)
+#: Longer pauses are those of blocking queries, which are retried for as long as they may wait.
+LONG_PAUSE_SECONDS = 1.0
 
 
 @implementer(ICaller)
@@ -63,12 +65,14 @@ class Door:
     @ivar views: in a server, the cached values of reads.
     @ivar token_watches: calls back when the permissions of a token change.
     @ivar asked: the number of calls of each method.
+    @ivar on_long_pause: called when a failed request begins one. L{leader_changed} ends it.
     """
 
     def __init__(self, context: DoorContext, methods: dict[str, Endpoint]) -> None:
         self.context = context
         self._methods = methods = dict(methods)
         self._waiting: list[Deferred[None]] = []
+        self.on_long_pause: Callable[[], object] = lambda: None
         self.counts = RequestMetrics(context.metrics, methods)
         self.asked = self.counts.asked
         self._queries = self.counts.queries
@@ -263,7 +267,10 @@ class Door:
         if failure is None:
             timer = clock.callLater(pause, wakeup.cancel)
         else:
-            timer = clock.callLater(min(pause, retry.pause(server.rng)), self._end_retry_pause, wakeup)
+            pause = min(pause, retry.pause(server.rng))
+            timer = clock.callLater(pause, self._end_retry_pause, wakeup)
+            if pause > LONG_PAUSE_SECONDS:
+                self.on_long_pause()
 
         def on_wake(_: object) -> object:
             if timer.active():

@@ -60,6 +60,7 @@ class GossipPool(Service):
 
     @ivar node: the core, for reading only; None until the pool is open.
     @ivar on_event: called with each event of L{txconsul.serf.outputs}; may be replaced at any time.
+    @ivar keeps_failed: returns whether a failed member stays in the snapshot file until it leaves or is reaped.
     @ivar counts: bytes of packets and streams, and streams, by memberlist's names: C{udp.sent}, C{udp.received},
         C{tcp.sent}, C{tcp.accept}, C{tcp.connect}.
     @ivar on_measured: called with the name of a metric and its new value: milliseconds, or the bytes of a message.
@@ -115,6 +116,7 @@ class GossipPool(Service):
         self.name = name  # type: ignore[assignment]
         self.node: SerfNode | None = None
         self.on_event: Callable[[serf.Event], object] = lambda event: None
+        self.keeps_failed: Callable[[Member], bool] = lambda member: False
         self.clock: IReactorTime = network.clock
         self._problems = ThrottledLog(self.clock, "txconsul.gossip")
         self._settings = settings
@@ -413,7 +415,12 @@ class GossipPool(Service):
         self.on_event(event)
 
     def _on_pool_event(self, event: serf.MemberEvent | serf.UserEventReceived) -> None:
-        if self._snapshot is not None:
+        is_kept = (
+            isinstance(event, serf.MemberEvent)
+            and event.kind is serf.EventKind.FAILED
+            and self.keeps_failed(event.member)
+        )
+        if self._snapshot is not None and not is_kept:
             self._snapshot.record(event)
         coalescer, driver = self._coalescers.get(type(event), (None, None))
         if coalescer is not None and driver is not None and coalescer.receive(event, self._now()):

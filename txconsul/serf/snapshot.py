@@ -62,7 +62,7 @@ class Snapshot:
 
     @property
     def members(self) -> Mapping[str, Address]:
-        """The addresses of alive members and failed servers, possibly including this node."""
+        """The addresses of alive members, possibly including this node."""
         return self._members
 
     @property
@@ -129,8 +129,7 @@ class Snapshot:
         """
         Record an event of the pool. After L{leave} nothing is recorded.
 
-        A member with a newline in its name cannot be stored and is skipped. Unlike in Serf, a failed server stays until
-        it leaves or is reaped: an agent that restarts during an outage may have no other way to find it.
+        A member with a newline in its name cannot be stored and is skipped.
         """
         if self._left:
             return b""
@@ -144,8 +143,7 @@ class Snapshot:
                 return b""
             self._members[name] = address
             return self._count_bytes(_alive_line(name, address))
-        is_failed_server = event.kind is EventKind.FAILED and event.member.tags.get("role") == "consul"
-        if known is None or event.kind is EventKind.UPDATE or is_failed_server:
+        if known is None or event.kind is EventKind.UPDATE:
             return b""
         return self.forget(name)
 

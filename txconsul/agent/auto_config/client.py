@@ -100,13 +100,19 @@ def validate_response(response: InitialConfigurationResponse) -> InitialConfigur
         raise BadMessage("the response has no certificate; servers need connect.enabled")
     read_identity(response.signed)
     read_certificate(response.signed.issued_cert.cert_pem)
+    _joins_of(response)
+    return response
+
+
+def _joins_of(response: InitialConfigurationResponse) -> list[str]:
+    """Return the gossip addresses of a response. @raise TxconsulError: one is no IP address; it might run code."""
     joins = response.settings.get("retry_join")
-    # Other entries of retry_join can run programs.
-    for entry in joins if isinstance(joins, list) else ():
+    entries = joins if isinstance(joins, list) else []
+    for entry in entries:
         address = parse(entry, 0)
         if address.node or address_of(address.host) is None or "%" in address.host:
             raise BadMessage("the response has an address to join that is not an IP address")
-    return response
+    return entries
 
 
 class AutoConfigRequest:
@@ -151,19 +157,27 @@ class AutoConfigRequest:
         )
         return list(dict.fromkeys([*self._known_servers(), *configured]))
 
-    async def send(self, address: str, csr: str, key: str) -> SignedResponse:
+    async def gossip_addresses(self, address: str) -> list[str]:
+        """Ask a server for the addresses to join, without requesting a certificate."""
+        return _joins_of(await self._call(address, ""))
+
+    async def _call(self, address: str, csr: str) -> InitialConfigurationResponse:
         settings, datacenter = self._current().auto_config, self._configuration.datacenter
         jwt = settings.intro_token or await self._worker.run(_read_token, settings.intro_token_file)
         request = InitialConfigurationRequest(datacenter, self._configuration.node_name, jwt, self._received.token, csr)
         peer, body = Peer(address, address, datacenter), messages.encode_request(request)
         reply = await one_shot_call(self._dialer, self._network.clock, peer, AUTO_CONFIG, body, RESPONSE_SECONDS)
-        response = messages.decode_response(reply)
+        return messages.decode_response(reply)
+
+    async def send(self, address: str, csr: str, key: str) -> SignedResponse:
+        token = self._received.token
+        response = await self._call(address, csr)
         signed = replace(response.signed, issued_cert=replace(response.signed.issued_cert, private_key_pem=key))
         before, self._received.response = self._received.response, validate_response(response._replace(signed=signed))
         if before is not None and (changed := _need_restart(before.settings, response.settings)):
             _log.warn("auto_config: restart the agent to apply the new values of {keys}", keys=", ".join(changed))
         if self._tokens is not None:
-            self._tokens.replace_configured("agent", request.token, self._received.token)
+            self._tokens.replace_configured("agent", token, self._received.token)
         return signed
 
     def stored(self) -> SignedResponse | None:

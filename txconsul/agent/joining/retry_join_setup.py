@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from random import Random
 
+from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -18,7 +19,7 @@ from txconsul.agent.checks.programs import Start
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.joining.discovery import Discovery, is_discovered, redact_entry
 from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
-from txconsul.agent.joining.server_search import ServerSearch, entry_source
+from txconsul.agent.joining.server_search import AddressSource, ServerSearch, entry_source
 from txconsul.agent.pools.join_addresses import resolve
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.server_contact import ServerContact
@@ -26,10 +27,14 @@ from txconsul.agent.timers import ReportingMultiService
 from txconsul.errors import TxconsulError
 from txconsul.gossip.addresses import parse
 from txconsul.gossip.pool import GossipPool
+from txconsul.gossip.protocol import host_of
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import join_address
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import server_of
+
+#: The default of C{retry_interval}. With a longer one, users want few attempts, so the search leaves C{retry_join} out.
+SEARCH_INTERVAL_MAX = 30.0
 
 _log = Logger("txconsul.agent.joining")
 
@@ -43,6 +48,7 @@ def configured_joins(
     has_leader: Callable[[], bool],
     exhausted: Callable[[Failure], object],
     contact: ServerContact,
+    more_sources: Iterable[AddressSource],
     rng: Random,
 ) -> ReportingMultiService:
     """
@@ -51,6 +57,7 @@ def configured_joins(
     @param start: starts programs; see L{Discovery}.
     @param has_leader: whether this agent knows a leader, or cannot know.
     @param exhausted: called when a pool could not be joined after the maximum number of attempts; see L{RetryJoin}.
+    @param more_sources: for the L{ServerSearch}, in addition to C{retry_join}.
     """
     find = Discovery(network, start, configuration.plugins).find
     clock, joins = network.clock, ReportingMultiService()
@@ -64,14 +71,23 @@ def configured_joins(
     def is_lost() -> bool:
         return pools.is_lost() or not has_leader()
 
-    lan_join = RetryJoin(settings, find, pools.join, is_lost, clock, exhausted)
+    def join_lan(addresses: list[str]) -> Deferred[int]:
+        """The stored addresses of C{auto_config} may be outdated, which is no fault if the servers were found."""
+        if configuration.auto_config.enabled and not pools.is_lost():
+            alive = (member for member in pools.lan.core.members if member.status is MemberStatus.ALIVE)
+            known = [join_address(host_of(one.addr), one.port) for one in alive if server_of(one) is not None]
+            addresses = list(dict.fromkeys([*known, *addresses]))
+        return pools.join(addresses)
+
+    lan_join = RetryJoin(settings, find, join_lan, is_lost, clock, exhausted)
     lan_join.setServiceParent(joins)
-    # An interval that the user has set holds for these entries.
-    entries = () if configuration.raw.get("retry_interval") else configuration.retry_join
-    sources = [entry_source(entry, configuration.serf_lan_bind.port, network, find) for entry in entries]
-    ServerSearch(pools, sources, lambda: contact.is_lost or not has_leader(), rng, lan_join.retry_now).setServiceParent(
-        joins
-    )
+    entries = configuration.retry_join if configuration.retry_interval <= SEARCH_INTERVAL_MAX else ()
+    sources = [
+        *(entry_source(entry, configuration.serf_lan_bind.port, network, find) for entry in entries),
+        *more_sources,
+    ]
+    search = ServerSearch(pools, sources, lambda: contact.is_lost or not has_leader(), rng, lan_join.retry_now)
+    search.setServiceParent(joins)
     if configuration.server:
         settings = JoinSettings(
             pool="WAN",

@@ -11,7 +11,9 @@ from txconsul.agent.certificates.acceptance import AcceptanceCheck
 from txconsul.agent.certificates.auto_encrypt import AutoEncryptRequest
 from txconsul.agent.certificates.automatic import AutomaticCertificate, InitialRequest, own_subject
 from txconsul.agent.certificates.stored_certificate import StoredCertificate
+from txconsul.agent.joining.discovery import Discovery
 from txconsul.agent.joining.retry_join_setup import resolve_entries
+from txconsul.agent.joining.server_search import entry_source
 from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.parts.cluster import ClusterParts
 from txconsul.agent.parts.local import LocalParts
@@ -60,6 +62,7 @@ def add_certificate(
         request = AutoEncryptRequest(configuration.datacenter, dialer, basic.clock, tokens, find_servers)
     else:
         from txconsul.agent.auto_config.client import AutoConfigRequest
+        from txconsul.agent.auto_config.moved_servers import MovedServers
 
         request = AutoConfigRequest(
             configuration,
@@ -71,6 +74,10 @@ def add_certificate(
             known_servers=known_servers,
             tokens=tokens,
         )
+        find = Discovery(basic.network, local.check_environment.start, configuration.plugins).find
+        entries, port = configuration.auto_config.server_addresses, configuration.ports.server
+        configured = [entry_source(entry, port, basic.network, find) for entry in entries]
+        cluster.join_sources += MovedServers(configuration, configured, request.gossip_addresses, basic.clock).sources
     cache = with_token(requests.cache, lambda: tokens.agent, configuration.acl)
     certificate: AutomaticCertificate = AutomaticCertificate(
         configuration,

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from txconsul.agent.certificates.expiry import CertificateExpiry
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.doctor.primary_comparison import PrimaryComparison
+from txconsul.agent.joining.server_search import AddressSource
 from txconsul.agent.links import Links, make_links
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.parts.basic import BasicParts
@@ -24,12 +25,17 @@ if TYPE_CHECKING:
 
 
 class ClusterParts:
-    """The agent as a member of its cluster."""
+    """
+    The agent as a member of its cluster.
+
+    @ivar join_sources: where to search for servers, in addition to C{retry_join}.
+    """
 
     def __init__(self, basic: BasicParts) -> None:
         configuration, environment, stores = basic.configuration, basic.environment, basic.stores
         self._basic = basic
         self._federation: GatewayFederation | None = None
+        self.join_sources: list[AddressSource] = []
         self.tls = InternalTLS(configuration)
         wan_servers = WANServers()
         unlimited = make_links(

@@ -86,7 +86,7 @@ class RequestParts:
         self._owners.add_token(proxy_id, token)
 
     def _watch_servers(self, basic: BasicParts, cluster: ClusterParts) -> ServerContact:
-        """Renew tokens and cached responses when the servers are back."""
+        """Renew tokens and cached responses, and repeat held requests, when the servers are back."""
         configuration, back = basic.configuration, basic.servers_back
         primary = configuration.primary_datacenter if configuration.acl.enabled else ""
         rng = Random(f"{basic.stores.node_id} contact")
@@ -99,6 +99,8 @@ class RequestParts:
             back.listen(tokens.expire_all)
         self.cache.on_unavailable = back.report_failure
         back.listen(self.cache.retry_now)
+        self.delegate.door.on_long_pause = back.report_failure
+        back.listen(self.delegate.door.leader_changed)
         return contact
 
     def _make_stored_responses(self, basic: BasicParts, cluster: ClusterParts) -> StoredResponses:

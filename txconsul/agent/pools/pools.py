@@ -142,6 +142,8 @@ class Pools(ReportingMultiService):
             refuse=LANRules(configuration.datacenter, node_id, configuration.node_name).refuse,
             allowed=configuration.serf_lan_allowed_cidrs,
         )
+        # An agent that restarts during an outage may have no other way to find the servers.
+        self.lan.keeps_failed = lambda member: server_of(member) is not None
         self.wan: GossipPool | None = None
         if (
             configuration.server
