@@ -113,6 +113,7 @@ class GossipOverTLSTests(DatacenterTestCase):
         self.create(transports={"lan": "tls"}, auto_encrypt={"allow_tls": True})
         self.client.configuration = {
             "encrypt": GOSSIP_KEY,
+            "server": False,
             "transports": {"lan": "tls"},
             "retry_join": [OLD],
             "retry_interval": "1h",
