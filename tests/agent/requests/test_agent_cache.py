@@ -318,7 +318,8 @@ class SubscriptionTests(SynchronousTestCase):
         for name, kind in CACHED.items():
             method = METHODS[name]
             self.assertIn("options", method.request.__struct_fields__, name)
-            self.assertTrue(isinstance(method, Read) or not (kind.refreshes or kind.blocks), name)
+            blocks = isinstance(method, Read) or name == "Peering.List"  # which passes its request to a read
+            self.assertTrue(blocks or not (kind.refreshes or kind.blocks), name)
 
 
 class _Follower:

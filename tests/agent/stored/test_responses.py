@@ -2,9 +2,25 @@
 
 from __future__ import annotations
 
+from random import Random
+
+from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
+
 from tests.agent.cluster.secured import ROOT, ask
 from tests.agent.stored.restarting import WEB, RestartingTestCase
+from tests.endpoints.following import Server
+from tests.endpoints.read_samples import requests
+from tests.endpoints.serving import evaluated
+from txconsul.agent.requests.cache_settings import CACHED
 from txconsul.agent.stored import responses
+from txconsul.agent.stored.response_format import decode_response, encode_response
+from txconsul.door.authorizer import ALLOW_ALL
+from txconsul.door.read_responses import ReadResponse
+from txconsul.endpoints.methods import METHODS
+from txconsul.errors import TxconsulError
+from txconsul.rpc_api.methods import CALLED
+from txconsul.steps import finish
 
 
 class UseTests(RestartingTestCase):
@@ -122,6 +138,23 @@ class UseTests(RestartingTestCase):
         self.reboot()
         self.assertEqual(len(ask(self.client, "GET", "health/service/db?cached").json()), 21)
 
+    def test_idle(self):
+        """A prepared query that is executed again and again is written only if its instances change."""
+        self.begin()
+        for number in range(2, 6):
+            self.add_instance("db", f"10.9.0.{number}")
+        ask(self.server, "POST", "query", {"Name": "all", "Service": {"Service": "db"}})
+        self.resolve("all.query")
+        self.cluster.advance(6)
+        self.disk.writes.clear()
+        for _ in range(4):
+            self.resolve("all.query")
+            self.cluster.advance(6)
+        self.assertEqual(self.disk.writes, [])
+        self.stop_servers()
+        self.reboot()
+        self.assertEqual(len(self.resolve("all.query")), 3)  # the limit for UDP
+
     def test_fetchRate(self):
         """DNS does not wait for the rate limit while it has an answer, and gets the new one later."""
         limits = {"entry_fetch_rate": 0.1, "entry_fetch_max_burst": 1}
@@ -133,6 +166,31 @@ class UseTests(RestartingTestCase):
         self.assertEqual(self.resolve("all.query", 0.1), ["10.9.0.1"])
         self.cluster.advance(10)
         self.assertEqual(self.resolve("all.query", 0.1), ["10.9.0.1", "10.9.0.2"])
+
+
+class FormatTests(SynchronousTestCase):
+    def test_allReads(self):
+        """The response of each cached read is the same after it was stored."""
+        server = Server(Random(1))
+        server.write(150)
+        compared = set()
+        for name, request in requests():
+            if name in CACHED and (name != "ConfigEntry.List" or request.kind):  # RPC needs the kind
+                read = METHODS[name]
+                try:
+                    index, value = evaluated(read, read.source(server.store, request), request, ALLOW_ALL)
+                except TxconsulError:
+                    continue
+                form = CALLED[name].reply
+                body = form.encode(ReadResponse(index, value), request)
+                received = form.decode(body if isinstance(body, bytes) else b"".join(body), request).value
+                data = finish(encode_response(name, request, ReadResponse(index, received, hidden=True)))
+                loaded = finish(decode_response(name, request, data))
+                if hasattr(received, "known_leader"):
+                    received = replace(received, index=0)
+                self.assertEqual((loaded.index, loaded.hidden, loaded.value), (index, True, received), name)
+                compared.add(name)
+        self.assertGreater(len(compared), 15)
 
 
 class DenialTests(RestartingTestCase):

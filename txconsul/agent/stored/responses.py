@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from msgspec.structs import replace
 from twisted.internet.defer import Deferred, DeferredList
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
@@ -28,7 +29,10 @@ from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.catalog import query_execution, reads
 from txconsul.endpoints.mesh import federation
+from txconsul.records.catalog.nodes import instance_key
+from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteResponse
 from txconsul.records.mesh.intentions import IntentionQueryRequest
+from txconsul.records.peering import Peering
 from txconsul.records.query import ReadRequest
 
 #: The most responses for DNS. Beyond that, the one that was requested longest ago is deleted.
@@ -283,9 +287,25 @@ def _has_answer(value: object) -> bool:
 
 
 def _is_unchanged(before: ReadResponse[object], response: ReadResponse[object]) -> bool:
+    old, new = before.value, response.value
+    if isinstance(old, PreparedQueryExecuteResponse) and isinstance(new, PreparedQueryExecuteResponse):
+        return _without_order(old) == _without_order(new)
     if (before.index, before.hidden) != (response.index, response.hidden):
         return False
-    return before.value is response.value or before.value == response.value
+    if isinstance(old, list) and isinstance(new, list) and new and isinstance(new[0], Peering):
+        return [*map(_without_status, old)] == [*map(_without_status, new)]
+    return old is new or old == new
+
+
+def _without_order(result: PreparedQueryExecuteResponse) -> object:
+    """Each execution of a prepared query shuffles its instances."""
+    nodes = {instance_key(node): node for node in result.nodes or ()}
+    return nodes, replace(result, nodes=(), index=0, last_contact=0, known_leader=False)
+
+
+def _without_status(peering: Peering) -> Peering:
+    """The status of its stream has the time of the last heartbeat."""
+    return replace(peering, stream_status=Peering().stream_status)
 
 
 def _may_be_revocation(before: object, response: ReadResponse[object]) -> bool:
