@@ -176,6 +176,15 @@ class AuthorityTests(SynchronousTestCase):
         for one in answers[:3]:
             self.successResultOf(one)
 
+    def test_raisedRate(self) -> None:
+        """A higher rate applies at once."""
+        self.authority.startService()
+        self.successResultOf(self.configure(**FIRST, CSRMaxPerSecond=0.001))
+        self.successResultOf(self.sign())
+        self.failureResultOf(self.sign(), SigningTooOften)
+        self.successResultOf(self.configure(**FIRST, CSRMaxPerSecond=50))
+        self.successResultOf(self.sign())
+
     def test_sameRoot(self) -> None:
         """A change of lifetimes keeps the root."""
         self.authority.startService()

@@ -130,7 +130,7 @@ class SigningRateLimit:
 
     def __init__(self, clock: IReactorTime) -> None:
         self._clock = clock
-        self._next_turn = 0.0
+        self._rate = self._next_turn = 0.0
 
     async def wait(self, rate: float) -> None:
         """
@@ -139,6 +139,9 @@ class SigningRateLimit:
         @param rate: certificates per second; 0 for no limit.
         @raise SigningTooOften: the wait would be too long.
         """
+        if rate > self._rate:  # the turn that a lower rate has set may be far away
+            self._next_turn = 0.0
+        self._rate = rate
         if rate <= 0:
             return
         now = self._clock.seconds()
