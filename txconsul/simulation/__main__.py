@@ -14,6 +14,7 @@ from txconsul.simulation.agents import AgentsWorld
 from txconsul.simulation.datacenters.world import DatacentersWorld
 from txconsul.simulation.gossip_experiments import EXPERIMENTS
 from txconsul.simulation.nodes import NodesWorld
+from txconsul.simulation.outages.world import OutagesWorld
 from txconsul.simulation.raft_cluster import RaftWorld
 from txconsul.simulation.seeds import discard_log, simulate, simulate_all
 
@@ -29,7 +30,8 @@ def _parser() -> argparse.ArgumentParser:
     agents = kinds.add_parser(AgentsWorld.kind, help="whole agents with their HTTP APIs, and what clients see of them")
     nodes = kinds.add_parser(NodesWorld.kind, help="agents that are rebuilt and renamed, and the catalog")
     federation = kinds.add_parser(DatacentersWorld.kind, help="three datacenters whose links fail, and their promises")
-    for kind in (raft, agents, nodes, federation):
+    outages = kinds.add_parser(OutagesWorld.kind, help="a client agent that restarts while its servers do not work")
+    for kind in (raft, agents, nodes, federation, outages):
         _add_world_options(kind)
     gossip = kinds.add_parser("gossip", help="pools of gossip nodes: what they do, measured in virtual time")
     gossip.add_argument("experiments", nargs="*", metavar="EXPERIMENT", help=f"{', '.join(EXPERIMENTS)}; else all")

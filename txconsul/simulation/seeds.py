@@ -18,14 +18,17 @@ from txconsul.simulation.datacenters.world import SEEDS_PER_FEDERATION, Datacent
 from txconsul.simulation.failure_report import format_report
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.simulation.nodes import NodesWorld
+from txconsul.simulation.outages.world import OutagesWorld
 from txconsul.simulation.raft_cluster import RaftWorld
 
-World = RaftWorld | AgentsWorld | NodesWorld | DatacentersWorld
+World = RaftWorld | AgentsWorld | NodesWorld | DatacentersWorld | OutagesWorld
 #: A report about the violated invariant, or None; and how many histories were checked.
 Result = tuple[str | None, int]
 
 #: The simulations, by their names on the command line.
-WORLDS: dict[str, type[World]] = {world.kind: world for world in (RaftWorld, AgentsWorld, NodesWorld, DatacentersWorld)}
+WORLDS: dict[str, type[World]] = {
+    world.kind: world for world in (RaftWorld, AgentsWorld, NodesWorld, DatacentersWorld, OutagesWorld)
+}
 
 
 def simulate(

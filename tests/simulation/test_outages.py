@@ -1,0 +1,181 @@
+"""Simulated client agents that restart without servers, and planted errors that the rules must find."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from unittest.mock import patch
+
+from twisted.internet.defer import succeed
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import long_search, seeds
+from txconsul.agent.stored import files, items, write_queue
+from txconsul.agent.stored.files import CacheDirectory
+from txconsul.agent.stored.items import ClusterMarks, StoredItems
+from txconsul.agent.stored.write_queue import StoredFileQueue
+from txconsul.simulation.outages import datacenter, world
+from txconsul.simulation.seeds import simulate
+from txconsul.storage.disk_thread import Inline
+from txconsul.testing.cache_disk import CacheDisk
+from txconsul.testing.fake_disk import FakeDisk
+
+#: A cheap world in which the agent may use all that it has stored.
+PLAIN = {
+    "servers": 1,
+    "acls": True,
+    "auto_encrypt": False,
+    "gateway": False,
+    "dns_cache": True,
+    "down_policy": "extend-cache",
+    "token_ttl": 3,
+    "token_expires": False,
+    "max_age": 72 * datacenter.HOUR,
+}
+NO_FAULTS = dict.fromkeys(("SUDDEN_SHARE", "DAMAGE_SHARE", "STEP_SHARE", "LASTING_SHARE", "SWITCHED_OFF_SHARE"), 0)
+
+
+class OutagesTests(SynchronousTestCase):
+    """No rule is violated in any world."""
+
+    def assertHolds(self, tried) -> None:
+        """The worlds of these seeds violate nothing."""
+        for seed in tried:
+            report = simulate(seed, kind="outages")
+            if report is not None:
+                self.fail("\n" + report)
+
+    def test_seeds(self) -> None:
+        """A few worlds, and those that have ever failed."""
+        self.assertHolds(seeds("outages", 6))
+
+    @long_search
+    def test_moreSeeds(self) -> None:
+        """Worlds with rarer combinations of settings and faults."""
+        self.assertHolds(seed + 1000 for seed in seeds("more-outages", 12))
+
+
+class MistakeTests(SynchronousTestCase):
+    """Each rule finds a planted error. The worlds have only the faults that matter for it."""
+
+    def assertFinds(self, rule, change="deny", disk="good", outage="down", settings=(), **constants) -> None:
+        """One of a few worlds violates a rule. @param constants: of L{world}."""
+        weights = {"CHANGES": {change: 1}, "DISKS": {disk: 1}, "OUTAGES": {outage: 1}}
+        with (
+            patch.multiple(world, **{**NO_FAULTS, **weights, **constants}),
+            patch.dict(datacenter.CHOICES, {name: {value: 1} for name, value in {**PLAIN, **dict(settings)}.items()}),
+        ):
+            reports = (simulate(seed, kind="outages") or "" for seed in range(10))
+            self.assertTrue(any(f"({rule})" in report for report in reports), "nothing was found")
+
+    def test_appliedBeforeStored(self) -> None:
+        """An agent that applies a denial without waiting for the disk."""
+        write_now = StoredFileQueue.write_now
+        self.patch(StoredFileQueue, "write_now", lambda queue, *names: write_now(queue, *names) and succeed(None))
+        self.assertFinds("denials_are_kept", SUDDEN_SHARE=1)
+
+    @long_search
+    def test_noSync(self) -> None:
+        """An agent that does not make the new name of a file durable."""
+        self.patch(FakeDisk, "sync_directory", lambda disk, path: disk.settle() if not disk.durable_names else None)
+        self.assertFinds("denials_are_kept", SUDDEN_SHARE=1)
+
+    @long_search
+    def test_oldFileOnFullDisk(self) -> None:
+        """An agent that keeps the old file when it cannot write the new one."""
+        write = CacheDirectory._write
+
+        def ignore_errors(directory, *arguments):
+            with suppress(OSError):
+                return write(directory, *arguments)
+            return 0
+
+        self.patch(CacheDirectory, "_write", ignore_errors)
+        self.assertFinds("denials_are_kept", disk="full", SUDDEN_SHARE=1)
+
+    @long_search
+    def test_longWaitForDisk(self) -> None:
+        """An agent whose denials wait for a hanging disk."""
+        self.patch(write_queue, "DISK_SECONDS", 5.0)
+        self.assertFinds("denials_are_prompt", disk="hanging")
+
+    @long_search
+    def test_nothingLoaded(self) -> None:
+        """An agent that ignores its files."""
+        self.patch(StoredItems, "_load", lambda stored, found: None)
+        self.assertFinds("stored_data_is_used")
+        self.assertFinds("agents_start", settings={"auto_encrypt": True})
+        self.assertFinds("proxies_need_no_signing", outage="cannot_sign", RESTARTS={"stop": 1})
+
+    @long_search
+    def test_unreported(self) -> None:
+        """An agent that does not say that it uses stored data."""
+        self.patch(StoredItems, "set_in_use", lambda *arguments: None)
+        self.assertFinds("stored_data_is_reported")
+
+    @long_search
+    def test_ignoredSetting(self) -> None:
+        """An agent that answers DNS queries from its cache without C{use_cache}."""
+        configure = datacenter.OutageDatacenter._configure
+
+        def always_cache(dc, agent):
+            configure(dc, agent)
+            agent.configuration["dns_config"] = {"use_cache": True}
+
+        self.patch(datacenter.OutageDatacenter, "_configure", always_cache)
+        self.assertFinds("only_cached_reads_use_stored_data", settings={"dns_cache": False})
+
+    @long_search
+    def test_noMaximumAge(self) -> None:
+        """An agent that uses data of any age."""
+        start = StoredItems.startService
+
+        def without_limit(stored):
+            stored.max_age = 1e9
+            start(stored)
+
+        self.patch(StoredItems, "startService", without_limit)
+        self.assertFinds("nothing_expired_is_used", settings={"max_age": 40.0})
+
+    @long_search
+    def test_anyCluster(self) -> None:
+        """An agent that takes each cluster for its own."""
+        self.patch(ClusterMarks, "is_same_cluster", lambda marks, other: True)
+        self.assertFinds("other_clusters_are_forgotten", outage="replaced")
+
+    @long_search
+    def test_silentDamage(self) -> None:
+        """An agent that drops a damaged file without a warning."""
+        self.patch(StoredItems, "_warn_damaged", lambda *arguments: None)
+        self.assertFinds("damage_is_logged", DAMAGE_SHARE=1)
+
+    @long_search
+    def test_filesStay(self) -> None:
+        """An agent that keeps the files of a deregistered service."""
+        self.patch(StoredItems, "_delete_ownerless", lambda stored: None)
+        self.assertFinds("unused_files_are_deleted", change="deregister")
+
+    @long_search
+    def test_storedSecret(self) -> None:
+        """An agent whose files have a token."""
+        encode = files.encode_file
+        self.patch(files, "encode_file", lambda content: encode(content) + datacenter.SECRETS["web"].encode())
+        self.assertFinds("files_have_no_tokens")
+
+    @long_search
+    def test_eagerWrites(self) -> None:
+        """An agent that writes each change of instances."""
+        self.patch(items, "LAZY_SECONDS", 0.1)
+        self.assertFinds("writes_are_rare", change="churn")
+
+    @long_search
+    def test_eagerContact(self) -> None:
+        """An agent that notes each contact."""
+        self.patch(items, "CONTACT_SECONDS", 1.0)
+        self.assertFinds("writes_are_rare", change="idle")
+
+    @long_search
+    def test_writesInReactor(self) -> None:
+        """An agent without a thread for its files."""
+        mount = CacheDisk.mount
+        self.patch(CacheDisk, "mount", lambda disk, clock: mount(disk, clock)._replace(worker=Inline()))
+        self.assertFinds("disk_never_blocks")

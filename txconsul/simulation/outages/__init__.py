@@ -1,0 +1,1 @@
+"""Simulates client agents that restart while their servers do not work."""
