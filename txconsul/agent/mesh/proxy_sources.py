@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
+from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.local.exposed_checks import ExposedChecks
@@ -28,6 +29,7 @@ class ProxySources(NamedTuple):
     @ivar worker: runs what blocks in a thread.
     @ivar uses_tokens: False without ACLs. All proxies then share their queries, whatever tokens they have.
     @ivar on_authorized: called with the ID and the token of a proxy, before its data is read.
+    @ivar on_refused: called with a token that a server has refused; the refusal waits for the result.
     """
 
     local: LocalServices
@@ -46,6 +48,7 @@ class ProxySources(NamedTuple):
     locality: Locality | None = None
     uses_tokens: bool = True
     on_authorized: Callable[[str, str], object] = lambda proxy_id, token: None
+    on_refused: Callable[[str], Deferred[None]] = lambda token: succeed(None)
 
     def has_state_of(self, datacenter: str) -> bool:
         """Whether this is a server of a datacenter; of its own if the name is empty."""

@@ -94,6 +94,8 @@ class XDSStream:
         self._output: Output | None = None
         self._authorizer: Authorizer | None = None
         self._registration: RegisteredProxy | None = None
+        #: Whether the permissions that this agent knows allow the present update.
+        self._is_permitted = False
         self._is_stopped = False
         self._is_scheduled = False
         self._updating: Deferred[ProxyResources | None] | None = None
@@ -172,9 +174,10 @@ class XDSStream:
         if self._authorizer is None or self._is_stopped:
             self._rate.refund()
             return
-        self._is_outdated = False
+        self._is_outdated = self._is_permitted = False
         self._updating = self._rate.slices.queue(self._build_configuration(self._authorizer))
-        self._updating.addCallback(self._send).addErrback(self._update_failed).addCallback(self._on_update_done)
+        self._updating.addCallbacks(self._send, self._store_refusal)
+        self._updating.addErrback(self._update_failed).addCallback(self._on_update_done)
 
     def _send(self, config: ProxyResources | None) -> bool:
         """Return whether the configuration has changed."""
@@ -183,6 +186,12 @@ class XDSStream:
         is_changed = self._configured(config)
         self._log_problems(config)
         return is_changed
+
+    def _store_refusal(self, reason: Failure) -> Failure | Deferred[Failure]:
+        """A server may know of a revocation before this agent does. Apply that only when no restart can undo it."""
+        if not (self._is_permitted and reason.check(PermissionDenied)):
+            return reason
+        return self._sources.on_refused(self._token).addCallback(lambda _: reason)
 
     def _update_failed(self, reason: Failure) -> None:
         if isinstance(reason.value, InvalidRequest | PermissionDenied | TooManyRequests):
@@ -203,6 +212,7 @@ class XDSStream:
         # Envoy continues to listen after a deregistration, so it still needs the changes of its intentions.
         self._registration = self._source.get(self._queries) or self._registration
         self._authorize(authorizer)
+        self._is_permitted = True
         self._sources.on_authorized(self._id, self._token)
         snapshot = None if self._registration is None else (yield from self._state.snapshot(self._registration))
         self._log_failures()

@@ -85,6 +85,11 @@ class RequestParts:
         self.proxy_tokens.add(proxy_id, token)
         self._owners.add_token(proxy_id, token)
 
+    async def on_proxy_refused(self, token: str) -> None:
+        """A server has refused a proxy's query. Its token must not have the old permissions after a restart."""
+        if isinstance(tokens := self.context.token_resolver, RemoteTokenResolver):
+            await tokens.update_stored(token)
+
     def _watch_servers(self, basic: BasicParts, cluster: ClusterParts) -> ServerContact:
         """Renew tokens and cached responses, and repeat held requests, when the servers are back."""
         configuration, back = basic.configuration, basic.servers_back

@@ -158,6 +158,7 @@ class ServingParts:
             is_server=configuration.server,
             locality=configuration.locality,
             on_authorized=requests.on_proxy_authorized,
+            on_refused=lambda token: Deferred.fromCoroutine(requests.on_proxy_refused(token)),
             uses_tokens=configuration.acl.sends_tokens,
         )
         proxies = RegisteredProxies(sources, basic.local, basic.tokens, requests.proxy_tokens)

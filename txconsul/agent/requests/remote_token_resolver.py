@@ -12,6 +12,7 @@ Source: Consul's documentation of C{acl.token_ttl}, C{policy_ttl}, C{role_ttl} a
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import inf
 from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
@@ -248,6 +249,15 @@ class RemoteTokenResolver:
 
     # ---- see StoredTokens ----
 
+    async def update_stored(self, token: str) -> None:
+        """A server has refused what a token's cached permissions allow. Replace the stored ones, or delete them."""
+        if self._stored is not None and self._stored.has(token):
+            try:
+                await self._resolve(self._ask, token, QueryOptions(), uses_cache=False)
+            except TxconsulError:
+                await self._stored.delete(token)
+                self._cache.pop(token)
+
     def _has_stored(self, token: str) -> bool:
         return self._stored is not None and self._stored.has(token)
 
@@ -373,14 +383,17 @@ class RemoteTokenResolver:
         if self._shared is not None and self._store is not None:
             self._shared.refresh(presented)
 
-    async def _resolve(self, ask: Ask, presented: str, options: QueryOptions, share: bool = True) -> None:
+    async def _resolve(
+        self, ask: Ask, presented: str, options: QueryOptions, share: bool = True, uses_cache: bool = True
+    ) -> None:
         """
         Request a token, with its roles and policies.
 
         @param share: whether the other servers request it too, if it is new here or has changed.
+        @param uses_cache: whether cached roles and policies count.
         """
         try:
-            token, roles, policies = await self._fetch(ask, presented, options)
+            token, roles, policies = await self._fetch(ask, presented, options, uses_cache)
         except TxconsulError as error:
             if self._stored is not None and _is_refusal(error):
                 await self._stored.delete(presented)
@@ -395,7 +408,7 @@ class RemoteTokenResolver:
         await self._store_and_accept(presented, original)
 
     async def _fetch(
-        self, ask: Ask, presented: str, options: QueryOptions
+        self, ask: Ask, presented: str, options: QueryOptions, uses_cache: bool
     ) -> tuple[ACLToken, tuple[ACLRole, ...], tuple[ACLPolicy, ...]]:
         secret = presented or ANONYMOUS_SECRET
         request = ACLTokenGetRequest(
@@ -409,7 +422,7 @@ class RemoteTokenResolver:
             raise PermissionDenied(
                 f'Permission denied: This is a local token in datacenter "{response.source_datacenter}"'
             )
-        return token, *await self._fetch_links(ask, token, presented)
+        return token, *await self._fetch_links(ask, token, presented, uses_cache)
 
     async def _store_and_accept(self, presented: str, original: OriginalToken) -> None:
         """Store new permissions before they apply, so that no restart brings wider ones back."""
@@ -444,21 +457,22 @@ class RemoteTokenResolver:
         )
 
     async def _fetch_links(
-        self, ask: Ask, token: ACLToken, presented: str
+        self, ask: Ask, token: ACLToken, presented: str, uses_cache: bool
     ) -> tuple[tuple[ACLRole, ...], tuple[ACLPolicy, ...]]:
         """Return the roles and policies of a token. They are requested unless they were cached recently."""
         context = Context(token=presented, source="acl")
-        roles, ids = self._roles.look_up(role_ids_of(token), self._seconds())
+        now, options = (self._seconds(), _ANY_SERVER) if uses_cache else (inf, QueryOptions())
+        roles, ids = self._roles.look_up(role_ids_of(token), now)
         if ids:
             role_request = ACLRoleBatchGetRequest(
-                datacenter=self._token_datacenter, token=context.token, options=_ANY_SERVER, role_ids=ids
+                datacenter=self._token_datacenter, token=context.token, options=options, role_ids=ids
             )
             role_reply = await call_method(ask, queries.resolve_roles, role_request, context)
             roles |= self._roles.store(ids, role_reply.value, self._seconds())
-        policies, ids = self._policies.look_up(policy_ids_of(token, sorted_by_id(roles)), self._seconds())
+        policies, ids = self._policies.look_up(policy_ids_of(token, sorted_by_id(roles)), now)
         if ids:
             request = ACLPolicyBatchGetRequest(
-                datacenter=self._token_datacenter, token=context.token, options=_ANY_SERVER, policy_ids=ids
+                datacenter=self._token_datacenter, token=context.token, options=options, policy_ids=ids
             )
             reply = await call_method(ask, queries.resolve_policies, request, context)
             policies |= self._policies.store(ids, reply.value, self._seconds())
