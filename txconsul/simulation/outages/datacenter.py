@@ -122,6 +122,7 @@ class OutageDatacenter:
             keys["auto_encrypt"] = {"allow_tls" if agent.is_server else "tls": True}
         if not agent.is_server:
             keys |= {"ports": {"dns": 8600, "grpc": GRPC_PORT}, "dns_config": {"use_cache": self.has_dns_cache}}
+            keys["telemetry"] = {"prometheus_retention_time": "1m"}
             keys["cache"] = {} if self.max_age == 72 * HOUR else {"persist_max_age": f"{self.max_age}s"}
 
     def configure_services(self) -> None:

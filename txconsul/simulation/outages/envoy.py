@@ -123,8 +123,12 @@ class SimulatedEnvoy:
         """Replace the stream."""
         self.end()
         self._requests, self.responses = [], 0
-        for url in (CLUSTER, LISTENER):
-            self._request(url, node={"id": self._id}, initial_resource_versions=self._versions[url])
+        for url, versions in self._versions.items():
+            names = [*versions] if url in (ENDPOINT, SECRET) else []
+            if names or url in (CLUSTER, LISTENER):
+                self._request(
+                    url, node={"id": self._id}, resource_names_subscribe=names, initial_resource_versions=versions
+                )
         self._subscribe(self._resources[CLUSTER].values(), self._resources[LISTENER].values())
         call = self._call = SingleCall(_PATH, "agent", lambda _: self, [("x-consul-token", self._token)])
         call.ended.addBoth(self._on_end, call)

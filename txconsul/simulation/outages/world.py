@@ -7,7 +7,7 @@ single responses. An unexpected error in the log is a failure.
 
 from __future__ import annotations
 
-import json
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from itertools import pairwise
@@ -54,6 +54,8 @@ DENIAL_SECONDS = 1.5
 WRITTEN_SECONDS, REWRITTEN_SECONDS = 8.0, 14.0
 #: Changes of instances are written at most so often.
 WRITE_INTERVAL_SECONDS = 2.0
+#: How long it may take with another cluster, which first has to refuse the agent's certificate.
+REPLACED_SECONDS = 30.0
 #: How long the agent may wait before it asks again for a certificate that was refused.
 SIGNING_SECONDS = 120.0
 
@@ -281,7 +283,8 @@ class OutagesWorld:
             has_secret = any(secret.encode() in data for secret in (*SECRETS.values(), TOKEN, RECOVERY_TOKEN))
             self._require("files_have_no_tokens", not has_secret, f"{name} has the secret of a token")
             if "mailer" not in self._dc.proxies:
-                self._require("unused_files_are_deleted", b"mailer" not in data, f"{name} is of a deregistered service")
+                is_needed = b"mailer" not in data or b"web-sidecar-proxy" in data  # proxies may share a response
+                self._require("unused_files_are_deleted", is_needed, f"{name} is of a deregistered service")
 
     def _switch_off(self) -> None:
         self._end_agent("stop")
@@ -358,7 +361,7 @@ class OutagesWorld:
         self._dc.start_cluster()
         self._is_stored = False
         self._start_agent()
-        self._catch_up(RETURN_SECONDS)
+        self._catch_up(REPLACED_SECONDS)
 
     def _cannot_sign(self) -> None:
         """The agent restarts, perhaps without its files. Its Envoys must keep their certificates and get a denial."""
@@ -448,9 +451,9 @@ class OutagesWorld:
         dc, contact = self._dc, self.machine.last_contact
         return dc.client.wall_offset - dc.true_offset if contact is None else dc.time_of_day(dc.client) - contact
 
-    def _read_locally(self, target: str) -> str:
+    def _read_locally(self, target: str, token: str = RECOVERY_TOKEN, seconds: float = 0.5) -> str:
         """Return the text of a successful response to a request that needs no server."""
-        response = self._dc.cluster.result(Deferred.fromCoroutine(self.machine.send(RECOVERY_TOKEN, target, 0.5)))
+        response = self._dc.cluster.result(Deferred.fromCoroutine(self.machine.send(token, target, seconds)))
         return response.text if response is not None and response.status == 200 else ""
 
     def _check_stored_data_is_used(self) -> None:
@@ -460,8 +463,11 @@ class OutagesWorld:
         self._require("stored_data_is_used", not problems, f"{STORED_SECONDS} s after the start, {problems}")
         self._require("stored_data_is_used", machine.envoys["db"].responses, "the Envoy of db gets nothing")
         if machine.is_restarted:
-            gauges = json.loads(self._read_locally("/v1/agent/metrics") or "{}").get("Gauges", ())
-            in_use = [gauge["Value"] for gauge in gauges if gauge["Name"].endswith("cache.stored.in_use")]
-            self._require("stored_data_is_reported", any(in_use), "no metric shows that stored data is used")
+            has_metric = re.search(
+                r"cache_stored_in_use\S* [1-9]", self._read_locally("/v1/agent/metrics?format=prometheus")
+            )
+            self._require("stored_data_is_reported", has_metric, "no metric shows that stored data is used")
             is_logged = any("stored data" in line for line in self._log)
             self._require("stored_data_is_reported", is_logged, "the log does not say that stored data is used")
+            diagnosis = self._read_locally("/v1/txconsul/diagnosis", TOKEN, 10.0)
+            self._require("stored_data_is_reported", "stored-data" in diagnosis, f"the doctor says {diagnosis[:300]}")
