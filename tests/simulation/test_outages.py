@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+import contextlib
 from unittest.mock import patch
 
 from twisted.internet.defer import succeed
@@ -46,7 +46,7 @@ class OutagesTests(SynchronousTestCase):
 
     def test_seeds(self) -> None:
         """A few worlds, and those that have ever failed."""
-        self.assertHolds(seeds("outages", 6))
+        self.assertHolds(seeds("outages", 4))
 
     @long_search
     def test_moreSeeds(self) -> None:
@@ -85,7 +85,7 @@ class MistakeTests(SynchronousTestCase):
         write = CacheDirectory._write
 
         def ignore_errors(directory, *arguments):
-            with suppress(OSError):
+            with contextlib.suppress(OSError):
                 return write(directory, *arguments)
             return 0
 
