@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from random import Random
+from typing import Any
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -71,7 +72,7 @@ class ServerContact(Service):
         self._doubted: set[str] = set()
         self._doubted_at: dict[str, float] = {}
         #: By datacenter: the running check, or the pause after it.
-        self._pending: dict[str, Deferred[None] | IDelayedCall] = {}
+        self._pending: dict[str, Deferred[Any] | IDelayedCall] = {}
         back.on_failure = self._on_failure
         pools.listen(self._on_event)
 
@@ -128,7 +129,8 @@ class ServerContact(Service):
             self._on_checked("", datacenter)
             return
         request = DCSpecificRequest(datacenter=datacenter)
-        asking = self._pending[datacenter] = maybeDeferred(self._door.call, status.leader.name, request, Context())
+        asking: Deferred[Any] = maybeDeferred(self._door.call, status.leader.name, request, Context())
+        self._pending[datacenter] = asking
         asking.addTimeout(RESPONSE_SECONDS, self._clock).addErrback(lambda _: "")
         asking.addCallback(self._on_checked, datacenter)
 

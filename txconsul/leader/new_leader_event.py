@@ -32,14 +32,13 @@ class NewLeaderEvent(Service):
     def __init__(self, server: ServerContext) -> None:
         self._server = server
         self._starts = 0
-        self._after_restore = Alarm(server.clock, lambda: self._send(None, self._starts))
+        self._after_restore = Alarm(server.clock, self._send_when_open)
 
     def startService(self) -> None:
         """Leadership was gained."""
         super().startService()
         self._starts += 1
-        if self._server.agent.pools is not None:
-            self._server.agent.pools.when_open().addCallback(self._send, self._starts)
+        self._send_when_open()
 
     def stopService(self) -> None:
         """Leadership was lost. The next leader sends an event anyway."""
@@ -50,9 +49,13 @@ class NewLeaderEvent(Service):
         """Send the event again soon, since the restored catalog lacks the services that are newer than the snapshot."""
         self._after_restore.start(RESTORE_SECONDS)
 
+    def _send_when_open(self) -> None:
+        if self._server.agent.pools is not None:
+            self._server.agent.pools.when_open().addCallback(self._send, self._starts)
+
     def _send(self, _: object, starts: int) -> None:
         pools = self._server.agent.pools
-        if pools is None or pools.lan.node is None or not self.running or starts != self._starts:
+        if pools is None or not self.running or starts != self._starts:
             return
         try:
             pools.lan.fire(NEW_LEADER, self._server.own_name.encode("utf-8", "surrogateescape"), coalesce=False)

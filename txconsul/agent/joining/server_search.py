@@ -119,7 +119,10 @@ class ServerSearch(Service):
         for source in self._sources if is_alone else ():
             if source not in self._asking:
                 asking = self._asking[source] = in_background(self._ask(source), _log, "A search for servers failed")
-                asking.addBoth(lambda _, ended: self._asking.pop(ended) and None, source)
+                asking.addCallback(self._on_asked, source)
+
+    def _on_asked(self, _: None, source: AddressSource) -> None:
+        del self._asking[source]
 
     async def _ask(self, source: AddressSource) -> None:
         with suppress(TxconsulError):
