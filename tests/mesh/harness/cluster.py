@@ -95,8 +95,7 @@ class Cluster:
     def start(self) -> None:
         """Start the agents, and wait until they serve the mesh."""
         server, client, program, client_program = self._startup
-        common = {"primary_datacenter": (self.primary or self).datacenter}
-        keys = {**common, "server": True, "bootstrap_expect": 1, "performance": {"raft_multiplier": 1}}
+        keys: dict[str, Any] = {"server": True, "bootstrap_expect": 1, "performance": {"raft_multiplier": 1}}
         if self.primary is None:
             keys["acl"] = {"tokens": {"initial_management": TOKEN, "agent": TOKEN}}
         else:
@@ -104,14 +103,19 @@ class Cluster:
             keys |= {"retry_join_wan": [self.primary.server.host], "retry_interval_wan": "1s"}
         self.server = self._start_agent("server", merged(keys, server), program)
         if client is not None:
-            identity = {"NodeName": f"{self.datacenter}-client", "Datacenter": self.datacenter}
-            token = self.server.call("PUT", "/v1/acl/token", {"NodeIdentities": [identity], "Local": True})
-            keys = {**common, "retry_join": [self.server.host], "acl": {"tokens": {"agent": token["SecretID"]}}}
-            self._start_agent("client", merged(keys, client), client_program)
+            self.add_agent("client", client, client_program)
         self.agent = self.agents[-1]
         self._initial = self._objects()
 
+    def add_agent(self, role: str, changes: Mapping[str, Any], program: Sequence[str] = COMMAND) -> Agent:
+        """Start another agent with a token of its own, which joins the server. @param role: the end of its name."""
+        identity = {"NodeName": f"{self.datacenter}-{role}", "Datacenter": self.datacenter}
+        token = self.server.call("PUT", "/v1/acl/token", {"NodeIdentities": [identity], "Local": True})
+        keys = {"retry_join": [self.server.host], "acl": {"tokens": {"agent": token["SecretID"]}}}
+        return self._start_agent(role, merged(keys, changes), program)
+
     def _start_agent(self, role: str, keys: Mapping[str, Any], program: Sequence[str]) -> Agent:
+        keys = {"primary_datacenter": (self.primary or self).datacenter, **keys}
         agent = Agent(f"{self.datacenter}-{role}", self.datacenter, keys, program)
         self.agents.append(agent)
         self.wait_for_agent(agent)

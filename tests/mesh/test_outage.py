@@ -1,0 +1,150 @@
+"""Machines restart while no server runs, and their services come back."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+from typing import Any
+
+from tests.dns.asking import question, show
+from tests.mesh.harness import Address, Agent, Cluster, MeshTestCase, new_address
+from tests.real.process import COMMAND, until
+from tests.waiting import DEADLINE_SECONDS
+from txconsul.agent.stored.items import secret_hash
+from txconsul.dns.message import decode
+
+#: A client agent without a certificate of its own in its configuration.
+AUTO_ENCRYPT = {
+    "auto_encrypt": {"tls": True},
+    "tls": {
+        "defaults": {"cert_file": None, "key_file": None},
+        "internal_rpc": {"verify_incoming": False},
+        "grpc": {"use_auto_cert": True},
+    },
+    "retry_interval": None,
+}
+READ_ALL = 'service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }'
+
+
+def look_up(agent: Agent, name: str) -> list[str]:
+    """Return the addresses that an agent's DNS has for a name."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
+        asker.settimeout(DEADLINE_SECONDS)
+        asker.connect((agent.host, 8600))
+        asker.send(question(name, "A"))
+        return [show(record).split()[-1] for record in decode(asker.recv(65535)).answer]
+
+
+class OutageTests(MeshTestCase):
+    """Servers and client agents with TLS, and with ACLs that deny by default."""
+
+    def wait_until_stored(self, agent: Agent, instance: Address, token: str) -> None:
+        """Wait until a token's copy of a healthy instance is on the disk, a few seconds after its change."""
+
+        def is_stored(data: bytes) -> bool:
+            return instance.host.encode() in data and secret_hash(token).encode() in data and b"critical" not in data
+
+        files = Path(agent.configuration["data_dir"], "cache")
+        until(
+            lambda: any(is_stored(path.read_bytes()) for path in files.iterdir() if path.suffix != ".new"),
+            lambda: f"{agent.name} has not stored {instance}",
+        )
+
+    def restart_without_servers(self, cluster: Cluster, clients: list[Agent]) -> None:
+        """Stop all servers. Then kill the client agents and all proxies, and start these agents again."""
+        for agent in cluster.agents:
+            if agent not in clients:
+                agent.process.kill()
+        for process in (*(agent.process for agent in clients), *(envoy.process for envoy in cluster.envoys)):
+            process.kill()
+        while cluster.processes:
+            cluster.processes.popitem()[1].kill()
+        for agent in clients:
+            agent.start()
+        for agent in clients:
+            agent.process.wait_for("Listening for DNS")
+
+    def test_restart(self) -> None:
+        """Allowed traffic flows, denied traffic does not, and DNS answers. The servers' next denial applies soon."""
+        signing = {"auto_encrypt": {"allow_tls": True}, "autopilot": {"server_stabilization_time": "1s"}}
+        cluster = self.new_cluster(server=signing, client=None)
+        for name in ("server2", "server3"):
+            cluster.add_agent(name, {**signing, "server": True, "performance": {"raft_multiplier": 1}})
+        servers = [*cluster.agents]
+        dns_token = cluster.token(rules=READ_ALL)
+        dns = {"dns_config": {"use_cache": True}, "acl": {"tokens": {"dns": dns_token}}}
+        front, back = (cluster.add_agent(name, {**AUTO_ENCRYPT, **dns}) for name in ("front", "back"))
+        roots = self.directory / "roots.pem"
+        roots.write_text(cluster.server.call("GET", "/v1/connect/ca/roots")["Roots"][0]["RootCert"])
+        front.ca_file = back.ca_file = str(roots)
+        cluster.allow("web", "db")
+        cluster.deny("shop", "db")
+        cluster.agent = back
+        db = cluster.service("db", envoy=False)
+        cluster.agent = front
+        web, shop = (cluster.service(name, upstreams=["db"], envoy=False) for name in ("web", "shop"))
+
+        def start_envoys_and_check() -> None:
+            for agent, service in ((back, db), (front, web), (front, shop)):
+                cluster.agent = agent
+                service.envoy = cluster.start_envoy("-sidecar-for", service.id, token=service.token, wait=False)
+            self.assertEventually(web.upstreams["db"].send, b"db: hello")
+            self.assertEventually(lambda: shop.envoy.instances("db.default"), {db.address})
+            self.assertEventually(lambda: (shop.upstreams["db"].send(), any(denials())), (b"", True))
+            self.assertEventually(lambda: look_up(front, "db.service.consul"), [db.application.address.host])
+
+        def denials() -> list[int]:
+            return [*db.envoy.stats(r"rbac\.denied$|ssl\.fail_verify").values()]
+
+        start_envoys_and_check()
+        self.assertEventually(lambda: len(cluster.server.call("GET", "/v1/status/peers")), 3)
+        self.wait_until_stored(front, db.address, web.token)
+        self.wait_until_stored(front, db.address, shop.token)
+        self.wait_until_stored(front, db.application.address, dns_token)
+
+        self.restart_without_servers(cluster, [front, back])
+        start_envoys_and_check()
+
+        for server in servers:
+            server.start()
+        path = "/v1/connect/intentions/exact?source=web&destination=db"
+        self.assertEventually(lambda: cluster.server.request("PUT", path, {"Action": "deny"}).status, 200)
+        until(lambda: web.upstreams["db"].send() == b"", lambda: "the new denial does not apply", seconds=10)
+
+    def test_otherProxies(self) -> None:
+        """A gateway that registers itself, and a built-in proxy from a file, with its defaults and its check."""
+        cluster = self.new_cluster()
+        agent, application, public = cluster.agent, cluster.application("db"), new_address()
+        ready = new_address()
+        port = new_address(ready.host)
+        cluster.write(Kind="proxy-defaults", Name="global", Config={"local_connect_timeout_ms": 4321})
+        cluster.write(
+            Kind="ingress-gateway", Name="edge", Listeners=[{"Port": port.port, "Services": [{"Name": "db"}]}]
+        )
+        cluster.allow("edge", "db")
+        tokens = {name: cluster.token(name) for name in ("db", "edge")}
+        local = {"local_service_address": application.address.host, "config": {"bind_address": public.host}}
+        check = {"tcp": str(public), "interval": "1s"}
+        sidecar = {"address": public.host, "port": public.port, "proxy": local, "checks": [check]}
+        service = {"name": "db", "port": application.address.port, "connect": {"sidecar_service": sidecar}}
+        agent.configuration["services"] = [{**service, "token": tokens["db"]}]
+        agent.process.kill()
+        agent.start()
+        cluster.wait_for_agent(agent)
+
+        def ask(path: str) -> Any:
+            return agent.call("GET", f"/v1/agent/{path}", token=tokens["db"])
+
+        def start_proxies_and_check() -> None:
+            command = (*COMMAND, "connect", "proxy", "-sidecar-for", "db")
+            cluster.start_program("proxy", *command, env=agent.environment(tokens["db"]))
+            flags = ("-gateway", "ingress", "-register", "-service", "edge", "-address", str(ready))
+            cluster.start_envoy(*flags, token=tokens["edge"])
+            self.assertEventually(port.send, b"db: hello")
+            self.assertEqual(ask("service/db-sidecar-proxy")["Proxy"]["Config"]["local_connect_timeout_ms"], 4321)
+            self.assertEventually(lambda: ask("checks")["service:db-sidecar-proxy"]["Status"], "passing")
+
+        start_proxies_and_check()
+        self.wait_until_stored(agent, public, tokens["edge"])
+        self.restart_without_servers(cluster, [agent])
+        start_proxies_and_check()
