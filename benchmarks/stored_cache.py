@@ -5,7 +5,8 @@ A client agent with stored data for many proxies: what its start costs, and how 
 
 Each proxy is the sidecar of a service of its own, with three upstreams among ten remote services of ten instances each.
 The agent is killed and started again, and a stream connects for each proxy as soon as the port is open. A start ends
-when each stream has its listeners, its certificate and the instances of its upstreams. ACLs and TLS are off.
+when each stream has its listeners, its certificate and the instances of its upstreams. The longest turn
+is from the time after the port has opened. ACLs and TLS are off.
 
 The churn changes the health of one remote instance each second, and one intention every five seconds. It is measured
 for --seconds, as is the idle agent, and both are scaled to an hour. The bytes are those of the files' contents.
@@ -25,7 +26,7 @@ from benchmarks.agents import CONNECTIONS, DEADLINE_SECONDS, HTTP_PORT, Server, 
 from benchmarks.report import print_header, print_row
 from benchmarks.timed_agent import TimedAgent
 from benchmarks.xds_streams import GRPC_PORT, Stream
-from txconsul.agent.stored.items import LAZY_SECONDS
+from txconsul.agent.stored.lazy_writes import LAZY_SECONDS
 
 SERVICES, INSTANCES, UPSTREAMS = 10, 10, 3
 #: What the responses of a stream must contain.
@@ -71,17 +72,19 @@ class Client:
         while any(stream.missing for stream in self._streams) or len(self._streams) < self._count:
             if time.monotonic() > started + 2 * DEADLINE_SECONDS or agent.process.poll() is not None:
                 raise SystemExit(f"{title}: not all proxies are configured\n{agent.log.read_text()[-3000:]}")
-            self._connect()
+            self._connect(agent)
             self.read(0.02)
         seconds, cpu, (turn, stacks) = time.monotonic() - started, agent.cpu_seconds(), agent.read_longest_turn()
         print_row(title, f"{seconds:.1f}", f"{cpu:.1f}", f"{turn * 1000:.0f}", f"{agent.resident_mb():.0f}")
         if self._stacks:
             print(stacks)
 
-    def _connect(self) -> None:
+    def _connect(self, agent: TimedAgent) -> None:
         try:
             for number in range(len(self._streams), self._count):
                 self._streams.append(Sidecar(address(2), f"p{number}"))
+                if not number:
+                    agent.read_longest_turn()  # the turn before this imports the program
                 self._selector.register(self._streams[-1].socket, selectors.EVENT_READ, self._streams[-1])
         except ConnectionRefusedError:
             pass
@@ -134,7 +137,7 @@ def measure_writes(server: Server, client: Client, seconds: int) -> tuple[float,
     client.read(seconds)
     second = client.written_bytes()
     for step in range(seconds):
-        register_instance(server, step % (SERVICES * INSTANCES), "critical" if step // 100 % 2 == 0 else "passing")
+        register_instance(server, step % (SERVICES * INSTANCES), "passing" if step // (SERVICES * INSTANCES) % 2 else "critical")
         if step % 5 == 0:
             sources = [{"Name": f"stranger{step}", "Action": "deny"}]
             server.put("/v1/config", {"Kind": "service-intentions", "Name": "s0", "Sources": sources})
