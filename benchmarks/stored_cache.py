@@ -137,7 +137,9 @@ def measure_writes(server: Server, client: Client, seconds: int) -> tuple[float,
     client.read(seconds)
     second = client.written_bytes()
     for step in range(seconds):
-        register_instance(server, step % (SERVICES * INSTANCES), "passing" if step // (SERVICES * INSTANCES) % 2 else "critical")
+        register_instance(
+            server, step % (SERVICES * INSTANCES), "passing" if step // (SERVICES * INSTANCES) % 2 else "critical"
+        )
         if step % 5 == 0:
             sources = [{"Name": f"stranger{step}", "Action": "deny"}]
             server.put("/v1/config", {"Kind": "service-intentions", "Name": "s0", "Sources": sources})

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -148,3 +149,32 @@ class OutageTests(MeshTestCase):
         self.wait_until_stored(agent, public, tokens["edge"])
         self.restart_without_servers(cluster, [agent])
         start_proxies_and_check()
+
+    def test_authorityCannotSign(self) -> None:
+        """After a restart without stored certificates, a gateway keeps its service, and it and a sidecar deny."""
+        cluster = self.new_cluster(client={"cache": {"persist": False}})
+        agent = cluster.agent
+        cluster.external_service("old")
+        cluster.write(Kind="terminating-gateway", Name="terminating-gateway", Services=[{"Name": "old"}])
+        cluster.gateway("terminating-gateway")
+        cluster.service("db")
+        web = cluster.service("web", upstreams=["db", "old"])
+
+        def replies() -> list[bytes]:
+            return [upstream.send() for upstream in web.upstreams.values()]
+
+        def set_intentions(write: Callable[[str, str], None], expected: list[bytes]) -> None:
+            write("web", "db")
+            write("web", "old")
+            self.assertEventually(replies, expected)
+
+        set_intentions(cluster.allow, [b"db: hello", b"old: hello"])
+        settings = cluster.server.call("GET", "/v1/connect/ca/configuration")
+        limited = {"Provider": "consul", "Config": {**settings["Config"], "CSRMaxPerSecond": 0.001}}
+        cluster.server.call("PUT", "/v1/connect/ca/configuration", limited)
+        cluster.server.call("GET", "/v1/agent/connect/ca/leaf/last")
+        agent.process.kill()
+        agent.start()
+        agent.process.wait_for("Envoy connected", times=3)
+        set_intentions(cluster.deny, [b"", b""])
+        set_intentions(cluster.allow, [b"db: hello", b"old: hello"])

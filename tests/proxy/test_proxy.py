@@ -320,6 +320,30 @@ class ProxyTests(SynchronousTestCase):
         self.cluster.advance(1)
         self.assertEqual(listening(), [True, True, False])
 
+    def test_withoutIntentions(self) -> None:
+        """Without intentions only upstreams listen, although the default is to allow."""
+        proxy = {"DestinationServiceName": "web", "Upstreams": [{"DestinationName": "db", "LocalBindPort": 8181}]}
+        sidecar = {"Kind": "connect-proxy", "Name": "web-proxy", "Address": "10.9.0.2", "Port": 8443, "Proxy": proxy}
+        self.assertEqual(self.agent.ask("PUT", "/v1/agent/service/register", sidecar).status, 200)
+        released: Deferred[None] = Deferred()
+        follow = ProxyAgent.follow
+
+        async def follow_late(agent: ProxyAgent, watched: Any, changed: Any) -> None:
+            if getattr(watched, "type", "") == "intentions":
+                await released
+            await follow(agent, watched, changed)
+
+        def listening() -> list[bool]:
+            return [bool(self.web.port_at("TCP", *place)) for place in (("127.0.0.1", 8181), ("10.9.0.2", 8443))]
+
+        self.patch(ProxyAgent, "follow", follow_late)
+        self.run_proxy(self.web, id="web-proxy")
+        self.cluster.advance(20)
+        self.assertEqual(listening(), [True, False])
+        released.callback(None)
+        self.cluster.advance(1)
+        self.assertEqual(listening(), [True, True])
+
     def test_metrics(self) -> None:
         """Each proxy sends the connections and bytes of its listeners to the address in its registration."""
         lines: list[str] = []

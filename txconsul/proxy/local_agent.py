@@ -25,6 +25,8 @@ from txconsul.watches.plan import Plan, parse
 _OPTIONS = ClientOptions(timeout=10.0, idle_max=0, watches_max=1, is_blocking=False, requests_max=sys.maxsize)
 #: The timeout for blocking queries, in seconds. The agent ends them long before.
 WATCH_SECONDS = 3600.0
+#: The longest pause after a failed query, so that a proxy is current soon after an outage.
+RETRY_SECONDS_MAX = 5.0
 
 _log = Logger("txconsul.proxy")
 
@@ -67,10 +69,19 @@ class ProxyAgent(Part[Asynchronous]):
 class _Watch(Watch[Any]):
     """Outlasts every error. It sends no probes: those of thousands of proxies would reach the servers."""
 
+    _logged_error = ""
+
     async def _query(self, params: Params) -> Response:
-        return await self._connection.request("GET", self._plan.path, params, allowed=(404,), timeout=WATCH_SECONDS)
+        response = await self._connection.request("GET", self._plan.path, params, allowed=(404,), timeout=WATCH_SECONDS)
+        if response.headers.get("age", "0") == "0":  # an older one comes from the cache, and the outage goes on
+            self._logged_error = ""
+        return response
 
     def _report_failure(self, error: ClientError | BadResponse) -> float:
-        seconds = self._progress.failed()
-        _log.error("{type}: {error}; retrying in {seconds} s", type=self._plan.type, error=error, seconds=seconds)
+        seconds = min(self._progress.failed(), RETRY_SECONDS_MAX)
+        if str(error) != self._logged_error:
+            self._logged_error = str(error)
+            _log.error(
+                "{type}: {error}; retrying every {seconds} s", type=self._plan.type, error=error, seconds=seconds
+            )
         return seconds
