@@ -176,8 +176,8 @@ class XDSStream:
             return
         self._is_outdated = self._is_permitted = False
         self._updating = self._rate.slices.queue(self._build_configuration(self._authorizer))
-        self._updating.addCallbacks(self._send, self._store_refusal)
-        self._updating.addErrback(self._update_failed).addCallback(self._on_update_done)
+        sent = self._updating.addCallback(self._send).addErrback(self._store_refusal)
+        sent.addErrback(self._update_failed).addCallback(self._on_update_done)
 
     def _send(self, config: ProxyResources | None) -> bool:
         """Return whether the configuration has changed."""
