@@ -28,6 +28,8 @@ GRPC_PORT = 8502
 #: The pause before a new stream.
 RECONNECT_SECONDS = 0.5
 _PATH = "/envoy.service.discovery.v3.AggregatedDiscoveryService/DeltaAggregatedResources"
+#: The first field of rules that list the denied callers.
+_DENY = encode_message("Rules", action="DENY")
 _REFUSALS = (StatusCode.UNAUTHENTICATED, StatusCode.PERMISSION_DENIED)
 
 
@@ -45,14 +47,13 @@ def _unpack(typed: bytes) -> tuple[str, bytes]:
     return fields[1].decode(), fields.get(2, b"")
 
 
-def _permits(chain: bytes, caller: str) -> bool:
-    """Whether a filter chain accepts a service. The intentions must name their sources, without wildcards."""
+def _permitted(chain: bytes, callers: set[str]) -> set[str]:
+    """The services that a filter chain accepts. The intentions must name their sources, without wildcards."""
     for url, config in map(_unpack, _select("FilterChain", chain, "filters.typed_config")):
         for rules in _select("NetworkRBAC", config, "rules") if url == URLS["NetworkRBAC"] else ():
-            lists_denied = b"\x08\x01" in [field for _, _, field in split_fields(rules)]
-            if lists_denied == (f"/svc/{caller}$".encode() in rules):
-                return False
-    return True
+            named = {caller for caller in callers if f"/svc/{caller}$".encode() in rules}
+            callers = callers - named if rules.startswith(_DENY) else named
+    return callers
 
 
 class SimulatedEnvoy:
@@ -95,12 +96,12 @@ class SimulatedEnvoy:
         """Whether it has a listener."""
         return bool(self._resources[LISTENER])
 
-    def permitted(self, callers: Iterable[str]) -> set[str]:
+    def permitted(self, callers: set[str]) -> set[str]:
         """Those of the services that an inbound listener accepts."""
         inbound = [data for name, data in self._resources[LISTENER].items() if name.startswith(("public", "default"))]
         chains = [chain for data in inbound for chain in _select("Listener", data, "filter_chains")]
         with_tls = [chain for chain in chains if _select("FilterChain", chain, "transport_socket")]
-        return {caller for caller in callers if any(_permits(chain, caller) for chain in with_tls)}
+        return {caller for chain in with_tls for caller in _permitted(chain, callers)}
 
     @property
     def instances(self) -> set[str]:

@@ -30,6 +30,7 @@ from txconsul.simulation.outages.datacenter import (
     choose,
 )
 from txconsul.simulation.outages.machine import SimulatedMachine
+from txconsul.testing.memory_agent import MemoryAgent
 
 #: The weights of what happens before an outage, of the disk's state meanwhile, of outages, and of restarts.
 CHANGES = {"deny": 4.0, "revoke": 3.0, "churn": 1.5, "deregister": 1.0, "idle": 1.0}
@@ -38,6 +39,8 @@ OUTAGES = {"down": 4.0, "silent": 3.0, "leaderless": 4.0, "replaced": 1.5, "cann
 RESTARTS = {"power_failure": 3.0, "kill": 1.0, "stop": 1.0}
 #: The share of outages that begin, with a power failure, as soon as the agent shows a denial.
 SUDDEN_SHARE = 0.5
+#: The share of those without a leader whose remaining server lacks that denial.
+BEHIND_SHARE = 0.6
 #: The shares of restarts with damaged files, with a step of the clock, and with a disk that still hangs or is full.
 DAMAGE_SHARE, STEP_SHARE, LASTING_SHARE = 0.15, 0.3, 0.3
 #: The steps of the clock while the machine is off. One forwards is the same as a long time without power.
@@ -54,8 +57,10 @@ DENIAL_SECONDS = 1.5
 WRITTEN_SECONDS, REWRITTEN_SECONDS = 8.0, 14.0
 #: Changes of instances are written at most so often.
 WRITE_INTERVAL_SECONDS = 2.0
-#: How long it may take with another cluster, which first has to refuse the agent's certificate.
-REPLACED_SECONDS = 30.0
+#: How long it may take with another cluster, which the agent has to find, and which first refuses its certificate.
+REPLACED_SECONDS = 45.0
+#: How long the agent may need to notice that its server is cut off.
+CUT_OFF_SECONDS = 60.0
 #: How long the agent may wait before it asks again for a certificate that was refused.
 SIGNING_SECONDS = 120.0
 
@@ -111,7 +116,7 @@ class OutagesWorld:
         self._dc.start_cluster()
         self._start_agent()
         self._catch_up(60.0)
-        for _ in range(self._rng.choice((2, 2, 3))):
+        for _ in range(self._rng.choice((1, 2))):
             self._round()
         if self._dc.generation > 1:
             self._round("down")
@@ -297,7 +302,8 @@ class OutagesWorld:
 
     # ---- outages ----
 
-    def _begin_outage(self, outage: str) -> None:
+    def _begin_outage(self, outage: str, survivor: MemoryAgent | None = None) -> None:
+        """@param survivor: the server that remains without a leader; by default any follower."""
         dc, machine = self._dc, self.machine
         self._trace(f"the servers are {outage}")
         machine.is_online = machine.has_leader = False
@@ -305,14 +311,23 @@ class OutagesWorld:
         if outage == "silent":
             dc.cluster.part([dc.client.name], [server.name for server in dc.cluster.servers])
             return
-        followers = [server for server in dc.cluster.servers if not server.leads]
-        survivor = self._rng.choice(followers) if outage == "leaderless" else None
+        survivor = survivor or (self._any_follower() if outage == "leaderless" else None)
         for server in dc.cluster.servers:
             if server is not survivor:
                 server.kill(silent=self._rng.random() < 0.3)
+        dc.cluster.mend()
+
+    def _any_follower(self) -> MemoryAgent:
+        return self._rng.choice([server for server in self._dc.cluster.servers if not server.leads])
+
+    def _prepare_return(self) -> None:
+        """Repair the machine's disk and its clock."""
+        self._repair_disk()
+        self._dc.client.wall_offset = self._dc.true_offset
+        self.machine.has_leader, self.machine.last_contact, self.machine.is_restarted = True, None, False
 
     def _end_outage(self, change: Callable[[], None]) -> None:
-        """The servers return with a change, and the machine's clock is corrected."""
+        """The servers return with a change. A short maximum age passes before that."""
         dc, machine = self._dc, self.machine
         if machine.is_restarted and dc.max_age < HOUR:
             self._advance(dc.max_age)
@@ -320,10 +335,8 @@ class OutagesWorld:
             machine.start_envoys()
             machine.look(STORED_SECONDS)
             self._advance(STORED_SECONDS)
-        self._repair_disk()
+        self._prepare_return()
         self._trace("the servers return")
-        dc.client.wall_offset = dc.true_offset
-        machine.has_leader, machine.last_contact, machine.is_restarted = True, None, False
         dc.restart_servers()
         dc.cluster.until(lambda: dc.cluster.leader() is not None, 120)
         since = self.clock.now
@@ -347,20 +360,31 @@ class OutagesWorld:
 
         machine.look(1.0)  # so that earlier denials are known
         machine.on_denial = on_denial
-        self._rng.choice((dc.deny, dc.revoke))()
-        deadline = self.clock.now + RETURN_SECONDS + dc.token_ttl
+        behind = self._any_follower() if outage == "leaderless" and self._rng.random() < BEHIND_SHARE else None
+        if behind is not None:
+            self._trace(f"{behind.name} is cut off")
+            dc.cluster.part([behind.name], [name for name in dc.cluster.agents if name != behind.name])
+        # Any server may resolve a token, so one that is behind undoes a revocation also without a restart.
+        (dc.deny if behind else self._rng.choice((dc.deny, dc.revoke)))()
+        deadline = self.clock.now + RETURN_SECONDS + (CUT_OFF_SECONDS if behind else dc.token_ttl)
         while not self._wait(lambda: shown.called, self._rng.choice((0.0, 0.5, dc.token_ttl / 3))):
             self._require("agents_catch_up", self.clock.now < deadline, "no view shows the denial")
             machine.look(1.5)
-        self._begin_outage(outage)
+        self._begin_outage(outage, behind)
 
     def _replaced(self) -> None:
-        """Another cluster takes the servers' addresses, and the machine restarts."""
+        """Another cluster takes the servers' addresses: while the machine is off, or while it runs on stored data."""
+        dc = self._dc
         self._end_agent(choose(self._rng, RESTARTS))
+        if self._rng.random() < 0.5:
+            self._begin_outage("down")
+            self._restart_without_servers()
+            self._prepare_return()
         self._trace("the servers are replaced by another cluster")
-        self._dc.start_cluster()
+        dc.start_cluster()
         self._is_stored = False
-        self._start_agent()
+        if not dc.client.is_up:
+            self._start_agent()
         self._catch_up(REPLACED_SECONDS)
 
     def _cannot_sign(self) -> None:
