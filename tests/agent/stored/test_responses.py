@@ -279,9 +279,8 @@ class DenialTests(RestartingTestCase):
         self.reboot()
         self.assertIsNone(self.action(secret))
 
-    def test_serverIsBehind(self):
-        """The only server that runs has no leader, and has missed the denial."""
-        self.allow(servers=3)
+    def deny_without_one_server(self):
+        """Restart the agent when the only server that runs has no leader, and has missed the denial."""
         behind = next(server for server in self.cluster.servers if not server.leads)
         others = [server.name for server in self.cluster.servers if server is not behind]
         self.cluster.part([behind.name], [*others, "client1", "test"])
@@ -291,6 +290,19 @@ class DenialTests(RestartingTestCase):
             self.cluster[name].kill()
         self.cluster.mend()
         self.reboot()
+
+    def test_serverIsBehindAfterFullDisk(self):
+        """The denial could not be stored, and a server without it does not replace it."""
+        self.allow(servers=3)
+        self.disk.files.room = 0
+        self.deny_without_one_server()
+        self.cluster.advance(3)
+        self.assertIsNone(self.authorize())
+
+    def test_serverIsBehind(self):
+        """A server without the denial does not replace the stored one."""
+        self.allow(servers=3)
+        self.deny_without_one_server()
         for _ in range(10):
             self.assertEqual(self.action(), "deny")
             self.cluster.advance(3)

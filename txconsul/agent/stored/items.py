@@ -96,6 +96,7 @@ class StoredItems(Service):
 
     @ivar is_enabled: otherwise nothing is stored, and existing files are deleted at the start.
     @ivar loaded: whether the files have been read.
+    @ivar had_files: whether an earlier run has left files, usable or not.
     @ivar started_at: by the reactor's clock.
     @ivar has_contact: whether a server has responded since the start.
     @ivar on_services_removed: called after the items of deregistered services were deleted.
@@ -118,6 +119,7 @@ class StoredItems(Service):
         @param max_age: seconds after the last contact with a server at which all items are dropped.
         """
         self.is_enabled = is_enabled and directory is not None
+        self.had_files = False
         self.loaded = not self.is_enabled
         self.max_age = max_age
         self.started_at = clock.seconds()
@@ -452,6 +454,7 @@ class StoredItems(Service):
         if not self.running or self._queue is None:
             return
         if not self.loaded:
+            self.had_files = self.is_enabled and bool(found.files or found.errors)
             for name, error in found.errors.items():
                 self._warn_damaged(name, error)
             self._load(found.files)

@@ -3,7 +3,8 @@ The responses of the agent cache that outlast a restart: which ones, when they a
 
 Rule 1: the roots are stored, what registered services have read, and the last answers for DNS.
 Rule 2: instances are written later. Everything else can deny, so it is written before it is applied.
-Rule 3: a response that is older than a stored one counts only if it is from the leader.
+Rule 3: a response that is older than a stored one counts only if it is from the leader. So do the first
+    intentions after a restart that has lost the stored ones, as on a full disk.
 Rule 4: a new response also deletes the older ones that other tokens got for the same request.
 """
 
@@ -28,7 +29,7 @@ from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.catalog import query_execution, reads
-from txconsul.endpoints.mesh import federation
+from txconsul.endpoints.mesh import federation, intentions
 from txconsul.records.catalog.nodes import instance_key
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteResponse
 from txconsul.records.mesh.intentions import IntentionQueryRequest
@@ -151,7 +152,11 @@ class StoredResponses:
 
     def is_behind(self, key: ResponseKey, index: int) -> bool:
         """Whether a response might undo a stored denial: its server is behind, or a snapshot was restored."""
-        return key[0] not in _INSTANCES and index < self._versions.highest_index(item_key(key))
+        if key[0] in _INSTANCES:
+            return False
+        if highest := self._versions.highest_index(item_key(key)):
+            return index < highest
+        return key[0] == intentions.match.name and self._items.had_files and bool(self._owners.of(key))
 
     def store(
         self, key: ResponseKey, request: ReadRequest, response: ReadResponse[object], before: object, is_roots: bool
