@@ -9,10 +9,13 @@ from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, seeds
-from txconsul.agent.stored import files, items, write_queue
+from txconsul.agent.mesh import blocking_watch
+from txconsul.agent.stored import files, items, lazy_writes, write_queue
 from txconsul.agent.stored.files import CacheDirectory
 from txconsul.agent.stored.items import ClusterMarks, StoredItems
 from txconsul.agent.stored.write_queue import StoredFileQueue
+from txconsul.backoff import Backoff
+from txconsul.following import ServersBack
 from txconsul.simulation.outages import datacenter, world
 from txconsul.simulation.seeds import simulate
 from txconsul.storage.disk_thread import Inline
@@ -76,7 +79,14 @@ class MistakeTests(SynchronousTestCase):
     @long_search
     def test_noSync(self) -> None:
         """An agent that does not make the new name of a file durable."""
-        self.patch(FakeDisk, "sync_directory", lambda disk, path: disk.settle() if not disk.durable_names else None)
+        sync = FakeDisk.sync_directory
+
+        def only_new_files(disk, path):
+            before = dict(disk.durable_names)
+            sync(disk, path)
+            disk.durable_names |= before
+
+        self.patch(FakeDisk, "sync_directory", only_new_files)
         self.assertFinds("denials_are_kept", SUDDEN_SHARE=1)
 
     @long_search
@@ -105,6 +115,13 @@ class MistakeTests(SynchronousTestCase):
         self.assertFinds("stored_data_is_used")
         self.assertFinds("agents_start", settings={"auto_encrypt": True})
         self.assertFinds("proxies_need_no_signing", outage="cannot_sign", RESTARTS={"stop": 1})
+
+    @long_search
+    def test_lostServers(self) -> None:
+        """Queries of proxies that pause for long after an error."""
+        self.patch(blocking_watch, "RETRY", Backoff(100.0, 100.0))
+        self.patch(ServersBack, "listen", lambda back, callback: None)
+        self.assertFinds("agents_catch_up", SUDDEN_SHARE=1, DAMAGE_SHARE=1)
 
     @long_search
     def test_unreported(self) -> None:
@@ -164,7 +181,7 @@ class MistakeTests(SynchronousTestCase):
     @long_search
     def test_eagerWrites(self) -> None:
         """An agent that writes each change of instances."""
-        self.patch(items, "LAZY_SECONDS", 0.1)
+        self.patch(lazy_writes, "LAZY_SECONDS", 0.1)
         self.assertFinds("writes_are_rare", change="churn")
 
     @long_search
