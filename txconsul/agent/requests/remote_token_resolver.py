@@ -16,7 +16,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IDelayedCall
+from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
@@ -64,6 +64,8 @@ from txconsul.state.db.watches import table
 if TYPE_CHECKING:
     from txconsul.state.store import Store
 
+#: How long requests at a secondary's server wait for the renewal of a cached token: as long as for a silent primary.
+RENEWAL_SECONDS = 3.7
 #: So many bytes of tokens are kept for C{down_policy}, whatever the budget: more than Consul's 1,024 tokens.
 TOKENS_BYTES_MIN = 4 << 20
 #: Seconds without a new request after a server replied that ACLs are disabled.
@@ -94,6 +96,7 @@ class RemoteTokenResolver:
     @param is_proxy_token: whether a registered proxy uses a token. Such a token is never evicted.
     @param shared: the caches of the other servers.
     @param stored: only if C{down_policy} extends the cache.
+    @param clock: with it, requests wait at most L{RENEWAL_SECONDS} for a token that was cached.
     """
 
     def __init__(
@@ -111,6 +114,7 @@ class RemoteTokenResolver:
         is_proxy_token: Callable[[str], bool] = lambda token: False,
         shared: SharedTokens | None = None,
         stored: StoredTokens | None = None,
+        clock: IReactorTime | None = None,
     ) -> None:
         metrics, budget = metrics or Metrics(), budget or Budget()
         self._resolve_timer = metrics.sample("acl.ResolveToken")
@@ -152,7 +156,8 @@ class RemoteTokenResolver:
         self._disabled_until = 0.0
         self._shared = shared
         self._stored = stored
-        #: The tokens whose request takes so long that the stored permissions count meanwhile.
+        self._clock = clock
+        #: The tokens whose request takes so long that their stored permissions or C{down_policy} count meanwhile.
         self._overdue: set[str] = set()
         if stored is not None:
             stored.cached = self._permissions_to_store
@@ -198,7 +203,7 @@ class RemoteTokenResolver:
         if cached is not None and cached.is_stored and not self._has_stored(token):  # too old, or of another cluster
             self._cache.pop(token)
             cached = None
-        if token in self._overdue and self._use_stored(token) is not None:
+        if token in self._overdue and self._fall_back(token):
             return self.authorizer(token)
         waiter: Deferred[None] = Deferred()
         if token in self._waiting:
@@ -210,6 +215,8 @@ class RemoteTokenResolver:
                 is_down = cached is not None and cached.is_stored and now < cached.until + STILL_DOWN_SECONDS
                 timer = self._stored.clock.callLater(0 if is_down else TRY_SECONDS, self._on_overdue, token)
                 resolution.addBoth(_cancel_timer, timer)
+            elif cached is not None and self._clock is not None:
+                resolution.addBoth(_cancel_timer, self._clock.callLater(RENEWAL_SECONDS, self._on_overdue, token))
             resolution.addErrback(self._on_resolve_failed, token).addBoth(self._notify_waiters, token, now)
             if cached is not None and self._clock is not None and token in self._waiting:
                 timer = self._clock.callLater(RENEWAL_SECONDS, self._on_overdue, token)
@@ -247,6 +254,24 @@ class RemoteTokenResolver:
         for waiter in self._waiting.pop(token):
             waiter.callback(result)  # type: ignore[arg-type]
 
+    def _on_overdue(self, token: str) -> None:
+        """Let the requests that wait go on, if L{_fall_back} has permissions. The request to a server continues."""
+        if self._fall_back(token):
+            self._overdue.add(token)
+            waiters, self._waiting[token] = self._waiting[token], []
+            for waiter in waiters:
+                waiter.callback(None)
+
+    def _fall_back(self, token: str) -> bool:
+        """
+        Cache permissions for a token whose request is overdue, and return whether there are any. A client agent uses
+        the stored ones. A server applies C{down_policy}, since a primary without a leader holds the call for long.
+        """
+        if self._clock is None:
+            return self._use_stored(token) is not None
+        self._on_resolve_failed(Failure(Unavailable("the primary datacenter has not responded in time")), token)
+        return True
+
     # ---- see StoredTokens ----
 
     async def update_stored(self, token: str) -> None:
@@ -282,14 +307,6 @@ class RemoteTokenResolver:
         if cached is not None and cached.is_stored:
             self._cache.pop(token)
         return self._use_stored(token) if cached is None or cached.permissions is None else None
-
-    def _on_overdue(self, token: str) -> None:
-        """Let the requests that wait go on with the stored permissions. The request to a server continues."""
-        if self._use_stored(token) is not None:
-            self._overdue.add(token)
-            waiters, self._waiting[token] = self._waiting[token], []
-            for waiter in waiters:
-                waiter.callback(None)
 
     async def _renew_after_start(self, token: str) -> None:
         """Like L{_renew}, but just after the start, a stored token is requested again after a failure."""
