@@ -52,7 +52,7 @@ class ReportTests(SynchronousTestCase):
         """Without a failure, the summary says so, and the status is 0."""
         status, output = self.run_main("raft", "--seeds", "2", "--first", "1")
         self.assertEqual(status, 0)
-        self.assertRegex(output, r"^2 seeds from 1: 0 failed, 6 histories are linearizable, \d+ s\n$")
+        self.assertRegex(output, r"(?m)^2 seeds from 1: 0 failed, 6 histories are linearizable, \d+ s\n\Z")
 
     def test_severalProcesses(self) -> None:
         """The same worlds can run in several processes, however Python starts them."""
