@@ -176,7 +176,7 @@ class XDSStream:
             return
         self._is_outdated = self._is_permitted = False
         self._updating = self._rate.slices.queue(self._build_configuration(self._authorizer))
-        sent = self._updating.addCallback(self._send).addErrback(self._store_refusal)
+        sent: Deferred[Any] = self._updating.addCallback(self._send).addErrback(self._store_refusal)
         sent.addErrback(self._update_failed).addCallback(self._on_update_done)
 
     def _send(self, config: ProxyResources | None) -> bool:
