@@ -230,11 +230,16 @@ class Channel(TimeoutMixin, ClientConnection):
         """See L{TimeoutMixin}."""
         if self._ping_sent or not self.streams:
             self.abort(CallLost("the server does not respond"))
-            return
-        self._ping_sent = True
-        self.setTimeout(PING_SECONDS)
-        self.send_ping()
-        self.flush()
+        else:
+            self.probe()
+
+    def probe(self) -> None:
+        """Send a ping now, if there are calls and no ping is on its way."""
+        if self.connected and self.streams and not self._ping_sent:
+            self._ping_sent = True
+            self.setTimeout(PING_SECONDS)
+            self.send_ping()
+            self.flush()
 
     def on_going_away(self, code: int, last_number: int) -> None:
         """Abort all calls. Subscriptions would never end by themselves."""

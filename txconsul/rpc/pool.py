@@ -118,6 +118,11 @@ class ConnectionPool:
         if self._stopping is None:
             self._link(key).probe()
 
+    def probe_all(self) -> None:
+        """Send a ping on each connection."""
+        for link in [*self._links.values()]:
+            link.probe()
+
     def links_to(self, peer: Peer) -> list[Link]:
         """All connections to a server."""
         return [link for link in (*self._links.values(), *self._retired) if link.peer == peer]

@@ -78,6 +78,21 @@ class ComingBackTests(LoggingTestCase):
             cluster.advance(due - cluster.clock.now)
             self.assertEqual(self.outdated(client, token), [])
 
+    def test_quickReboot(self):
+        """The server loses power, and is back before gossip notices. The agent finds out that its stream is lost."""
+        cluster = MemoryCluster(1, 1)
+        server, client, path = cluster["server1"], cluster["client1"], "health/service/web?cached"
+        keep_gossip_files(self, server)
+        with cluster:
+            cluster.advance(5)
+            ask(client, "GET", path)
+            server.kill(silent=True)
+            server.start()
+            cluster.until(cluster.leader)
+            ask(server, "PUT", "catalog/register", {"Node": "n", "Address": "10.9.9.9", "Service": {"Service": "web"}})
+            cluster.advance(SECONDS_MAX)
+            self.assertEqual(len(ask(client, "GET", path).json()), 1)
+
     def test_otherDatacenter(self):
         """The cache follows a datacenter that comes back, although the agent's own servers were never down."""
         cluster = self.start(1, 1, ("dc1", "dc2"))

@@ -41,6 +41,11 @@ class BadEvent(PeerMisbehaved):
     """The payload of a user event is malformed."""
 
 
+def is_new_leader(event: object) -> bool:
+    """Return whether a gossip event is that of a new leader."""
+    return isinstance(event, UserEventReceived) and event.name == _NEW_LEADER
+
+
 def read_event(payload: bytes, l_time: int) -> UserEvent:
     """
     Decode the payload of a Serf event.

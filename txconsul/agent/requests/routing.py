@@ -13,6 +13,7 @@ from twisted.internet.defer import Deferred
 
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.pools.pools import Pools
+from txconsul.agent.pools.recent_user_events import is_new_leader
 from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.requests.long_replies import LongReplies
 from txconsul.door.method_registry import Read
@@ -214,6 +215,9 @@ class Routing(Service):
         elif isinstance(event, MembersChanged):
             members = event.members
         else:
+            # Servers may have rebooted before gossip noticed it. Only a packet shows that a connection is lost then.
+            if is_new_leader(event) and not self._configuration.server:
+                self.calls.probe_all()
             return
         local = pool is self._pools.lan
         self.router.resized("lan" if local else "wan", len(pool.core.members))

@@ -106,6 +106,11 @@ class Connections:
             if server.address not in addresses:
                 channel.abort(CallLost("the server has left or failed"))
 
+    def probe(self) -> None:
+        """Send a ping on each connection."""
+        for channel in [*self._channels]:
+            channel.probe()
+
     def close(self) -> None:
         """Close all connections."""
         for channel in [*self._channels]:

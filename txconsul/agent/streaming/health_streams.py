@@ -19,6 +19,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.pools.recent_user_events import is_new_leader
 from txconsul.agent.streaming.subscription import Shared, Subscription
 from txconsul.door.blocking_query import wait_seconds
 from txconsul.door.door_context import NextHop, RequestForwarder
@@ -135,6 +136,8 @@ class HealthStreams(Service):
         """Follow the servers. Call this after the router has got the event."""
         if self._connections is not None and isinstance(event, MemberEvent | MembersChanged) and event.kind in _GONE:
             self._connections.on_servers_changed()
+        elif self._connections is not None and is_new_leader(event):  # see Routing
+            self._connections.probe()
 
     def stopService(self) -> None:
         """End all subscriptions."""
