@@ -50,7 +50,7 @@ SWITCHED_OFF_SHARE = 0.1
 #: Stored data must be in use so long after the start: two seconds for the servers, and some for Envoy to connect.
 STORED_SECONDS = 3.5
 #: The agent must be current so long after the servers' return: ten seconds, and the spread of a small cluster.
-RETURN_SECONDS = 10.0 + 3.1
+RETURN_SECONDS = 10.1
 #: A denial must reach Envoy in this time: a second for the disk, and the pause between two updates.
 DENIAL_SECONDS = 1.5
 #: All is on a good disk so long after a change; and after the disk was full.
