@@ -50,6 +50,9 @@ class StoredCertificate:
         self._tls = tls
         self._subject = subject
         self._requested_with = self._settings()
+        #: What was saved last, unless it was deleted.
+        self._saved: SignedResponse | None = None
+        stored.on_late_contact.append(self._save_again)
 
     def _settings(self) -> _RequestSettings:
         subject, authorities = self._subject, "".join(sorted(self._tls.introduction().authorities))
@@ -75,7 +78,7 @@ class StoredCertificate:
             self.delete()
             return from_own_file
         signed = from_own_file if self.has_own_file else found.signed
-        self._requested_with = found.settings
+        self._requested_with, self._saved = found.settings, signed
         configured = self._tls.introduction().authorities
         if signed is not None and configured and found.settings.authorities != self._settings().authorities:
             return replace(signed, manual_ca_roots=configured)  # a CA that the user has removed is not trusted
@@ -91,11 +94,17 @@ class StoredCertificate:
 
     def save(self, signed: SignedResponse, *, from_server: bool) -> None:
         """Store the certificate. @param from_server: a server has just issued or accepted it."""
+        self._saved = signed
         data = msgspec.msgpack.encode(_StoredResponse(self._requested_with, None if self.has_own_file else signed))
         self._stored.put(_KIND, "", data, from_server=from_server)
 
+    def _save_again(self) -> None:
+        if self._saved is not None:
+            self.save(self._saved, from_server=False)
+
     def delete(self) -> None:
         """Delete the certificate."""
+        self._saved = None
         self._stored.delete(_KIND, "")
 
     def drop_damaged(self, error: object) -> None:

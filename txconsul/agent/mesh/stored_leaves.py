@@ -36,6 +36,7 @@ class StoredLeaves:
         self._stored = stored
         self._owners = owners
         self._unconfirmed = unconfirmed
+        stored.on_late_contact.append(owners.call_listeners)
 
     @property
     def is_empty(self) -> bool:

@@ -100,6 +100,7 @@ class StoredItems(Service):
     @ivar started_at: by the reactor's clock.
     @ivar has_contact: whether a server has responded since the start.
     @ivar on_services_removed: called after the items of deregistered services were deleted.
+    @ivar on_late_contact: called when a server responds after the maximum age, so that what is in use is stored again.
     @ivar on_first_item: called when there is an item after there was none.
     """
 
@@ -125,6 +126,7 @@ class StoredItems(Service):
         self.started_at = clock.seconds()
         self.has_contact = False
         self.on_services_removed: list[Callable[[], object]] = []
+        self.on_late_contact: list[Callable[[], object]] = []
         self.on_first_item: Callable[[], object] = lambda: None
         self._directory = directory
         self._clock = clock
@@ -360,7 +362,7 @@ class StoredItems(Service):
         """A server has responded. The disk learns that once an hour."""
         if not self.is_enabled or not self.running:
             return
-        self.has_contact = True
+        self.has_contact, is_late = True, self.max_age < self.age() < inf
         before, self._contact_utc, self._contact_at = self._contact_utc, self._now_utc(), self._clock.seconds()
         if self._queue is not None and self._contact_utc < before - CLOCK_ERROR_SECONDS:
             for name in self._items:  # the clock was corrected, and the next start would refuse the times in the files
@@ -368,6 +370,8 @@ class StoredItems(Service):
         self._age_alarm.start(self.max_age + 0.001)
         if self._items and abs(self._contact_utc - self._noted_utc) >= min(CONTACT_SECONDS, self.max_age / 10):
             self._write_contact()
+        for callback in self.on_late_contact if is_late else ():
+            callback()
 
     def note_cluster(self, cluster: ClusterMarks, met_at: float) -> None:
         """
