@@ -37,6 +37,17 @@ PLAIN = {
 NO_FAULTS = dict.fromkeys(("SUDDEN_SHARE", "DAMAGE_SHARE", "STEP_SHARE", "LASTING_SHARE", "SWITCHED_OFF_SHARE"), 0)
 
 
+@contextlib.contextmanager
+def only(change="deny", disk="good", outage="down", settings=(), **constants):
+    """Let all worlds have only these faults. @param constants: of L{world}."""
+    weights = {"CHANGES": {change: 1}, "DISKS": {disk: 1}, "OUTAGES": {outage: 1}}
+    with (
+        patch.multiple(world, **{**NO_FAULTS, **weights, **constants}),
+        patch.dict(datacenter.CHOICES, {name: {value: 1} for name, value in {**PLAIN, **dict(settings)}.items()}),
+    ):
+        yield
+
+
 class OutagesTests(SynchronousTestCase):
     """No rule is violated in any world."""
 
@@ -48,8 +59,18 @@ class OutagesTests(SynchronousTestCase):
                 self.fail("\n" + report)
 
     def test_seeds(self) -> None:
-        """A few worlds, and those that have ever failed."""
+        """Worlds with random settings and faults."""
         self.assertHolds(seeds("outages", 4))
+
+    def test_refusedByServer(self) -> None:
+        """A server refuses a proxy while the agent has its token in the cache, and the power fails at once."""
+        with only(outage="silent", settings={"token_ttl": 30}, SUDDEN_SHARE=1):
+            self.assertHolds([1])
+
+    def test_afterMaximumAge(self) -> None:
+        """An agent that has deleted its files in a long outage stores its certificates again for the next one."""
+        with only(settings={"max_age": 40.0, "auto_encrypt": True}, OUTLASTING_SHARE=1):
+            self.assertHolds([1])
 
     @long_search
     def test_moreSeeds(self) -> None:
@@ -60,13 +81,9 @@ class OutagesTests(SynchronousTestCase):
 class MistakeTests(SynchronousTestCase):
     """Each rule finds a planted error. The worlds have only the faults that matter for it."""
 
-    def assertFinds(self, rule, change="deny", disk="good", outage="down", settings=(), **constants) -> None:
-        """One of a few worlds violates a rule. @param constants: of L{world}."""
-        weights = {"CHANGES": {change: 1}, "DISKS": {disk: 1}, "OUTAGES": {outage: 1}}
-        with (
-            patch.multiple(world, **{**NO_FAULTS, **weights, **constants}),
-            patch.dict(datacenter.CHOICES, {name: {value: 1} for name, value in {**PLAIN, **dict(settings)}.items()}),
-        ):
+    def assertFinds(self, rule, **faults) -> None:
+        """One of a few worlds violates a rule."""
+        with only(**faults):
             reports = (simulate(seed, kind="outages") or "" for seed in range(10))
             self.assertTrue(any(f"({rule})" in report for report in reports), "nothing was found")
 

@@ -8,9 +8,7 @@ single responses. An unexpected error in the log is a failure.
 from __future__ import annotations
 
 import re
-from collections import defaultdict
 from collections.abc import Callable, Iterable
-from itertools import pairwise
 from random import Random
 
 from twisted.internet.defer import Deferred
@@ -20,12 +18,12 @@ from twisted.python.failure import Failure
 from txconsul.simulation.agents import TOKEN
 from txconsul.simulation.failure_report import Transcript, as_violation, logged_failures
 from txconsul.simulation.invariants import InvariantViolated
+from txconsul.simulation.outages import files
 from txconsul.simulation.outages.datacenter import (
     EXPIRING,
     HOUR,
     LEAF_SECONDS,
     RECOVERY_TOKEN,
-    SECRETS,
     OutageDatacenter,
     choose,
 )
@@ -41,6 +39,8 @@ RESTARTS = {"power_failure": 3.0, "kill": 1.0, "stop": 1.0}
 SUDDEN_SHARE = 0.5
 #: The share of those without a leader whose remaining server lacks that denial.
 BEHIND_SHARE = 0.6
+#: The share of outages that follow one beyond a short maximum age.
+OUTLASTING_SHARE = 0.5
 #: The shares of restarts with damaged files, with a step of the clock, and with a disk that still hangs or is full.
 DAMAGE_SHARE, STEP_SHARE, LASTING_SHARE = 0.15, 0.3, 0.3
 #: The steps of the clock while the machine is off. One forwards is the same as a long time without power.
@@ -55,8 +55,6 @@ RETURN_SECONDS = 10.1
 DENIAL_SECONDS = 1.5
 #: All is on a good disk so long after a change; and after the disk was full.
 WRITTEN_SECONDS, REWRITTEN_SECONDS = 8.0, 14.0
-#: Changes of instances are written at most so often.
-WRITE_INTERVAL_SECONDS = 2.0
 #: How long it may take with another cluster, which the agent has to find, and which first refuses its certificate.
 REPLACED_SECONDS = 45.0
 #: How long the agent may need to notice that its server is cut off.
@@ -169,6 +167,8 @@ class OutagesWorld:
             if outage in ("replaced", "cannot_sign"):
                 getattr(self, f"_{outage}")()
                 return
+            if dc.max_age < HOUR and rng.random() < OUTLASTING_SHARE:
+                self._outlast_maximum_age()
             self._begin_outage(outage)
             self._advance(rng.choice((0.0, 0.0, 2.0, 15.0)))
             self._end_agent(choose(rng, RESTARTS))
@@ -238,7 +238,7 @@ class OutagesWorld:
         self._repair_disk()
         self._advance(WRITTEN_SECONDS if state == "good" else REWRITTEN_SECONDS)
         self._is_stored = True
-        self._check_files()
+        files.check_contents(dc, self._require)
 
     def _deny_promptly(self) -> None:
         dc = self._dc
@@ -257,39 +257,20 @@ class OutagesWorld:
         return True
 
     def _churn(self) -> None:
-        since = len(self._dc.disk.writes)
+        since = self.clock.now
         for _ in range(6):
             self._dc.change_instances()
             self._advance(0.6)
-        times = defaultdict(list)
         self._advance(3.0)
-        for at, name in self._dc.disk.writes[since:]:
-            times[name].append(at)
-        shortest = min((later - earlier for one in times.values() for earlier, later in pairwise(one)), default=HOUR)
-        self._require(
-            "writes_are_rare", shortest >= WRITE_INTERVAL_SECONDS, f"a file is written after {shortest:.1f} s"
-        )
+        files.check_churn_writes(self._dc, since, self._require)
 
     def _idle(self) -> None:
-        """An agent with a short maximum age must note its contact more often."""
-        since, seconds = len(self._dc.disk.writes), 700.0 if self._rng.random() < 0.05 else 35.0
+        since, seconds = self.clock.now, 700.0 if self._rng.random() < 0.05 else 35.0
         self._trace(f"nothing changes for {seconds} s")
         self._advance(seconds)
         self.machine.look(1.0)
         self._advance(WRITTEN_SECONDS)
-        names = [name for _, name in self._dc.disk.writes[since:]]
-        holds = len(names) <= (self._dc.max_age < 10 * HOUR) * (1 + 11 * (seconds + 10) / self._dc.max_age)
-        self._require("writes_are_rare", holds, f"an idle agent writes {names}")
-
-    def _check_files(self) -> None:
-        disk = self._dc.disk
-        self._require("disk_never_blocks", not disk.blocking_calls, f"the reactor calls {disk.blocking_calls[:3]}")
-        for name, data in disk.contents.items():
-            has_secret = any(secret.encode() in data for secret in (*SECRETS.values(), TOKEN, RECOVERY_TOKEN))
-            self._require("files_have_no_tokens", not has_secret, f"{name} has the secret of a token")
-            if "mailer" not in self._dc.proxies:
-                is_needed = b"mailer" not in data or b"web-sidecar-proxy" in data  # proxies may share a response
-                self._require("unused_files_are_deleted", is_needed, f"{name} is of a deregistered service")
+        files.check_idle_writes(self._dc, since, self._require)
 
     def _switch_off(self) -> None:
         self._end_agent("stop")
@@ -331,10 +312,11 @@ class OutagesWorld:
         dc, machine = self._dc, self.machine
         if machine.is_restarted and dc.max_age < HOUR:
             self._advance(dc.max_age)
-            machine.stop_envoys()
-            machine.start_envoys()
-            machine.look(STORED_SECONDS)
-            self._advance(STORED_SECONDS)
+            if self._rng.random() < 0.5:
+                machine.stop_envoys()
+                machine.start_envoys()
+                machine.look(STORED_SECONDS)
+                self._advance(STORED_SECONDS)
         self._prepare_return()
         self._trace("the servers return")
         dc.restart_servers()
@@ -344,6 +326,14 @@ class OutagesWorld:
         change()
         dc.cluster.mend()
         self._catch_up(RETURN_SECONDS, since)
+
+    def _outlast_maximum_age(self) -> None:
+        """The agent deletes its files during a long outage, and must store all again afterwards."""
+        self._begin_outage("down")
+        self._advance(self._dc.max_age + 5)
+        self._end_outage(self._dc.deny)
+        self._advance(WRITTEN_SECONDS)
+        self._is_stored = True
 
     def _fail_at_denial(self, outage: str) -> None:
         """Begin an outage, and cut the machine's power, at the moment at which the agent shows a denial."""
@@ -427,21 +417,12 @@ class OutagesWorld:
         self._dc.client.start()
         self.machine.start_envoys()
 
-    def _damage(self) -> None:
-        disk, rng = self._dc.disk, self._rng
-        for name in rng.sample(sorted(disk.contents), min(len(disk.contents), rng.choice((1, 1, 4, 100)))):
-            data = disk.contents[name] or b"?"
-            at = int(rng.random() * len(data))
-            flipped = data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
-            self._trace(f"{name} is damaged")
-            disk.overwrite(name, rng.choice((data[:at], flipped, flipped, bytes(len(data)), b"")))
-
     def _restart_without_servers(self) -> None:
         dc, machine, rng = self._dc, self.machine, self._rng
         if rng.random() >= LASTING_SHARE:
             dc.disk.hangs, dc.disk.files.room = False, None
         if is_damaged := bool(dc.disk.contents) and rng.random() < DAMAGE_SHARE:
-            self._damage()
+            self._trace(f"damaged: {', '.join(files.damage(dc.disk, rng))}")
         if rng.random() < STEP_SHARE:
             self._step_clock(rng.choice(STEPS))
         if rng.random() < 0.05:
