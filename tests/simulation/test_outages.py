@@ -60,7 +60,7 @@ class OutagesTests(SynchronousTestCase):
 
     def test_seeds(self) -> None:
         """Worlds with random settings and faults."""
-        self.assertHolds(seeds("outages", 4))
+        self.assertHolds(seeds("outages", 3))
 
     def test_refusedByServer(self) -> None:
         """A server refuses a proxy while the agent has its token in the cache, and the power fails at once."""

@@ -118,6 +118,7 @@ class RequestParts:
         responses = StoredResponses(basic.stored, basic.owners, datacenter, clock, basic.configuration.dns.use_cache)
         if (tokens := self._stored_tokens) is not None:
             responses.has_expired = lambda secret: tokens.has_expired(secret, basic.environment.wall_ns())
+            responses.lacks_token = lambda secret: bool(secret) and not tokens.has(secret)
             tokens.on_refused = responses.delete_token
         return responses
 

@@ -273,6 +273,10 @@ class StoredItems(Service):
             item.put_at, item.outdated_since = self._clock.seconds(), None
         return bool(self._versions(name))
 
+    def has(self, kind: str, key: str) -> bool:
+        """Whether an item is stored, or waits for that."""
+        return bool(self._versions(file_name(kind, key)))
+
     def _versions(self, name: str) -> list[StoredItem]:
         """An item, and the one that waits to replace it."""
         return [item for item in (self._items.get(name), self._lazy.get(name)) if item is not None]

@@ -60,6 +60,7 @@ class StoredResponses:
 
     @ivar on_dropped: called with the key of a response in use that must not be used any more.
     @ivar has_expired: whether a token is known to have ended.
+    @ivar lacks_token: whether a token should be stored and is not, so that its end is unknown.
     """
 
     def __init__(
@@ -68,6 +69,7 @@ class StoredResponses:
         """@param uses_dns: whether DNS uses the cache at the start. Otherwise its responses are deleted."""
         self.on_dropped: Callable[[ResponseKey], object] = lambda key: None
         self.has_expired: Callable[[str], bool] = lambda secret: False
+        self.lacks_token: Callable[[str], bool] = lambda secret: False
         self._items = items
         self._services = services
         self._datacenter = datacenter
@@ -247,8 +249,11 @@ class StoredResponses:
     # ---- reading ----
 
     def has(self, key: ResponseKey) -> bool:
-        """Whether a response is stored."""
-        return len(self._items) > 0 and self._find(item_key(key)) is not None and not self.has_expired(key[2])
+        """Whether a response is stored, and its token may still be valid."""
+        item = self._find(item_key(key)) if len(self._items) else None
+        if item is None or (item.kind == DNS and self.lacks_token(key[2])):
+            return False
+        return not self.has_expired(key[2])
 
     async def load(self, key: ResponseKey, request: ReadRequest) -> tuple[ReadResponse[object], float] | None:
         """
@@ -277,7 +282,7 @@ class StoredResponses:
         return self._items.get(MESH, name) or self._items.get(DNS, name)
 
     def _on_item_dropped(self, item: StoredItem) -> None:
-        if item.kind == DNS:
+        if item.kind == DNS and not self._items.has(DNS, item.key):  # a newer version may wait to be written
             self._dns_items.pop(item.key, None)
         else:
             self._versions.discard(item.key)

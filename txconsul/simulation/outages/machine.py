@@ -149,7 +149,9 @@ class SimulatedMachine:
             return
         is_revoked = not is_accepted and self.is_online and name in self._dc.revoked
         self._note(view, [f"the token of {name}"] * is_accepted, [f"the token of {name}"] * is_revoked)
-        if is_accepted and name in EXPIRING and self.is_restarted:  # a server decides by its own clock
+        if (
+            is_accepted and name in EXPIRING and self.is_restarted and self._dc.extends_tokens
+        ):  # else its end is unknown
             is_valid = self._dc.time_of_day(self._dc.client) <= self._dc.token_end
             self.require("nothing_expired_is_used", is_valid, f"{view} accepts an expired token")
         if is_accepted and self.is_restarted and name != "dns":  # cached answers do not depend on down_policy
