@@ -197,8 +197,6 @@ class RemoteTokenResolver:
             self._hits.count += 1
             self._cache.hits += 1
             return cached.authorizer
-        if cached is not None and token in self._overdue and cached.policy_version == self._policy_version:
-            return cached.authorizer
         self._misses.add()
         if cached is not None and cached.is_stored and not self._has_stored(token):  # too old, or of another cluster
             self._cache.pop(token)
@@ -218,9 +216,6 @@ class RemoteTokenResolver:
             elif cached is not None and self._clock is not None:
                 resolution.addBoth(_cancel_timer, self._clock.callLater(RENEWAL_SECONDS, self._on_overdue, token))
             resolution.addErrback(self._on_resolve_failed, token).addBoth(self._notify_waiters, token, now)
-            if cached is not None and self._clock is not None and token in self._waiting:
-                timer = self._clock.callLater(RENEWAL_SECONDS, self._on_overdue, token)
-                resolution.addBoth(self._on_renewal_end, timer)
         if cached is not None and self._settings.down_policy == "async-cache":
             waiter.addErrback(lambda _: None)
             return (self._cache.get(token) or cached).authorizer
@@ -248,7 +243,6 @@ class RemoteTokenResolver:
         return TokenAuthorizer(UNKNOWN_ACCESSOR, PolicyAuthorizer((), default=allowed), secret=token)
 
     def _notify_waiters(self, result: Failure | None, token: str, started: float) -> None:
-        self._overdue.discard(token)
         self._resolve_timer.add((self._seconds() - started) * 1000)
         self._overdue.discard(token)
         for waiter in self._waiting.pop(token):
