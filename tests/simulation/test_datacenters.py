@@ -7,6 +7,7 @@ from unittest.mock import patch
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, seeds
+from txconsul.agent.requests import remote_token_resolver
 from txconsul.door import token_resolver
 from txconsul.endpoints import replicated_writes
 from txconsul.endpoints.catalog import failover_race
@@ -88,6 +89,7 @@ class MistakeTests(SynchronousTestCase):
         self.patch(silence, "QUIET_SECONDS", 3.0)
         self.assertFinds("silent_datacenters_fail_fast", [RemoteClient], fault="silent_link")
         self.assertFinds("silent_servers_are_avoided", [RemoteClient], fault="silent_server", servers=3)
+        self.patch(remote_token_resolver, "RENEWAL_SECONDS", 60.0)
         self.assertFinds("cached_tokens_wait_once", [LocalClient], fault="silent_datacenter", TOKEN_REPLICATION_SHARE=0)
 
     @long_search

@@ -10,7 +10,7 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import cache, partial
 from itertools import chain, groupby
 
-from twisted.logger import globalLogBeginner
+from twisted.logger import globalLogBeginner, globalLogPublisher
 
 from txconsul.simulation.agents import AgentsWorld
 from txconsul.simulation.datacenters.federation import SimulatedFederation
@@ -89,6 +89,8 @@ def _simulate_in_child(seed: int, servers: int | None, federation: SimulatedFede
 
     def run() -> None:
         gc.set_threshold(50_000)
+        # The parent's observers share its files and pipes. A worker of trial ends if a child writes to its pipe.
+        globalLogPublisher._observers.clear()
         sender.send(_run(DatacentersWorld(seed, servers, federation), servers))
 
     child = context.Process(target=run)

@@ -338,7 +338,7 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     log: LogSection = section("log_", "Logging.")
     audit: Audit = section("audit.")
     http: HTTP = section("http_config.")
-    cache: CacheLimits = section("cache.", reload=True)
+    cache: CacheLimits = section("cache.")
     limits: LimitsSection = section("limits.")
     performance: Performance = section("performance.")
     raft: RaftSettings = section("raft_")

@@ -125,9 +125,14 @@ class CacheLimits(Section, frozen=True, kw_only=True):
     )
     grows_with_catalog: bool = computed_field("")
     entry_fetch_rate: Rate = setting(
-        "Maximum number of fetches per second for one cache entry.", "Cache.EntryFetchRate", otherwise="no limit"
+        "Maximum number of fetches per second for one cache entry.",
+        "Cache.EntryFetchRate",
+        otherwise="no limit",
+        reload=True,
     )
-    entry_fetch_max_burst: int = setting("Burst size for `entry_fetch_rate`.", "Cache.EntryFetchMaxBurst", 2)
+    entry_fetch_max_burst: int = setting(
+        "Burst size for `entry_fetch_rate`.", "Cache.EntryFetchMaxBurst", 2, reload=True
+    )
     persist: bool = setting(
         "A client agent stores certificates, keys and cached responses in its data directory, for a restart without"
         " servers. `false` deletes them.",
