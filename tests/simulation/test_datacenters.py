@@ -89,6 +89,11 @@ class MistakeTests(SynchronousTestCase):
         self.patch(silence, "QUIET_SECONDS", 3.0)
         self.assertFinds("silent_datacenters_fail_fast", [RemoteClient], fault="silent_link")
         self.assertFinds("silent_servers_are_avoided", [RemoteClient], fault="silent_server", servers=3)
+
+    @long_search
+    def test_unlimitedRenewal(self) -> None:
+        """Agents that wait for a silent primary without a limit before they use a cached token."""
+        self.patch(silence, "QUIET_SECONDS", 60.0)
         self.patch(remote_token_resolver, "RENEWAL_SECONDS", 60.0)
         self.assertFinds("cached_tokens_wait_once", [LocalClient], fault="silent_datacenter", TOKEN_REPLICATION_SHARE=0)
 
