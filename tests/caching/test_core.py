@@ -91,6 +91,19 @@ class Source:
 class RefreshingTests(SynchronousTestCase):
     """Types that are refreshed in the background."""
 
+    def test_changedPermissions(self) -> None:
+        """After a change at the same index, one query is short: another change may have come before it arrived."""
+        source = Source()
+        source.ask(0.0)
+        entry = source.answer(0.0, 5, "all").entry
+        source.cache.refetch(entry, 10.0)
+        source.carry_out()
+        fetches = [source.answer(10.0, 5, "all"), source.answer(15.0, 5, "all"), source.fetches.pop()]
+        source.cache.on_fetched(entry, fetches[-1].number, 5, "none", 10, 20.0, is_changed=True)
+        source.carry_out()
+        waits = [(fetch.min_index, fetch.is_short) for fetch in fetches + source.fetches]
+        self.assertEqual(waits, [(0, False), (5, True), (5, False), (5, True)])
+
     def test_missThenHit(self) -> None:
         """The first request waits for one fetch, and so do concurrent ones; later ones find the value."""
         source = Source()

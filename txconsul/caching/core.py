@@ -47,11 +47,13 @@ class Fetch(Struct, frozen=True):
 
     @ivar number: to be passed with the result.
     @ivar min_index: wait for a higher index; 0 for no wait.
+    @ivar is_short: wait only for some seconds, since the response may already differ at that index.
     """
 
     entry: CacheEntry
     number: int
     min_index: int
+    is_short: bool = False
 
 
 class Deliver(Struct, frozen=True):
@@ -211,7 +213,7 @@ class Cache:
         """Replace the running fetch by one that does not wait, because the response may have changed at its index."""
         if self._entries.get(entry.key) is entry:
             self._cancel_fetch(entry)
-            entry.is_current = False
+            entry.is_current, entry.is_settling = False, True
             self._schedule_fetch(entry, now, now)
 
     def retry_now(self, now: float) -> None:
@@ -250,6 +252,7 @@ class Cache:
         is_amended = is_changed and entry.index == before
         waited = entry.index != before or is_amended or not entry.is_current or now - entry.started_at >= QUICK_SECONDS
         entry.is_current, entry.awaits_stored, entry.is_stored = True, False, False
+        entry.is_settling |= is_amended
         entry.failures = 0 if index and waited else entry.failures + 1
         entry.value = value
         entry.fetched_at = now
@@ -422,7 +425,11 @@ class Cache:
         entry.fetch_at = None
         self._numbers += 1
         entry.fetch = self._numbers
-        self._output.append(Fetch(entry, entry.fetch, entry.index if entry.kind.blocks and entry.is_current else 0))
+        if entry.kind.blocks and entry.is_current:
+            self._output.append(Fetch(entry, entry.fetch, entry.index, entry.is_settling))
+            entry.is_settling = False
+        else:
+            self._output.append(Fetch(entry, entry.fetch, 0))
 
     def _cancel_fetch(self, entry: CacheEntry) -> None:
         if entry.fetch:

@@ -104,6 +104,7 @@ class CacheEntry:
     @ivar request: for the source.
     @ivar index: that of the value; 0 while there is none.
     @ivar is_current: False if the response may have changed without a new index, so the next fetch must not wait.
+    @ivar is_settling: permissions have just changed, and may change again before the next fetch reaches its server.
     @ivar size: the approximate size of the value in bytes.
     @ivar is_for_proxy: whether a proxy has requested it.
     @ivar awaits_stored: it has no value yet, but may get a stored one. So a failed fetch fails no request.
@@ -129,6 +130,7 @@ class CacheEntry:
         "index",
         "is_current",
         "is_for_proxy",
+        "is_settling",
         "is_stored",
         "key",
         "kind",
@@ -149,6 +151,7 @@ class CacheEntry:
         self.request = request
         self.index = 0
         self.is_current = True
+        self.is_settling = False
         self.value: object = None
         self.size = 0
         self.is_for_proxy = False

@@ -51,6 +51,9 @@ from txconsul.sized_cache import Budget
 
 #: Seconds that a background fetch waits for a change before it is repeated.
 FETCH_SECONDS = 600
+#: The same after a change of permissions. A secondary datacenter gets tokens, roles and policies one after the other,
+#: and cannot end a query that is still on its way.
+SHORT_FETCH_SECONDS = 5
 #: Bytes of an entry without its response: with its request, and the blocking query that refreshes it.
 ENTRY_BYTES = 10_000
 #: Seconds after which a response that is not refreshed in the background is fetched again, unless the request names an
@@ -350,11 +353,12 @@ class AgentCache:
 
     def _fetch(self, fetch: Fetch) -> None:
         method, request, context = fetch.entry.request
+        seconds = SHORT_FETCH_SECONDS if fetch.is_short else FETCH_SECONDS
         options = QueryOptions(
             # A cached response may be behind the leader anyway, so any server may respond.
             allow_stale=True,
             min_query_index=fetch.min_index,
-            max_query_time=FETCH_SECONDS * SECOND if fetch.min_index else 0,
+            max_query_time=seconds * SECOND if fetch.min_index else 0,
             filter=request.options.filter,
         )
         request = msgspec.structs.replace(request, options=options)
