@@ -43,6 +43,7 @@ nav:
       - docs/audit-log.md
       - docs/ui.md
       - docs/systems.md
+      - docs/secure.md
       - docs/tls.md
       - docs/transports.md
       - docs/acl.md
@@ -107,6 +108,7 @@ nav:
           - docs/internals/agent.md
           - docs/internals/caching.md
           - docs/internals/acl.md
+          - docs/internals/secure.md
           - docs/internals/mesh.md
           - docs/internals/client.md
           - docs/internals/simulation.md

@@ -97,6 +97,9 @@ class FlagTests(SynchronousTestCase):
         self.responses, self.effects = {}, []
         # Only a secondary datacenter has this response.
         self.responses["/v1/txconsul/promotion"] = SimpleNamespace(status=200, headers={}, body=b'{"Ready": true}')
+        # Only a secured cluster has this one.
+        for target in ("/v1/invitations", "/v1/invitations?stale="):
+            self.responses[target] = SimpleNamespace(status=200, headers={}, body=b"[]")
         self.write_files()
         self.ids = self.write_state()
         self.patch(remote_exec, "time", SimpleNamespace(sleep=self.effects.append, monotonic=time.monotonic))
@@ -170,7 +173,9 @@ class FlagTests(SynchronousTestCase):
                 self.responses[target] = self.ask(request.method, target, body)
             found = self.responses[target]
             return APIResponse(found.status, found.headers, BytesIO(found.body))
-        has_fields = re.match("/v1/(acl|peering|session|event|operator/raft|txconsul/datacenter)/", request.target)
+        has_fields = re.match(
+            "/v1/(invitation|(acl|peering|session|event|operator/raft|txconsul/datacenter)/)", request.target
+        )
         return answer(json.dumps(WRITTEN if has_fields else True))
 
     def outcome(self, name, arguments):

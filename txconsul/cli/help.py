@@ -158,6 +158,12 @@ GROUP_HELP = {
   Rules for paths, methods and headers are written with "txconsul config write",
   in the service-intentions entry of the destination.
 """,
+    "invite": """
+  An invitation is all that a new agent needs to join a cluster that was started
+  with -secure.
+
+      $ txconsul invite create -server > invitation
+""",
     "kv": """
   Reads and writes the key-value store.
 

@@ -1,0 +1,59 @@
+"""C{txconsul invite}."""
+
+from __future__ import annotations
+
+import json
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.cli.invoking import FakeAgent, answer, invoke
+
+STORED = {"ID": "0a", "Role": "client", "Datacenter": "dc1", "Uses": 1, "ExpirationTime": "2030-01-02T03:04:05.6Z"}
+
+
+def create(*flags, **fields):
+    """Run C{invite create}. Return its outcome and the bodies of its requests."""
+    agent = FakeAgent({"PUT /v1/invitation": answer(json.dumps({**STORED, "Invitation": "the-line", **fields}))})
+    return invoke("invite", "create", *flags, agent=agent), [json.loads(body) for body in agent.bodies]
+
+
+class InviteTests(SynchronousTestCase):
+    def test_oneLine(self):
+        """Standard output has only the invitation. The hint has no secret."""
+        outcome, bodies = create()
+        self.assertEqual((outcome.status, outcome.out), (0, b"the-line\n"))
+        self.assertEqual(bodies, [{"Role": "client", "Uses": 1, "TTL": "1h0m0s"}])
+        self.assertIn("one client agent of dc1, until 2030-01-02T03:04:05Z", outcome.err)
+        self.assertNotIn("the-line", outcome.err)
+
+    def test_roles(self):
+        """The hint has the flags for the role."""
+        for flags, role, expected in [
+            ([], "client", ""),
+            (["-server"], "server", " --server"),
+            (["-new-datacenter=dc2"], "datacenter", " --server --dc dc2"),
+            (["-server", "-new-datacenter=dc2"], "datacenter", " --server --dc dc2"),
+        ]:
+            outcome, [body] = create(*flags, Role=role, Datacenter="dc2")
+            self.assertEqual(body["Role"], role)
+            self.assertIn(f"twist txconsul{expected} --invitation-file", outcome.err)
+
+    def test_emptyValues(self):
+        """Zero and an empty name are refused, so that they do not become the defaults."""
+        for flag in ("-uses=0", "-uses=-1", "-ttl=0s", "-ttl=999ms", "-new-datacenter="):
+            outcome, bodies = create(flag)
+            self.assertEqual((outcome.status, outcome.out, bodies), (1, b"", []))
+            self.assertIn(flag.partition("=")[0], outcome.err)
+
+    def test_list(self):
+        """A description stays in its row."""
+        agent = FakeAgent({"GET /v1/invitations": answer(json.dumps([{**STORED, "Description": "a\n\x1b[2J"}]))})
+        _, row = invoke("invite", "list", agent=agent).out.decode().splitlines()
+        self.assertEqual(row.split(), ["0a", "client", "dc1", "0", "of", "1", "2030-01-02T03:04:05Z", r'"a\n\x1b[2J"'])
+
+    def test_deleteWithSecret(self):
+        """A whole invitation instead of its ID is neither sent nor printed."""
+        agent = FakeAgent()
+        outcome = invoke("invite", "delete", "the-line", agent=agent)
+        self.assertEqual((outcome.status, agent.requests), (1, []))
+        self.assertNotIn("the-line", outcome.err)

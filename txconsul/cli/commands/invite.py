@@ -1,0 +1,150 @@
+"""C{txconsul invite}."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
+from txconsul.cli.tables import table
+from txconsul.codec.apipath import api_path
+from txconsul.language.duration import format_duration
+from txconsul.language.go.flags import BOOL, DURATION, INT, LIST, STRING, Flag
+from txconsul.language.go.quote import quote
+
+_PATH = "/v1/invitation"
+_FORMAT = Flag("format", STRING, "Output format: pretty or json.", default="pretty")
+_SECOND = 1_000_000_000
+
+
+@command(
+    Flag("server", BOOL, "Invite a server of this datacenter, not a client agent."),
+    Flag("new-datacenter", STRING, "Invite the first server of a new datacenter with this `name`."),
+    Flag("uses", INT, "How many agents can use the invitation.", default=1),
+    Flag("ttl", DURATION, "How long the invitation is valid, at least 1s.", default=3600 * _SECOND),
+    Flag(
+        "address",
+        LIST,
+        "Where the new agent reaches a server, as `HOST[:PORT]`, instead of the servers' own addresses. "
+        "May be repeated.",
+    ),
+    Flag("description", STRING, 'What the invitation is for. "invite list" shows it.'),
+    _FORMAT,
+    *CLIENT_FLAGS,
+    *SERVER_WRITE_FLAGS,
+)
+def create(call: Call) -> None:
+    """
+    Usage: txconsul invite create [options]
+
+      Prints an invitation: one line with which a new agent joins this secured
+      cluster. The line has a secret, and cannot be shown again. The token needs
+      acl:write.
+
+          $ txconsul invite create -server > invitation
+
+      Copy the file to the new machine, and start the agent there:
+
+          $ twist txconsul --server --invitation-file invitation
+
+      For the client agents of an autoscaling group:
+
+          $ txconsul invite create -uses=500 -ttl=720h -address=consul.example.com
+    """
+    call.limit_arguments(0)
+    as_json, body = call.wants_json(), _request_body(call)
+    created = call.client().call("PUT", _PATH, body=body, error_prefix="Error creating the invitation").fields()
+    if as_json:
+        call.print(json.dumps(created, indent=4))
+        return
+    call.print(str(created.get("Invitation")))
+    call.print_error(_next_step(created))
+
+
+def _request_body(call: Call) -> dict[str, object]:
+    """@raise Failed: a flag has a value that the servers would take for a missing one."""
+    flags = call.flags
+    if flags["uses"] < 1:
+        raise Failed("-uses must be at least 1")
+    if flags["ttl"] < _SECOND:
+        raise Failed("-ttl must be at least 1s")
+    if "new-datacenter" in flags.given and not flags["new-datacenter"]:
+        raise Failed("-new-datacenter needs the name of the new datacenter")
+    body = {
+        "Role": "datacenter" if flags["new-datacenter"] else "server" if flags["server"] else "client",
+        "Datacenter": flags["new-datacenter"],
+        "Uses": flags["uses"],
+        "TTL": format_duration(flags["ttl"]),
+        "Addresses": flags["address"],
+        "Description": flags["description"],
+    }
+    return {name: value for name, value in body.items() if value}
+
+
+def _next_step(invitation: Mapping[str, object]) -> str:
+    """What the invitation allows, and the command that uses it."""
+    role, datacenter, uses = invitation.get("Role"), invitation.get("Datacenter"), invitation.get("Uses")
+    if role == "datacenter":
+        agents, flags = "the first server", f" --server --dc {datacenter}"
+    else:
+        kind, flags = ("server", " --server") if role == "server" else ("client agent", "")
+        agents = f"one {kind}" if uses == 1 else f"{uses} {kind}s"
+    return (
+        f"Invitation {invitation.get('ID')} is valid for {agents} of {datacenter}, until {_expiry(invitation)}.\n"
+        "Keep it secret. Copy it to a file on the new machine, and run there:\n"
+        f"    twist txconsul{flags} --invitation-file FILE"
+    )
+
+
+def _expiry(invitation: Mapping[str, object]) -> str:
+    """The expiration time without fractions of a second."""
+    return re.sub(r"\.\d+", "", str(invitation.get("ExpirationTime")))
+
+
+@command(_FORMAT, *CLIENT_FLAGS, *SERVER_FLAGS)
+def list_(call: Call) -> None:
+    """
+    Usage: txconsul invite list [options]
+
+      Lists the invitations of a datacenter, without their secrets. The token needs
+      acl:read.
+    """
+    call.limit_arguments(0)
+    as_json = call.wants_json()
+    invitations = call.client().call("GET", "/v1/invitations", error_prefix="Error listing invitations").objects()
+    if as_json:
+        call.print(json.dumps(invitations, indent=4))
+    elif invitations:
+        head = ("ID", "Role", "Datacenter", "Used", "Expires", "Description")
+        call.print(table([head, *map(_row, sorted(invitations, key=_expiry))]))
+    else:
+        call.print("There are no invitations.")
+
+
+def _row(invitation: Mapping[str, object]) -> tuple[str, ...]:
+    description = str(invitation.get("Description") or "")
+    return (
+        *(str(invitation.get(name)) for name in ("ID", "Role", "Datacenter")),
+        f"{invitation.get('Used') or 0} of {invitation.get('Uses')}",
+        _expiry(invitation),
+        description if description.isprintable() else quote(description),
+    )
+
+
+@command(*CLIENT_FLAGS, *SERVER_WRITE_FLAGS)
+def delete(call: Call) -> None:
+    """
+    Usage: txconsul invite delete [options] ID
+
+      Deletes an invitation, so that no further agent can use it. Agents that have
+      used it stay in the cluster. "txconsul invite list" shows the IDs. The token
+      needs acl:write.
+    """
+    call.limit_arguments(1)
+    # A whole invitation must not get into a URL, which proxies and the audit log record.
+    if not call.rest or not re.fullmatch(r"[0-9a-fA-F-]{1,36}", call.rest[0]):
+        raise Failed('Must specify the ID of an invitation, as "txconsul invite list" shows it')
+    call.client().call("DELETE", api_path(_PATH, call.rest[0]), error_prefix="Error deleting the invitation")
+    call.print(f"Deleted invitation {call.rest[0]}")
