@@ -336,11 +336,19 @@ class GossipPool(Service):
 
     def change_tags(self, tags: Mapping[str, str]) -> None:
         """
-        Replace this node's tags.
+        Replace this node's tags, also before the pool is open.
 
         @raise TagsTooLong: see L{txconsul.serf.tags.TagsTooLong}.
         """
-        self.do(lambda node, now: node.change_tags(tags, now))
+        if self.node is None:
+            self._tags = dict(tags)
+        else:
+            self.do(lambda node, now: node.change_tags(tags, now))
+
+    @property
+    def tags(self) -> Mapping[str, str]:
+        """This node's tags."""
+        return self._tags if self.node is None else self.node.tags
 
     def fire(self, name: str, payload: bytes, *, coalesce: bool = True) -> None:
         """

@@ -185,6 +185,8 @@ class SerfQueries:
             self._emit(QueryAnswer(key, response.from_, response.payload or b""))
 
     def _take_query(self, query: Query, now: float) -> None:
+        if query.name in (INSTALL, USE, REMOVE, LIST) and not self._settings.serves_key_queries:
+            return
         key = (query.l_time, query.id)
         payload = query.payload or b""
         deadline = now + query.timeout / 1e9

@@ -23,6 +23,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     @ivar protocol: the announced version of Serf's protocol; Consul uses 4.
     @ivar coordinates: whether to compute network coordinates.
     @ivar resolves_conflicts: if two nodes have the same name, whether the pool votes on which one must stop.
+    @ivar serves_key_queries: whether other members may list and change this node's keys.
     @ivar reconnect_timeout: how long a failed member is retried and kept.
     @ivar tombstone_timeout: how long a member that left is kept.
     @ivar leave_propagate_delay: how long a leaving node keeps running, so that its messages arrive.
@@ -36,6 +37,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     protocol: int = 5
     coordinates: bool = True
     resolves_conflicts: bool = True
+    serves_key_queries: bool = True
     reap_interval: float = 15.0
     reconnect_interval: float = 30.0
     reconnect_timeout: float = 24 * 3600.0

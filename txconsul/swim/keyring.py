@@ -96,6 +96,14 @@ class Keyring:
             raise BadKey("Removing the primary key is not allowed")
         self._ciphers.pop(key, None)
 
+    def replace(self, keys: Sequence[bytes]) -> None:
+        """
+        Replace all keys. The first one is the primary key.
+
+        @raise BadKey: as for a new keyring. Then nothing is changed.
+        """
+        self._ciphers = Keyring(keys)._ciphers
+
     def seal(self, plain: bytes, associated: bytes, nonce: bytes) -> bytes:
         """
         Encrypt with the primary key.

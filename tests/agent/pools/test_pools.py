@@ -32,6 +32,7 @@ from txconsul.net.direct import DirectNetwork
 from txconsul.records.catalog.coordinates import Coordinate
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.serf.keyring_file import read_keyring
+from txconsul.serf.keyring_tag import ring_digest
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import EventKind, MemberEvent, UserEventReceived
@@ -57,7 +58,7 @@ class PoolsTestCase(TestCase):
         for pools in self.all:
             yield pools.stopService()
 
-    def make(self, name: str, directory: str = "", **values: Any) -> Pools:
+    def make(self, name: str, directory: str = "", keys: Any = None, **values: Any) -> Pools:
         """Return the pools of a server with this configuration, which are not open yet."""
         values = {"server": True, "bind_addr": own_address()[0], "gossip_lan": QUICK, "gossip_wan": QUICK, **values}
         path = self.mktemp()
@@ -71,6 +72,7 @@ class PoolsTestCase(TestCase):
             failed=self.failures.append,
             random=self.random,
             directory=directory,
+            keys=keys,
             joined=lambda: self.joined.append(name),
         )
         self.all.append(pools)
@@ -450,6 +452,20 @@ class EncryptionTests(PoolsTestCase):
         for name, key in (("three", OTHER_KEY), ("four", "")):
             other = yield self.open(name, encrypt=key)
             yield self.assertFailure(other.lan.join(*one.lan.address), JoinFailed)
+
+    @inlineCallbacks
+    def test_givenKeys(self) -> Any:
+        """The keys of a secured cluster win over files. They are replaced in open pools, and a tag confirms that."""
+        directory = self.directory()
+        yield (yield self.open("one", directory, encrypt=OTHER_KEY)).stopService()
+        one = yield self.open("one", directory, keys=([KEY], [OTHER_KEY]))
+        two = yield self.open("two", server=False, keys=([KEY], []))
+        yield two.lan.join(*one.lan.address)
+        one.add_tags({"version": "2"})
+        one.replace_keys([KEY, OTHER_KEY], [KEY])
+        self.assertEqual((len(one.lan.keyring.keys), one.wan.keyring.keys), (2, [bytes([1]) * 32]))
+        expected = {"version": "2", "ring": ring_digest([KEY, OTHER_KEY])}.items()
+        yield eventually(lambda: expected <= two.lan.core.members.get("one").tags.items())
 
     @inlineCallbacks
     def test_files(self) -> Any:

@@ -42,6 +42,7 @@ from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
 from txconsul.records.catalog.coordinates import DatacenterMap, Position
+from txconsul.serf.keyring_tag import RING_TAG, ring_digest
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event
@@ -96,6 +97,7 @@ class Pools(ReportingMultiService):
         nameserver: Callable[[], Nameserver | None] = lambda: None,
         joined: Callable[[], object] = lambda: None,
         is_new_replica: bool = False,
+        keys: tuple[Sequence[str], Sequence[str]] | None = None,
     ) -> None:
         """
         @param node_id: the node's UUID.
@@ -107,6 +109,8 @@ class Pools(ReportingMultiService):
         @param nameserver: for queries over TCP; see L{join_all}.
         @param joined: called after each join to agents of the datacenter.
         @param is_new_replica: the other agents take this server for a client agent until L{announce_server}.
+        @param keys: in a secured cluster, those of the LAN and of the WAN pool. Only L{replace_keys} changes them:
+            there are no keyring files, and Serf's key queries are ignored.
         """
         super().__init__()
         self._configuration = configuration
@@ -124,8 +128,10 @@ class Pools(ReportingMultiService):
         self._opening: Deferred[object] = succeed(None)
         self._node_id = node_id
         self._tls_tags = tls_tags(configuration)
+        self._added_tags: dict[str, str] = {}
+        self._given_keys = None if keys is None else dict(zip(("local", "remote"), keys, strict=True))
         self._unused_keyrings: UnusedKeyrings | None = None
-        if directory:
+        if directory and keys is None:
             own_names = (configuration.node_name, wan_name_of(configuration.node_name, configuration.datacenter))
             self._unused_keyrings = UnusedKeyrings(directory, own_names, worker or Inline())
             self.listen(self._unused_keyrings.on_event)
@@ -185,6 +191,9 @@ class Pools(ReportingMultiService):
         """Create a gossip pool. @param file: the prefix of its files."""
         configuration = self._configuration
         keyring, keyring_file = self._keys(file)
+        if self._given_keys is not None:
+            settings = msgspec.structs.replace(settings, serves_key_queries=False)
+            tags = tags | {RING_TAG: ring_digest(self._given_keys[file])}
         pool = GossipPool(
             network,
             name,
@@ -218,6 +227,8 @@ class Pools(ReportingMultiService):
         Return the configured key, and the path of the keyring file. A pool is encrypted if there is either. With a
         configured key, the file is created later.
         """
+        if self._given_keys is not None:
+            return Keyring([*map(b64decode, self._given_keys[file])]), None
         configuration = self._configuration
         keyring = Keyring([b64decode(configuration.encrypt)]) if configuration.encrypt else None
         if configuration.disable_keyring_file or not self._directory:
@@ -374,7 +385,30 @@ class Pools(ReportingMultiService):
 
     def announce_server(self) -> None:
         """Give a new read replica the tags of a server, so that the leader adds it to the Raft group."""
-        self._change_tags(self.lan, server_tags(self._configuration, self._node_id))
+        ring = {name: value for name, value in self.lan.tags.items() if name == RING_TAG}
+        self._change_tags(self.lan, server_tags(self._configuration, self._node_id) | ring)
+
+    def add_tags(self, tags: Mapping[str, str]) -> None:
+        """Set tags in all pools. They survive other changes of the tags."""
+        self._added_tags |= tags
+        for pool in (self.lan, self.wan):
+            if pool is not None:
+                self._change_tags(pool, pool.tags)
+
+    def replace_keys(self, lan: Sequence[str], wan: Sequence[str]) -> None:
+        """
+        Replace the keys of a secured cluster's pools, and confirm that by a tag.
+
+        @param lan: base64, the primary key first. C{wan} is the same, and ignored without that pool.
+        """
+        for pool, keys in ((self.lan, lan), (self.wan, wan)):
+            if pool is None or pool.keyring is None or not keys:
+                continue
+            known = pool.keyring.keys
+            pool.keyring.replace([*map(b64decode, keys)])
+            self._change_tags(pool, {**pool.tags, RING_TAG: ring_digest(keys)})
+            if pool.keyring.primary not in known:  # the agent has missed a change, so its joins have failed
+                pool.rejoin()
 
     def change_tls(self, configuration: AgentConfiguration) -> None:
         """Update the tag for this server's TLS."""
@@ -385,8 +419,8 @@ class Pools(ReportingMultiService):
 
     def _change_tags(self, pool: GossipPool, tags: Mapping[str, str]) -> None:
         """Use these tags in a pool, with the present one for TLS."""
-        tags = {name: value for name, value in tags.items() if name != "use_tls"} | self._tls_tags
-        if tags != pool.core.tags:
+        tags = {name: value for name, value in tags.items() if name != "use_tls"} | self._tls_tags | self._added_tags
+        if tags != pool.tags:
             pool.change_tags(tags)
 
     async def leave(self) -> None:
