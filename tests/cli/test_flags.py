@@ -34,7 +34,7 @@ from txconsul.testing import MemoryCluster
 FLAGS = {name: command_function(row).flags for name, row in COMMANDS.items() if row.target and name != ("agent",)}
 WITHOUT_EFFECT = re.compile("[Ww]ithout effect|no effect|which is the default|Not available")
 #: These need a process or a data directory, so their own modules test the effects. Here they must only read each flag.
-NOT_RUN = {("connect", "proxy"), ("lock",), ("operator", "raft", "recover")}
+NOT_RUN = {("connect", "proxy"), ("env",), ("lock",), ("operator", "raft", "recover")}
 VALUES = {"stale": "true", "token-file": "../token"}
 FILES = {
     "agent.conf": '{"data_dir": "data", "bind_addr": "127.0.0.1"}',

@@ -95,6 +95,7 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
         "Send all connections through a transparent proxy", ".commands.mesh.redirect_traffic:run"
     ),
     ("debug",): CommandRow("Record an agent's state, log and metrics into an archive", ".commands.debug:run"),
+    ("env",): CommandRow("Print the variables for the secured agent of this machine", ".commands.env:run"),
     ("event",): CommandRow("Send a user event to all agents of a datacenter", ".commands.event:run"),
     ("exec",): CommandRow("Run a command on many nodes", ".commands.exec:run"),
     ("force-leave",): CommandRow("Mark a failed node as left", ".commands.members:force_leave"),

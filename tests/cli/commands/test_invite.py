@@ -40,7 +40,7 @@ class InviteTests(SynchronousTestCase):
 
     def test_emptyValues(self):
         """Zero and an empty name are refused, so that they do not become the defaults."""
-        for flag in ("-uses=0", "-uses=-1", "-ttl=0s", "-ttl=999ms", "-new-datacenter="):
+        for flag in ("-uses=0", "-uses=-1", "-ttl=0s", "-ttl=999ms", "-new-datacenter=", "-replace"):
             outcome, bodies = create(flag)
             self.assertEqual((outcome.status, outcome.out, bodies), (1, b"", []))
             self.assertIn(flag.partition("=")[0], outcome.err)

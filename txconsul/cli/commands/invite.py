@@ -22,6 +22,7 @@ _SECOND = 1_000_000_000
 @command(
     Flag("server", BOOL, "Invite a server of this datacenter, not a client agent."),
     Flag("new-datacenter", STRING, "Invite the first server of a new datacenter with this `name`."),
+    Flag("replace", BOOL, "With -new-datacenter: it replaces a datacenter of this name that is lost for good."),
     Flag("uses", INT, "How many agents can use the invitation.", default=1),
     Flag("ttl", DURATION, "How long the invitation is valid, at least 1s.", default=3600 * _SECOND),
     Flag(
@@ -72,9 +73,12 @@ def _request_body(call: Call) -> dict[str, object]:
         raise Failed("-ttl must be at least 1s")
     if "new-datacenter" in flags.given and not flags["new-datacenter"]:
         raise Failed("-new-datacenter needs the name of the new datacenter")
+    if flags["replace"] and not flags["new-datacenter"]:
+        raise Failed("-replace needs -new-datacenter")
     body = {
         "Role": "datacenter" if flags["new-datacenter"] else "server" if flags["server"] else "client",
         "Datacenter": flags["new-datacenter"],
+        "Replace": flags["replace"],
         "Uses": flags["uses"],
         "TTL": format_duration(flags["ttl"]),
         "Addresses": flags["address"],
