@@ -25,6 +25,8 @@ _LIMITED = 'ulimit -S -n "$0"; exec "$@"'
 
 #: They describe the sockets that this process has inherited, which programs do not get (sd_listen_fds(3)).
 _SOCKET_VARIABLES = ("LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID", "LISTEN_PIDFDID")
+#: May have an agent's invitation to a secured cluster. Programs do not get it, since it may have more uses.
+INVITATION_VARIABLE = "TXCONSUL_INVITATION"
 
 _File = int | IO[bytes] | None
 _file_limit: int | None = None
@@ -59,7 +61,7 @@ def start_program(
     """
     program = arguments[0]
     variables = dict(os.environ if environment is None else environment)
-    for name in _SOCKET_VARIABLES:
+    for name in (*_SOCKET_VARIABLES, INVITATION_VARIABLE):
         variables.pop(name, None)
     try:
         if _file_limit is not None:

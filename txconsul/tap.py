@@ -103,8 +103,9 @@ def _with_data_dir(flags: AgentFlags) -> AgentFlags:
 
 
 def _with_bootstrap(configuration: AgentConfiguration) -> AgentConfiguration:
-    """Set C{bootstrap} for a server without agents to join, so that it elects itself."""
-    if configuration.bootstrap_expect or configuration.retry_join or configuration.retry_join_wan:
+    """Set C{bootstrap} for a server without agents to join, so that it elects itself. A secured one decides that."""
+    joins_others = configuration.bootstrap_expect or configuration.retry_join or configuration.retry_join_wan
+    if joins_others or configuration.is_secured:
         return configuration
     return msgspec.structs.replace(configuration, bootstrap=True)
 

@@ -27,7 +27,7 @@ class FlagTests(SynchronousTestCase):
     def test_allOfConsuls(self) -> None:
         """All flags of Consul's agent exist; of ours C{-transport} and C{-dc}. The help lists each."""
         listed = {flag.name for flag in AGENT_FLAGS if not flag.hidden}
-        self.assertEqual(listed, {*NAMES.split(), "transport", "dc"})
+        self.assertEqual(listed, {*NAMES.split(), "transport", "dc", "secure", "invitation-file"})
         self.assertEqual(len(listed), len(AGENT_FLAGS))
 
     def test_everyFlagSetsAKeyOfItsType(self) -> None:

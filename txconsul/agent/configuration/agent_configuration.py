@@ -66,6 +66,7 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     @ivar node_id: empty if it is to be generated or read from the data directory.
     @ivar data_dir: empty only in development mode.
     @ivar bootstrap: this server may elect itself; C{bootstrap_expect} of 1 says the same.
+    @ivar is_secured: it has C{secure} or an invitation, or its data directory was set up with one of them.
     @ivar domain: as configured, usually with a dot at its end.
     @ivar dns_addresses: for TCP; those for UDP follow from them.
     @ivar services: definitions as in the file, validated; likewise C{checks}.
@@ -104,6 +105,19 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
         False,
         flag="read-replica",
     )
+
+    secure: bool = setting(
+        "On the first server: make a [secured cluster](secure.md), with TLS, gossip encryption and ACLs.", flag="secure"
+    )
+    invitation_file: str = setting(
+        "File with an invitation to a secured cluster, from `txconsul invite create`. Only the first start needs it.",
+        flag="invitation-file",
+        otherwise="the text of `TXCONSUL_INVITATION`",
+    )
+    disable_dns_token: bool = setting(
+        "In a secured cluster: do not give DNS the token that reads all services and nodes.", reload=True
+    )
+    is_secured: bool = computed_field("")
 
     bind_address: str = setting(
         "The address for traffic within the cluster.",

@@ -9,6 +9,7 @@ Source: Consul's "Agent configuration file reference", and the errors of its age
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -25,6 +26,7 @@ from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.schema import SETTINGS
 from txconsul.agent.configuration.sections.agent import PortsSection
 from txconsul.agent.configuration.sections.auto_config import INTRO_TOKEN_VARIABLE, AutoConfig
+from txconsul.agent.configuration.secured import apply_secured_settings, is_invited, secured_listeners
 from txconsul.agent.configuration.setting_declaration import Section, Setting, sections_of
 from txconsul.agent.configuration.sources import MergedSources
 from txconsul.agent.configuration.tls import build_tls
@@ -59,6 +61,7 @@ def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Agent
 
     @raise ConfigurationError: an error that prevents further steps.
     """
+    is_secured = apply_secured_settings(sources, dev_mode, host)
     values = MergedValues(sources.values, sources.origins)
     values.warnings.extend(sources.warnings)
     server = values.flag("server")
@@ -68,7 +71,7 @@ def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Agent
     collect_definition_errors(values, services, checks)
     ports = _build_ports(values, server)
     expander = Expander(host.interfaces)
-    network = _build_addresses(values, ports, expander, host)
+    network = _build_addresses(values, ports, expander, host, is_secured)
     recursors = _recursors(values, expander)
     key = "performance.raft_multiplier"
     multiplier = values.number(key)
@@ -92,6 +95,7 @@ def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Agent
         "datacenter": datacenter,
         "primary_datacenter": values.string("primary_datacenter").lower() or datacenter,
         "dev_mode": dev_mode,
+        "is_secured": is_secured,
         "bootstrap": values.flag("bootstrap") or expect == 1,
         "bootstrap_expect": 0 if expect == 1 else expect,
         # By default, a stopped client leaves the cluster; a stopped server stays a member, since it will come back.
@@ -110,7 +114,8 @@ def build(sources: MergedSources, dev_mode: bool, host: HostInfo) -> tuple[Agent
         derived["allow_proxy_protocol_from"] = ("127.0.0.1/32", "::1/128")
     fields = _read_fields("", values, derived | network | retry_join | sections)
     dns = msgspec.structs.replace(sections["dns"], recursors=recursors)
-    configuration = AgentConfiguration(**fields | {"dns": dns, "auto_config": auto_config, "tls": build_tls(values)})
+    tls = build_tls(values, is_secured)
+    configuration = AgentConfiguration(**fields | {"dns": dns, "auto_config": auto_config, "tls": tls})
     values.warn_if(expect == 1, "BootstrapExpect is set to 1; this is the same as Bootstrap mode.")
     return configuration, values
 
@@ -138,7 +143,7 @@ def _build_ports(values: MergedValues, server: bool) -> PortsSection:
 
 
 def _build_addresses(
-    values: MergedValues, ports: PortsSection, expander: Expander, host: HostInfo
+    values: MergedValues, ports: PortsSection, expander: Expander, host: HostInfo, is_secured: bool
 ) -> dict[str, object]:
     """Return the fields of the configuration for the ports, and the addresses to bind, listen on and advertise."""
     bind = _bind_address(values, expander)
@@ -167,7 +172,11 @@ def _build_addresses(
         not clients,
         "client_addr is empty, client services (DNS, HTTP, HTTPS, GRPC) will not be listening for connections",
     )
-    ports, listen_addresses = build_listen_addresses(values, expander, ports, clients)
+    own_hosts: Mapping[str, Sequence[str]] = {}
+    if is_secured:
+        own_hosts, https_port = secured_listeners(values, clients)
+        ports = msgspec.structs.replace(ports, https=https_port)
+    ports, listen_addresses = build_listen_addresses(values, expander, ports, clients, own_hosts)
     wan_on = ports.serf_wan > 0
     return {
         "bind_address": bind,
@@ -204,7 +213,7 @@ def _detect_address(values: MergedValues, bind_address: str, host: HostInfo) -> 
     family, find = ("private IPv4", private_ipv4) if bind_address == "0.0.0.0" else ("public IPv6", public_ipv6)
     interfaces = host.interfaces()
     addresses = find(interfaces)
-    if len(addresses) != 1 and _runs_alone(values):
+    if len(addresses) != 1 and _runs_alone(values) and not is_invited(values, host):
         of_default_route = find([interface for interface in interfaces if interface.default])
         chosen = (*of_default_route, *addresses, "127.0.0.1" if bind_address == "0.0.0.0" else "::1")[0]
         has = f"several {family} addresses: {', '.join(addresses)}" if addresses else f"no {family} addresses"

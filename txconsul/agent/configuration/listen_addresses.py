@@ -34,7 +34,11 @@ _PATTERNS = {
 
 
 def build_listen_addresses(
-    values: MergedValues, expander: Expander, ports: PortsSection, clients: Sequence[str]
+    values: MergedValues,
+    expander: Expander,
+    ports: PortsSection,
+    clients: Sequence[str],
+    own_hosts: Mapping[str, Sequence[str]],
 ) -> tuple[PortsSection, dict[str, tuple[ListenAddress, ...]]]:
     """
     Return the ports, and the addresses of each listener by the name of their field.
@@ -42,12 +46,15 @@ def build_listen_addresses(
     A port that is not set is taken from an endpoint string where possible, since it is advertised.
 
     @param clients: the hosts of C{client_addr}.
+    @param own_hosts: those that replace them for some listeners.
     """
     fields: dict[str, tuple[ListenAddress, ...]] = {}
     keys: dict[str, str] = {}
     for name in _LISTENERS:
         key, port_key, port = f"addresses.{name}", f"ports.{name}", getattr(ports, name)
-        configured = _parse_setting(key, values, expander) or [ListenAddress(host) for host in clients]
+        configured = _parse_setting(key, values, expander) or [
+            ListenAddress(host) for host in own_hosts.get(name, clients)
+        ]
         is_port_set = values.is_configured(port_key) or (port <= 0 and name in _ON_BY_DEFAULT)
         addresses = tuple(
             address if address.description or address.is_unix else ListenAddress(address.host, port)

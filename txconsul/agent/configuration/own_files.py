@@ -8,6 +8,9 @@ from collections.abc import Mapping
 
 from txconsul.agent.logs.file import log_path
 
+#: The file that makes a data directory that of a secured agent, and the first server's file with the management token.
+SECURED_AGENT_FILE, MANAGEMENT_TOKEN_FILE = "secure/agent.json", "management.token"
+
 #: The files at the top of the data directory.
 DATA_FILES = frozenset(
     name + suffix
@@ -17,6 +20,7 @@ DATA_FILES = frozenset(
         "auto-config.json",
         "format",
         "lock",
+        MANAGEMENT_TOKEN_FILE,
         "node-id",
         "server_metadata.json",
         "watches.json",

@@ -75,11 +75,13 @@ def validate_tls(configuration: AgentConfiguration) -> None:
     """
     values = MergedValues({}, dict(configuration.origins))
     for name in ("internal_rpc", "https", "grpc"):
-        _validate_tls_protocol(values, getattr(configuration.tls, name), f"tls.{name}", configuration.tls.automatic)
+        _validate_tls_protocol(values, getattr(configuration.tls, name), f"tls.{name}", configuration)
 
 
-def _validate_tls_protocol(values: MergedValues, protocol: TLSProtocol, section: str, automatic: bool) -> None:
-    has_authority = bool(protocol.ca_file or protocol.ca_path)
+def _validate_tls_protocol(
+    values: MergedValues, protocol: TLSProtocol, section: str, configuration: AgentConfiguration
+) -> None:
+    has_authority = bool(protocol.ca_file or protocol.ca_path) or configuration.is_secured
     has_pair = bool(protocol.cert_file and protocol.key_file)
     if not has_authority:
         for flag, word in (("verify_incoming", "VerifyIncoming"), ("verify_outgoing", "VerifyOutgoing")):
@@ -89,7 +91,7 @@ def _validate_tls_protocol(values: MergedValues, protocol: TLSProtocol, section:
                 *_key_and_default(section, flag),
             )
     values.refuse_if(
-        protocol.verify_incoming and not has_pair and not automatic,
+        protocol.verify_incoming and not has_pair and not configuration.tls.automatic,
         "VerifyIncoming requires either a Cert and Key pair in the configuration file, or auto_encrypt/auto_config"
         " be enabled",
         *_key_and_default(section, "verify_incoming"),

@@ -25,7 +25,7 @@ CIPHER_SUITES = frozenset(
 )
 
 
-def build_tls(values: MergedValues) -> TLS:
+def build_tls(values: MergedValues, is_secured: bool) -> TLS:
     """
     Build the TLS settings for RPC, HTTPS and gRPC, with missing values taken from C{tls.defaults}.
 
@@ -51,7 +51,7 @@ def build_tls(values: MergedValues) -> TLS:
     internal, https, grpc = (
         _build_protocol(values, name, version, suites) for name in ("internal_rpc", "https", "grpc")
     )
-    automatic = values.flag("auto_encrypt.tls") or values.flag("auto_config.enabled")
+    automatic = is_secured or values.flag("auto_encrypt.tls") or values.flag("auto_config.enabled")
     return TLS(automatic=automatic, internal_rpc=internal, https=https, grpc=grpc)
 
 

@@ -21,6 +21,7 @@ from txconsul.agent.configuration.host.info import HostInfo
 from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.mesh_validation import ca_problem, parse_bootstrap_entry
 from txconsul.agent.configuration.sections.kv_replication import replications_of
+from txconsul.agent.configuration.secured import validate_secured
 from txconsul.errors import InvalidRequest, RequestRefused
 from txconsul.language.go.base64 import BadBase64, decode_base64
 from txconsul.language.go.quote import quote
@@ -62,7 +63,10 @@ def validate(configuration: AgentConfiguration, values: MergedValues, host: Host
         raise values.refusal(str(error), "kv_replication") from None
     _refuse_shared_addresses(configuration, values)
     values.raise_errors()
-    _validate_grpc(configuration, values)
+    if configuration.is_secured:
+        validate_secured(configuration, values)
+    else:  # the port of a secured agent is on by default
+        _validate_grpc(configuration, values)
     _validate_definitions(configuration, values)
     _validate_connect(configuration, values)
     _add_warnings(configuration, values)

@@ -122,7 +122,7 @@ def is_waiting_replica(member: Member) -> bool:
 def tls_tags(configuration: AgentConfiguration) -> dict[str, str]:
     """Return a server's tags for TLS. They are set if a CA is configured."""
     settings = configuration.tls.internal_rpc
-    return {"use_tls": "1"} if settings.ca_file or settings.ca_path else {}
+    return {"use_tls": "1"} if settings.ca_file or settings.ca_path or configuration.is_secured else {}
 
 
 def wan_name_of(node: str, datacenter: str) -> str:

@@ -160,7 +160,8 @@ class TLS(Section, frozen=True, kw_only=True):
     """
     C{tls}.
 
-    @ivar automatic: the servers give this client a certificate (C{auto_encrypt.tls}, C{auto_config.enabled}).
+    @ivar automatic: the servers give this agent a certificate (C{auto_encrypt.tls}, C{auto_config.enabled}, or a
+        secured cluster).
     """
 
     automatic: bool = computed_field("TLS.AutoTLS")
