@@ -75,16 +75,16 @@ def root(key: PrivateKey, serial: int, name: str, id: AuthorityID, now: float, l
     """
     public = key.public_key()
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
-    usage = _key_usage(digital_signature=True, key_cert_sign=True, crl_sign=True)
+    usage = key_usage(digital_signature=True, key_cert_sign=True, crl_sign=True)
     builder = (
-        _builder(subject, subject, public, serial, now, lifetime)
+        certificate_builder(subject, subject, public, serial, now, lifetime)
         .add_extension(usage, critical=True)
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         .add_extension(x509.SubjectKeyIdentifier(key_id(public)), critical=False)
         .add_extension(_authority_key(key), critical=False)
         .add_extension(x509.SubjectAlternativeName([x509.UniformResourceIdentifier(str(id))]), critical=False)
     )
-    return _sign(builder, key)
+    return sign(builder, key)
 
 
 def cross_sign(
@@ -96,11 +96,13 @@ def cross_sign(
     @param issuer: the certificate of C{key}.
     """
     public: Any = certificate.public_key()
-    builder = _builder(certificate.subject, issuer.subject, public, serial, now - DRIFT_SECONDS, CROSS_SIGNED_SECONDS)
+    builder = certificate_builder(
+        certificate.subject, issuer.subject, public, serial, now - DRIFT_SECONDS, CROSS_SIGNED_SECONDS
+    )
     for copied in certificate.extensions:
         if not isinstance(copied.value, x509.AuthorityKeyIdentifier):
             builder = builder.add_extension(copied.value, copied.critical)
-    return _sign(builder.add_extension(_issuer_key(issuer, key), critical=False), key)
+    return sign(builder.add_extension(_issuer_key(issuer, key), critical=False), key)
 
 
 def intermediate(
@@ -120,9 +122,9 @@ def intermediate(
     @param issuer: the certificate of C{key}.
     """
     public: Any = request.public_key()
-    usage = _key_usage(digital_signature=True, key_cert_sign=True, crl_sign=True)
+    usage = key_usage(digital_signature=True, key_cert_sign=True, crl_sign=True)
     builder = (
-        _builder(request.subject, issuer.subject, public, serial, now - DRIFT_SECONDS, lifetime)
+        certificate_builder(request.subject, issuer.subject, public, serial, now - DRIFT_SECONDS, lifetime)
         .add_extension(usage, critical=True)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(x509.SubjectKeyIdentifier(key_id(public)), critical=False)
@@ -130,7 +132,7 @@ def intermediate(
     )
     if names is not None:
         builder = builder.add_extension(names, critical=False)
-    return _sign(builder, key)
+    return sign(builder, key)
 
 
 def leaf(
@@ -148,9 +150,9 @@ def leaf(
     @param names: its identity.
     @param issuer: the certificate of C{key}.
     """
-    usage = _key_usage(digital_signature=True, key_encipherment=True, data_encipherment=True, key_agreement=True)
+    usage = key_usage(digital_signature=True, key_encipherment=True, data_encipherment=True, key_agreement=True)
     builder = (
-        _builder(x509.Name([]), issuer.subject, public, serial, now - DRIFT_SECONDS, lifetime)
+        certificate_builder(x509.Name([]), issuer.subject, public, serial, now - DRIFT_SECONDS, lifetime)
         .add_extension(usage, critical=True)
         .add_extension(
             x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH]), critical=False
@@ -160,7 +162,7 @@ def leaf(
         .add_extension(_issuer_key(issuer, key), critical=False)
         .add_extension(names, critical=True)  # critical, because the subject is empty (RFC 5280, 4.2.1.6)
     )
-    return _sign(builder, key)
+    return sign(builder, key)
 
 
 def new_request(
@@ -173,7 +175,7 @@ def new_request(
         x509.UniformResourceIdentifier(str(id)),
     ]
     builder = x509.CertificateSigningRequestBuilder(x509.Name([]))
-    return _sign(builder.add_extension(x509.SubjectAlternativeName(names), critical=True), key)
+    return sign(builder.add_extension(x509.SubjectAlternativeName(names), critical=True), key)
 
 
 def new_intermediate_request(id: AuthorityID, key: PrivateKey, name: str) -> str:
@@ -189,13 +191,13 @@ def new_intermediate_request(id: AuthorityID, key: PrivateKey, name: str) -> str
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         .add_extension(names, critical=False)
     )
-    return _sign(builder, key)
+    return sign(builder, key)
 
 
 # ---- helpers ----
 
 
-def _builder(
+def certificate_builder(
     subject: x509.Name, issuer: x509.Name, public: PublicKey, serial: int, start: float, lifetime: float
 ) -> x509.CertificateBuilder:
     valid_from = datetime.fromtimestamp(int(start), UTC)
@@ -216,7 +218,7 @@ _USAGES = (
 )
 
 
-def _key_usage(**allowed: bool) -> x509.KeyUsage:
+def key_usage(**allowed: bool) -> x509.KeyUsage:
     return x509.KeyUsage(**{name: allowed.get(name, False) for name in _USAGES})
 
 
@@ -230,7 +232,7 @@ def _issuer_key(issuer: x509.Certificate, key: PrivateKey) -> x509.AuthorityKeyI
     return _authority_key(key) if own is None else x509.AuthorityKeyIdentifier(own.digest, None, None)
 
 
-def _sign(builder: x509.CertificateBuilder | x509.CertificateSigningRequestBuilder, key: PrivateKey) -> str:
+def sign(builder: x509.CertificateBuilder | x509.CertificateSigningRequestBuilder, key: PrivateKey) -> str:
     """
     Sign and encode as PEM. If the library supports it, signatures with elliptic curves are deterministic (RFC 6979), so
     that equal randomness gives equal results.

@@ -34,6 +34,8 @@ from txconsul.rpc.server_port_protocols import ALPN_NAMES, FirstByte
 
 #: Seconds within which a connection must be established (Consul's default dial timeout).
 DIAL_TIMEOUT = 10.0
+#: These first bytes are sent before the TLS handshake, and none after it.
+_OUTSIDE_TLS = (FirstByte.TLS_INSECURE, FirstByte.SETUP)
 
 
 class Peer(NamedTuple):
@@ -97,7 +99,7 @@ class Dialer:
             fires when this side has verified the other's certificate. The other side may still refuse this one later.
         """
         network = self._network_to(peer.datacenter)
-        if IServerNetwork.providedBy(network):
+        if IServerNetwork.providedBy(network) and kind in ALPN_NAMES:
             connected: Deferred[object] = network.connect_to_server(
                 peer.name, peer.datacenter, ALPN_NAMES[kind], factory_for(lambda: protocol)
             )
@@ -110,11 +112,11 @@ class Dialer:
         creator = self._secure(peer.datacenter)
         secured: _Secured | None = None
         if creator is None:
-            if kind is FirstByte.TLS_INSECURE:
+            if kind in _OUTSIDE_TLS:
                 return fail(ServerUnreachable("failed to get conn: TLS is not configured"))
             first = _Announcing(bytes([kind]), protocol)
         else:
-            outer, inner = (kind, b"") if kind is FirstByte.TLS_INSECURE else (FirstByte.TLS, bytes([kind]))
+            outer, inner = (kind, b"") if kind in _OUTSIDE_TLS else (FirstByte.TLS, bytes([kind]))
             secured = _Secured(inner, protocol, self._network.clock, self._warnings, peer)
             first = _Announcing(bytes([outer]), TLSTransport(creator, secured, is_client=True))
         description = f"tcp:host={escape_argument(host)}:port={port}:timeout={DIAL_TIMEOUT:g}"

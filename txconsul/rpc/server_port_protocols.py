@@ -47,6 +47,8 @@ class FirstByte(IntEnum):
     RAFT_FORWARDING = 9
     #: Only between txconsul agents; see L{txconsul.rpc.frames}.
     FRAMES = 0x78
+    #: Only in secured clusters. It has its own TLS; see L{txconsul.rpc.setup}.
+    SETUP = 0x79
 
 
 #: The first byte of a TLS handshake. The servers of other datacenters begin with it if they come through mesh gateways.
@@ -249,7 +251,10 @@ class ServerPortConnection(TimeoutMixin, ProtocolSwitch):
         tls = self._port.tls
         if kind in (FirstByte.TLS, FirstByte.TLS_INSECURE):
             return self._start_tls(FirstByte(kind))
-        if not self._inside and tls.required:
+        if kind == FirstByte.SETUP:
+            if self._inside:
+                return self._refuse(kind, "{peer} asks for TLS inside TLS: closed")
+        elif not self._inside and tls.required:
             return self._refuse(kind, "{peer} does not speak TLS, which is required: closed")
         if self._inside and kind in _SERVERS_ONLY:
             problem = tls.server_problem(tls_connection(self.transport))

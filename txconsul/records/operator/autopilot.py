@@ -58,6 +58,10 @@ class AutopilotSetConfigRequest(WriteRequest, frozen=True):
     config: AutopilotConfig = AutopilotConfig()
 
 
+#: The prefix of the system metadata of a secured cluster. Its values have private keys and tokens.
+SECURE_KEYS = "txconsul/secure/"
+
+
 class SystemMetadataEntry(Record, frozen=True):
     """One key with its value."""
 

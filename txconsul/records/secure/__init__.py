@@ -1,1 +1,1 @@
-"""The records of secured clusters."""
+"""The records of secured clusters: their authority, agents and invitations."""

@@ -66,6 +66,17 @@ def table(name: str) -> Key:
     return ("table", name)
 
 
+def metadata(key: str) -> Key:
+    """The watch key of an entry of the system metadata, and of all whose keys begin with this one and a slash."""
+    return ("metadata", key)
+
+
+def metadata_keys(key: str) -> list[Key]:
+    """The watch keys that a change of an entry of the system metadata touches."""
+    parts = key.split("/", 4)
+    return [metadata("/".join(parts[: count + 1])) for count in range(len(parts))]
+
+
 def config_entry(kind: str, name: str) -> Key:
     """The watch key of one config entry."""
     return ("config-entry", (kind.lower(), name.lower()))

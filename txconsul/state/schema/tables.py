@@ -31,7 +31,7 @@ from txconsul.state.db.ordered_table import OrderedTable, Tree
 from txconsul.state.db.sorted_rows import OrderedRows
 from txconsul.state.db.table import Index, Journal, K, R, Table, with_indexes
 from txconsul.state.db.uuid_keys import digits
-from txconsul.state.db.watches import Key, kv_tree, peer_key
+from txconsul.state.db.watches import Key, kv_tree, metadata_keys, peer_key
 from txconsul.state.schema import catalog_order
 from txconsul.state.schema.acl_tables import ACLTables
 from txconsul.state.schema.chain_summaries import ChainSummaries
@@ -254,7 +254,11 @@ class Tables:
         self.autopilot: Table[str, AutopilotConfig] = Table(
             "autopilot-config", journal, touches=lambda key, before, after: (("table", "autopilot-config"),)
         )
-        self.metadata: Table[str, SystemMetadataEntry] = Table("system-metadata", journal)
+        self.metadata: Table[str, SystemMetadataEntry] = Table(
+            "system-metadata", journal, touches=lambda key, before, after: metadata_keys(key)
+        )
+        #: The parsed metadata of a secured cluster; see L{txconsul.state.secure}.
+        self.secure: object = None
         self.acl = ACLTables(journal)
         #: By the digits of their ids.
         self.peerings_by_name: Index[str, Peering] = Index(lambda key, row: (row.name.lower(),))

@@ -1,0 +1,173 @@
+"""
+What the servers of a secured datacenter store. See docs/internals/secure.md.
+
+Certificates and private keys are PEM. A field named C{key} is the fingerprint of a public key: its SHA-256 in hex.
+Times are seconds since 1970.
+"""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+import msgspec
+
+from txconsul.records.base import Record
+
+R = TypeVar("R", bound=Record)
+
+#: The roles of invitations. An agent has one of the first two.
+CLIENT, SERVER, DATACENTER = "client", "server", "datacenter"
+
+
+class RecordWithSecrets(Record, frozen=True):
+    """A record whose C{repr} shows no fields, so that they cannot reach a log."""
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__}>"
+
+
+class PublicAuthority(Record, frozen=True):
+    """
+    The public part of one datacenter's authority.
+
+    @ivar version: grows with each change that agents must fetch.
+    @ivar roots: the trusted root certificates. The last one is active.
+    @ivar links: the first root, and each later one signed by the one before it.
+    @ivar removed_keys: the keys of removed servers.
+    """
+
+    cluster_id: str = ""
+    datacenter: str = ""
+    links: tuple[str, ...] = ()
+    removed_keys: tuple[str, ...] = ()
+    roots: tuple[str, ...] = ()
+    version: int = 0
+
+
+class ServerAddresses(Record, frozen=True):
+    """A server's name, and C{host:port} of its server port and of its gossip pools."""
+
+    lan: str = ""
+    name: str = ""
+    rpc: str = ""
+    wan: str = ""
+
+
+class KnownDatacenter(Record, frozen=True):
+    """Another datacenter, with the last known addresses of its servers."""
+
+    authority: PublicAuthority = PublicAuthority()
+    servers: tuple[ServerAddresses, ...] = ()
+
+
+class SecureCluster(RecordWithSecrets, frozen=True):
+    """
+    Everything that a datacenter has once. It is one row, so that a change and its version are one write.
+
+    @ivar private_key: of the active root.
+    @ivar lan_keys: gossip keys in base64, like C{wan_keys}. The first one encrypts.
+    @ivar replication_token: its secret.
+    """
+
+    authority: PublicAuthority = PublicAuthority()
+    datacenters: tuple[KnownDatacenter, ...] = ()
+    domain: str = ""
+    lan_keys: tuple[str, ...] = ()
+    private_key: str = ""
+    replication_token: str = ""
+    wan_keys: tuple[str, ...] = ()
+
+
+class AgentRecord(Record, frozen=True):
+    """
+    An agent that the servers have admitted.
+
+    @ivar use: which use of its invitation it was, from 1.
+    @ivar is_complete: whether its tokens were created. They are never created again.
+    """
+
+    created: float = 0.0
+    dns_accessor: str = ""
+    invitation_hash: str = ""
+    invitation_id: str = ""
+    is_complete: bool = False
+    key: str = ""
+    name: str = ""
+    node_id: str = ""
+    role: str = ""
+    token_accessor: str = ""
+    use: int = 0
+
+
+class RemovedKey(Record, frozen=True):
+    """
+    The key of a removed agent.
+
+    @ivar until: when the last certificate for it has ended.
+    """
+
+    key: str = ""
+    name: str = ""
+    node_id: str = ""
+    removed: float = 0.0
+    role: str = ""
+    until: float = 0.0
+
+
+class StoredInvitation(Record, frozen=True):
+    """
+    An invitation, with the hash of its secret.
+
+    @ivar datacenter: the one that the invited agents will be in.
+    @ivar used: may lag behind; see L{txconsul.state.secure.SecureState.used}.
+    @ivar creator: the accessor ID of the token that created it.
+    """
+
+    creator: str = ""
+    datacenter: str = ""
+    description: str = ""
+    expires: float = 0.0
+    hash: str = ""
+    id: str = ""
+    replace: bool = False
+    role: str = ""
+    used: int = 0
+    uses: int = 0
+
+
+class Founding(RecordWithSecrets, frozen=True):
+    """
+    What the first server of a datacenter makes before its first start, and writes to the state when it leads.
+
+    @ivar management_token: empty in all datacenters but the first.
+    """
+
+    agent: AgentRecord = AgentRecord()
+    agent_token: str = ""
+    cluster: SecureCluster = SecureCluster()
+    dns_token: str = ""
+    management_token: str = ""
+
+
+class ServerCopy(RecordWithSecrets, frozen=True):
+    """What a server keeps in its file, since after a restart its state may be empty until there is a leader."""
+
+    cluster: SecureCluster = SecureCluster()
+    servers: tuple[AgentRecord, ...] = ()
+
+
+def encode(record: Record) -> bytes:
+    """Encode a record as JSON."""
+    return msgspec.json.encode(record)
+
+
+def decode(kind: type[R], data: bytes | str) -> R:
+    """
+    Decode a record from JSON. Unknown fields are ignored.
+
+    @raise ValueError: it is malformed. The message has none of its values.
+    """
+    try:
+        return msgspec.json.decode(data, type=kind)
+    except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
+        raise ValueError(f"malformed {kind.__name__}: {error}") from None

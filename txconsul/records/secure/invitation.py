@@ -1,0 +1,153 @@
+"""
+The line of an invitation, and the requests that manage invitations.
+
+A line is C{txconsul1.ROLE.DATA.CHECKSUM}. The data is JSON in base64 for URLs, so no shell or YAML parser changes it.
+"""
+
+from __future__ import annotations
+
+import re
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
+from hashlib import sha256
+from typing import Annotated
+
+from txconsul.records.base import OMIT_JSON, DurationText, Record, Time
+from txconsul.records.query import WriteRequest
+from txconsul.records.raft.log import NO_TIME
+from txconsul.records.secure.cluster import CLIENT, DATACENTER, SERVER, RecordWithSecrets, decode, encode
+
+ROLES = (CLIENT, SERVER, DATACENTER)
+NODE_NAME_LENGTH_MAX = 128
+_VERSION = "txconsul1"
+_NODE_NAME = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_.-]*[A-Za-z0-9_])?")
+
+
+class BadInvitation(ValueError):
+    """A text is not an invitation. The message names the cause, and never quotes the text."""
+
+
+class Invitation(RecordWithSecrets, frozen=True):
+    """
+    What an invited agent knows at its start.
+
+    @ivar addresses: C{host:port} of server ports.
+    @ivar datacenter: that of these servers.
+    @ivar fingerprint: of their root.
+    @ivar new_datacenter: for the role C{datacenter}.
+    """
+
+    addresses: tuple[str, ...] = ()
+    datacenter: str = ""
+    domain: str = ""
+    fingerprint: str = ""
+    new_datacenter: str = ""
+    role: str = ""
+    secret: str = ""
+
+    @property
+    def server_name(self) -> str:
+        """The name in the certificates of the inviting servers."""
+        return f"server.{self.datacenter}.{self.domain}"
+
+    def line(self) -> str:
+        """The text for the user."""
+        text = f"{_VERSION}.{self.role}.{urlsafe_b64encode(encode(self)).decode().rstrip('=')}"
+        return f"{text}.{_checksum(text)}"
+
+
+def parse_invitation(text: str | bytes) -> Invitation:
+    """
+    Read an invitation as people save it: also with a BOM, quotes or line breaks.
+
+    @raise BadInvitation: it is none.
+    """
+    if isinstance(text, bytes):
+        text = text.decode("utf-16" if text.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8", "replace")
+    line = "".join(text.lstrip("\ufeff").split()).strip("\"'")
+    version = line.partition(".")[0]
+    if not line:
+        raise BadInvitation("the invitation is empty")
+    if version != _VERSION:
+        if re.fullmatch(r"txconsul\d+", version):
+            raise BadInvitation("the invitation is from a later release of txconsul")
+        raise BadInvitation(f'this is not an invitation: the line of "txconsul invite create" begins with {_VERSION}')
+    if line.count(f"{_VERSION}.") > 1:
+        raise BadInvitation("there are several invitations: give only one")
+    body, _, checksum = line.rpartition(".")
+    if not line.isascii() or body.count(".") != 2 or checksum != _checksum(body):
+        raise BadInvitation("the invitation is cut off or was changed: copy the whole line again")
+    try:
+        invitation = decode(Invitation, urlsafe_b64decode(body.rpartition(".")[2] + "=="))
+    except ValueError:
+        raise BadInvitation("the invitation is malformed") from None
+    if invitation.role not in ROLES or not (invitation.addresses and invitation.fingerprint and invitation.secret):
+        raise BadInvitation("the invitation is incomplete")
+    return invitation
+
+
+def _checksum(text: str) -> str:
+    return sha256(text.encode()).hexdigest()[:8]
+
+
+def hash_secret(secret: str) -> str:
+    """The hash of an invitation's secret, which the servers store."""
+    return sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()
+
+
+def node_name_problem(name: str) -> str:
+    """
+    Return why an agent of a secured cluster cannot have this name; empty if it can.
+
+    The name becomes a part of an ACL rule, and of a server's certificate.
+    """
+    if len(name) > NODE_NAME_LENGTH_MAX:
+        return f"the node name is longer than {NODE_NAME_LENGTH_MAX} characters"
+    if not _NODE_NAME.fullmatch(name) or ".." in name:
+        return f"the node name {name!a} is not valid: use letters and digits, with '-', '_' or '.' between them"
+    return ""
+
+
+class InvitationRequest(WriteRequest, frozen=True):
+    """
+    Creates an invitation.
+
+    @ivar new_datacenter: for the role C{datacenter}.
+    @ivar replace: whether that datacenter may exist already.
+    @ivar addresses: instead of those of the servers.
+    @ivar ttl: 0 for the default, like C{uses}.
+    """
+
+    addresses: tuple[str, ...] | None = None
+    description: str = ""
+    new_datacenter: str = ""
+    replace: bool = False
+    role: str = ""
+    ttl: DurationText = 0
+    uses: int = 0
+
+
+class InvitationDeleteRequest(WriteRequest, frozen=True):
+    """Deletes an invitation."""
+
+    id: str = ""
+
+
+class InvitationInfo(Record, frozen=True):
+    """
+    An invitation as the API shows it.
+
+    @ivar invitation: its line; only in the response to its creation.
+    """
+
+    datacenter: str = ""
+    description: str = ""
+    expiration_time: Time = NO_TIME
+    id: str = ""
+    invitation: Annotated[str, OMIT_JSON] = ""
+    role: str = ""
+    used: int = 0
+    uses: int = 0
+
+    def __repr__(self) -> str:
+        return f"<InvitationInfo {self.id}>"

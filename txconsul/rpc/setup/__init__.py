@@ -1,0 +1,1 @@
+"""The setup connection, over which agents of a secured cluster get their certificates and keys."""

@@ -1,0 +1,169 @@
+"""
+The state of a secured cluster: rows of the system metadata table, whose values are JSON.
+
+So Consul and earlier releases can read the log and the snapshots. The parsed rows are derived data: they are made at
+their first use, and then follow each change of a row.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from txconsul.records.base import Record
+from txconsul.records.operator.autopilot import SECURE_KEYS, SystemMetadataEntry, SystemMetadataRequest
+from txconsul.records.secure.cluster import (
+    SERVER,
+    AgentRecord,
+    RemovedKey,
+    SecureCluster,
+    ServerCopy,
+    StoredInvitation,
+    decode,
+    encode,
+)
+from txconsul.state.db.watches import metadata
+from txconsul.state.store import Store
+
+PREFIX = SECURE_KEYS
+_CLUSTER = f"{PREFIX}cluster"
+_CLIENTS, _SERVERS = f"{PREFIX}agents/client", f"{PREFIX}agents/server"
+_INVITATIONS, _REMOVED = f"{PREFIX}invitations", f"{PREFIX}removed"
+_KINDS: dict[str, type[Record]] = {
+    _CLIENTS: AgentRecord,
+    _SERVERS: AgentRecord,
+    _INVITATIONS: StoredInvitation,
+    _REMOVED: RemovedKey,
+}
+
+CLUSTER_WATCH = metadata(_CLUSTER)
+AGENTS_WATCH = metadata(f"{PREFIX}agents")
+SERVERS_WATCH = metadata(_SERVERS)
+INVITATIONS_WATCH = metadata(_INVITATIONS)
+REMOVED_WATCH = metadata(_REMOVED)
+
+Row = SecureCluster | AgentRecord | StoredInvitation | RemovedKey
+
+
+class SecureState:
+    """
+    The parsed rows. They are read-only for others.
+
+    @ivar cluster: None if the cluster is not secured, or not yet founded.
+    @ivar agents: by their names in lower case, like C{servers}, which are a part of them.
+    @ivar invitations: by their IDs, also expired ones.
+    @ivar removed: by their keys.
+    """
+
+    def __init__(self) -> None:
+        self.cluster: SecureCluster | None = None
+        self.agents: dict[str, AgentRecord] = {}
+        self.servers: dict[str, AgentRecord] = {}
+        self.invitations: dict[str, StoredInvitation] = {}
+        self.removed: dict[str, RemovedKey] = {}
+        self._by_key: dict[str, AgentRecord] = {}
+        self._by_id: dict[str, AgentRecord] = {}
+        self._by_use: dict[str, AgentRecord] = {}
+        self._by_hash: dict[str, StoredInvitation] = {}
+
+    def agent(self, name: str) -> AgentRecord | None:
+        """The agent with this name, in any case."""
+        return self.agents.get(name.lower())
+
+    def agent_with_key(self, key: str) -> AgentRecord | None:
+        """The agent with this fingerprint."""
+        return self._by_key.get(key)
+
+    def agent_with_id(self, node_id: str) -> AgentRecord | None:
+        """The agent with this node ID, in any case."""
+        return self._by_id.get(node_id.lower())
+
+    def invitation_with_hash(self, hash: str) -> StoredInvitation | None:
+        """The invitation whose secret has this hash."""
+        return self._by_hash.get(hash)
+
+    def used(self, invitation: StoredInvitation) -> int:
+        """How often an invitation was used. An agent's record counts before the invitation's row is updated."""
+        used = invitation.used
+        while f"{invitation.id}/{used + 1}" in self._by_use:
+            used += 1
+        return used
+
+    def server_copy(self) -> ServerCopy | None:
+        """What a server keeps in its file; None before the founding."""
+        if self.cluster is None:
+            return None
+        return ServerCopy(cluster=self.cluster, servers=tuple(self.servers[name] for name in sorted(self.servers)))
+
+    def move(self, key: str, before: SystemMetadataEntry | None, after: SystemMetadataEntry | None) -> None:
+        """Handle the change of a row."""
+        old, new = parse_entry(before), parse_entry(after)
+        if key == _CLUSTER:
+            self.cluster = new if isinstance(new, SecureCluster) else None
+            return
+        for rows, name in self._places(old):
+            if rows.get(name) == old:
+                del rows[name]
+        for rows, name in self._places(new):
+            rows[name] = new
+
+    def _places(self, row: Record | None) -> list[tuple[dict[str, Any], str]]:
+        if isinstance(row, StoredInvitation):
+            return [(self.invitations, row.id), (self._by_hash, row.hash)]
+        if isinstance(row, RemovedKey):
+            return [(self.removed, row.key)]
+        if not isinstance(row, AgentRecord):
+            return []
+        return [
+            (self.agents, row.name.lower()),
+            (self._by_key, row.key),
+            (self._by_id, row.node_id.lower()),
+            (self._by_use, f"{row.invitation_id}/{row.use}"),
+            *([(self.servers, row.name.lower())] if row.role == SERVER else ()),
+        ]
+
+
+def secure_state(store: Store) -> SecureState:
+    """The parsed rows of a store. Do not keep the result: a restore replaces it."""
+    tables = store.tables
+    if isinstance(tables.secure, SecureState):
+        return tables.secure
+    state = tables.secure = SecureState()
+    for key, entry in tables.metadata.rows.items():
+        state.move(key, None, entry)
+    tables.metadata.follow(state)
+    return state
+
+
+def parse_entry(entry: SystemMetadataEntry | None) -> Record | None:
+    """The record in a row; None for other rows, and for malformed ones, since a command must not fail on them."""
+    if entry is None:
+        return None
+    kind = SecureCluster if entry.key == _CLUSTER else _KINDS.get(entry.key.rpartition("/")[0])
+    try:
+        return None if kind is None else decode(kind, entry.value)
+    except ValueError:
+        return None
+
+
+def row_key(row: Row) -> str:
+    """The key of a record's row."""
+    if isinstance(row, AgentRecord):
+        return f"{_SERVERS if row.role == SERVER else _CLIENTS}/{row.name.lower()}"
+    if isinstance(row, StoredInvitation):
+        return f"{_INVITATIONS}/{row.id}"
+    return f"{_REMOVED}/{row.key}" if isinstance(row, RemovedKey) else _CLUSTER
+
+
+def entry_of(row: Row) -> SystemMetadataEntry:
+    """The row for a record."""
+    return SystemMetadataEntry(key=row_key(row), value=encode(row).decode())
+
+
+def upsert(row: Row) -> SystemMetadataRequest:
+    """The command that stores a record."""
+    return SystemMetadataRequest(op="upsert", entry=entry_of(row))
+
+
+def delete(row: Row) -> SystemMetadataRequest:
+    """The command that deletes a record."""
+    return SystemMetadataRequest(op="delete", entry=SystemMetadataEntry(key=row_key(row)))
