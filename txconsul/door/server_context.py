@@ -4,9 +4,9 @@ What the door and the endpoints need of a server, beyond what every agent has.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import InitVar, dataclass, field
-from typing import Any, BinaryIO, ClassVar, Protocol
+from typing import TYPE_CHECKING, Any, BinaryIO, ClassVar, Protocol
 
 import msgspec
 from twisted.internet.defer import Deferred, succeed
@@ -36,6 +36,10 @@ from txconsul.state.commands import encode_command
 from txconsul.state.db.watches import Key
 from txconsul.state.kv_events.publisher import Feed
 from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.records.secure.invitation import InvitationInfo, InvitationRequest
+    from txconsul.state.secure import Row
 
 
 class RaftAccess(Protocol):
@@ -223,6 +227,42 @@ class ArchiveAccess(Protocol):
         """
 
 
+class InvitationAccess(Protocol):
+    """Invitations at the leader; L{txconsul.leader.secure.invitations.Invitations} implements it."""
+
+    async def create(self, request: InvitationRequest, creator: str) -> InvitationInfo:
+        """Create an invitation. @param creator: a token's accessor ID."""
+
+    def listed(self) -> list[InvitationInfo]:
+        """The invitations that have not expired."""
+
+    async def delete(self, id: str) -> None:
+        """Delete an invitation."""
+
+
+class SecureAccess(Protocol):
+    """Writes the state of a secured cluster; see L{txconsul.leader.secure.writer.SecureWriter}."""
+
+    invitations: InvitationAccess
+    now: Callable[[], float]
+    entropy: Callable[[int], bytes]
+
+    def exclusively(self, work: Callable[[], Awaitable[T]]) -> Deferred[T]:
+        """Run a function at the leader, while no other one writes."""
+
+    async def put(self, row: Row) -> None:
+        """Store a record."""
+
+    async def delete(self, row: Row) -> None:
+        """Delete a record."""
+
+    async def delete_tokens(self, accessors: Iterable[str]) -> None:
+        """Delete ACL tokens."""
+
+    async def change_cluster(self, **fields: object) -> None:
+        """Replace fields of the cluster's record, and add 1 to its version."""
+
+
 @dataclass(kw_only=True, eq=False, repr=False)
 class ServerContext(DoorContext):
     """
@@ -237,6 +277,7 @@ class ServerContext(DoorContext):
     @ivar peering: makes and uses peering tokens. While peering is disabled it is not set, and the door refuses its
         methods.
     @ivar kv_events: the events of the key-value store; None without C{kv_events.enabled}.
+    @ivar secure: None unless the cluster is secured by C{-secure} and invitations.
     @ivar key_replications: the state of C{kv_replication}, on the leader.
     @ivar confirm_source: on the leader; see L{txconsul.leader.replication_sources.ReplicationSources.confirm}.
     @ivar read_indexes: None if this server forwards reads while it does not lead.
@@ -260,6 +301,7 @@ class ServerContext(DoorContext):
     autopilot: AutopilotStatus
     acl: ACLContext = field(default_factory=ACLContext)
     kv_events: Feed | None = None
+    secure: SecureAccess | None = None
     key_replications: Callable[[], Sequence[KeyReplicationStatus]] = list
     confirm_source: Callable[[str, bool], Awaitable[SourceConfirmation]] = lambda *_: succeed(SourceConfirmation())
     read_indexes: ReadIndexWaiter | None = None

@@ -167,6 +167,7 @@ KINDS = {
     "raft_snapshot": JobKind(CLUSTER, "Snapshot that shortens the Raft log", _DISK, time_limit=1800),
     "key_expiry": JobKind(EXPIRY, "Deleting expired keys", _WRITES),
     "token_expiry": JobKind(EXPIRY, "Deleting expired tokens", _WRITES),
+    "invitation_expiry": JobKind(EXPIRY, "Ending expired invitations", _WRITES),
     "session_expiry": JobKind(EXPIRY, "Destroying expired sessions", _WRITES),
     "tombstones": JobKind(EXPIRY, "Reaping the tombstones of deleted keys", _WRITES),
     "kv_history": JobKind(AGENT, "Writing the history of keys", _DISK),

@@ -11,6 +11,7 @@ from txconsul import errors
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound
 from txconsul.endpoints.mesh.ca import SigningTooOften, StateReadOnly
 from txconsul.endpoints.mesh.intentions import IntentionNotFound
+from txconsul.endpoints.secure.errors import BadInvitationRequest, InvitationNotFound, NotSecured, TooManyInvitations
 
 #: The prefix that every forwarding server adds.
 HOP = "rpc error making call: "
@@ -37,6 +38,7 @@ _ERROR_CLASSES: tuple[tuple[str, type[errors.TxconsulError]], ...] = (
     (StateReadOnly.text, StateReadOnly),
     ("Invalid key name", errors.BadRequest),
     (errors.EventsGone.text, errors.EventsGone),
+    *((kind.text, kind) for kind in (NotSecured, BadInvitationRequest, InvitationNotFound, TooManyInvitations)),
 )
 
 

@@ -64,6 +64,7 @@ class SecureState:
         self._by_id: dict[str, AgentRecord] = {}
         self._by_use: dict[str, AgentRecord] = {}
         self._by_hash: dict[str, StoredInvitation] = {}
+        self._removed_nodes: dict[str, RemovedKey] = {}
 
     def agent(self, name: str) -> AgentRecord | None:
         """The agent with this name, in any case."""
@@ -80,6 +81,10 @@ class SecureState:
     def invitation_with_hash(self, hash: str) -> StoredInvitation | None:
         """The invitation whose secret has this hash."""
         return self._by_hash.get(hash)
+
+    def was_removed(self, name: str, node_id: str) -> bool:
+        """Whether a node with this name and ID is that of a removed agent."""
+        return f"{name}/{node_id}".lower() in self._removed_nodes
 
     def used(self, invitation: StoredInvitation) -> int:
         """How often an invitation was used. An agent's record counts before the invitation's row is updated."""
@@ -110,7 +115,7 @@ class SecureState:
         if isinstance(row, StoredInvitation):
             return [(self.invitations, row.id), (self._by_hash, row.hash)]
         if isinstance(row, RemovedKey):
-            return [(self.removed, row.key)]
+            return [(self.removed, row.key), (self._removed_nodes, f"{row.name}/{row.node_id}".lower())]
         if not isinstance(row, AgentRecord):
             return []
         return [

@@ -144,6 +144,9 @@ DIFFERENCES = [
     ("peering/establish", "Establish", "Peering.Establish", _GRPC),
     ("peering/token", "GenerateToken", "Peering.GenerateToken", _GRPC),
     ("peerings", "PeeringList", "Peering.List", _GRPC),
+    ("invitation", "", "Invitation.Create", "Consul has no invitations"),
+    ("invitation/", "", "Invitation.Delete", "Consul has no invitations"),
+    ("invitations", "", "Invitation.List", "Consul has no invitations"),
     ("snapshot", "", "Snapshot.Save Snapshot.Restore", "These are the names of Consul's protocol for snapshots"),
     ("config/", "", "ConfigEntry.ListAll", "Only its reply can have several kinds. It has the permissions of List"),
     (

@@ -49,6 +49,7 @@ NOT_SAMPLED = {
         *("Operator.TransferLeader", "Snapshot.Restore"),
     ),
     "it lets replication continue, with permissions that test_replication_sources checks": ("Operator.ConfirmSource",),
+    "they change only invitations, with acl:write; see tests/leader/secure": ("Invitation.Create", "Invitation.Delete"),
     "they issue certificates, and only count serial numbers": (
         *("AutoEncrypt.Sign", "ConnectCA.Leaf", "ConnectCA.Sign", "ConnectCA.SignIntermediate"),
     ),

@@ -103,6 +103,8 @@ def bootstrap(
         raise TxconsulError(ACLDisabled.text)  # with the status of any error, as in Consul
     if server.changes_role():
         raise InvalidRequest(f"{BOOTSTRAP_REFUSED}: this datacenter was a secondary one")
+    if server.secure is not None and not server.store.acl_tokens.bootstrap_index:
+        raise InvalidRequest(f"{BOOTSTRAP_REFUSED}: the first server writes the token to management.token")
     require_initial_objects(server.store)  # outside of the coroutine, so that the door holds the request
     return Deferred.fromCoroutine(_bootstrap(server, request))
 

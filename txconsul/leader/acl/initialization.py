@@ -78,7 +78,7 @@ class ACLInitialization(Service):
         self._alarm.cancel()
 
     def _initialize(self) -> None:
-        self._job.track(Deferred.fromCoroutine(self._write())).addErrback(self._retry_later)
+        self._job.track(Deferred.fromCoroutine(self.write_missing())).addErrback(self._retry_later)
 
     def _retry_later(self, reason: Failure) -> None:
         if self.running:
@@ -88,7 +88,8 @@ class ACLInitialization(Service):
     async def _apply(self, command: Command, request: Record) -> None:
         await self._propose(encode_command(command, request), request)
 
-    async def _write(self) -> None:
+    async def write_missing(self) -> None:
+        """Create the objects that are missing."""
         acl = self._store.acl_policies
         for id, policy in BUILTIN_POLICIES.items():
             present = acl.policy(id)[1]

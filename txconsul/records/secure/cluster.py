@@ -120,6 +120,7 @@ class StoredInvitation(Record, frozen=True):
 
     @ivar datacenter: the one that the invited agents will be in.
     @ivar used: may lag behind; see L{txconsul.state.secure.SecureState.used}.
+    @ivar is_expired: whether a leader has seen it expire.
     @ivar creator: the accessor ID of the token that created it.
     """
 
@@ -129,6 +130,7 @@ class StoredInvitation(Record, frozen=True):
     expires: float = 0.0
     hash: str = ""
     id: str = ""
+    is_expired: bool = False
     replace: bool = False
     role: str = ""
     used: int = 0

@@ -108,6 +108,18 @@ def node_name_problem(name: str) -> str:
     return ""
 
 
+class InvitationBody(Record, frozen=True):
+    """The body of C{PUT /v1/invitation}; see L{InvitationRequest}. Its C{datacenter} is the new one."""
+
+    addresses: tuple[str, ...] | None = None
+    datacenter: str = ""
+    description: str = ""
+    replace: bool = False
+    role: str = ""
+    ttl: DurationText = 0
+    uses: int = 0
+
+
 class InvitationRequest(WriteRequest, frozen=True):
     """
     Creates an invitation.

@@ -1,0 +1,1 @@
+"""The parts of an agent in a secured cluster."""

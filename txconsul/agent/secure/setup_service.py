@@ -1,0 +1,187 @@
+"""
+What a server of a secured cluster does for other agents: it serves setup connections, and has the leader's duties.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Iterable
+from ipaddress import ip_address
+from typing import TYPE_CHECKING, Protocol
+
+from msgspec.structs import replace
+from twisted.application.service import Service
+
+from txconsul.connect.agents_authority import chain_problem, fingerprint, server_name
+from txconsul.errors import NoLeader, Unavailable
+from txconsul.language.host_port import join_address
+from txconsul.leader.secure.founding import FoundingDuty
+from txconsul.leader.secure.invitations import InvitationExpiry, Invitations
+from txconsul.leader.secure.redemption import Redemption
+from txconsul.leader.secure.renewal import CredentialsIssuer
+from txconsul.leader.secure.writer import SecureWriter
+from txconsul.metrics.jobs import NoJob
+from txconsul.records.secure.cluster import SERVER, Founding, ServerAddresses, ServerCopy
+from txconsul.records.secure.invitation import hash_secret
+from txconsul.records.secure.setup import REDEEM, RELAY, RENEW, SetupRefused, SetupRequest, SetupResponse
+from txconsul.rpc.setup.client import ExpectedServer, SetupIdentity, setup_call
+from txconsul.rpc.setup.server import SetupCaller, SetupServer, caller_with_key
+from txconsul.serf.members import Member
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.server_members import server_of
+
+if TYPE_CHECKING:
+    from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+    from txconsul.agent.environment import Environment
+    from txconsul.agent.pools.pools import Pools
+    from txconsul.agent.server.port import OwnPort
+    from txconsul.agent.server.server import ServerService
+    from txconsul.interfaces import INetwork
+
+#: The most requests that a follower passes to the leader at a time. They count towards its limit of connections there.
+RELAYS_MAX = 32
+
+
+class OwnSecrets(Protocol):
+    """What a server has in its file."""
+
+    @property
+    def founding(self) -> Founding | None:
+        """What the first server of a datacenter has made, until L{founded} has succeeded."""
+
+    @property
+    def setup_identity(self) -> SetupIdentity:
+        """The server's key, and its present chain with all links."""
+
+    @property
+    def server_copy(self) -> ServerCopy | None:
+        """The last copy of the state."""
+
+    def founded(self) -> Awaitable[object] | None:
+        """The state has everything of the founding."""
+
+
+class SetupService(Service):
+    """
+    Make it before the server starts.
+
+    @ivar handlers: by the kind of request; see L{SetupServer}.
+    @ivar setup: the server's end of the connections.
+    """
+
+    jobs = NoJob("it serves requests")
+
+    def __init__(
+        self,
+        server: ServerService,
+        port: OwnPort,
+        pools: Pools,
+        configuration: AgentConfiguration,
+        environment: Environment,
+        network: INetwork,
+        own: OwnSecrets,
+    ) -> None:
+        """@param network: reaches the server ports of the datacenter."""
+        self._server, self._pools, self._configuration = server, pools, configuration
+        self._network, self._own = network, own
+        self._relays = 0
+        self.writer = writer = SecureWriter(server.context, environment.now_utc, environment.random.randbytes)
+        writer.invitations = Invitations(writer, self.addresses)
+        server.context.secure = writer
+        self.issuer = CredentialsIssuer(writer, lambda: own.server_copy, self.addresses)
+        self.redemption = Redemption(writer, self.issuer, self._members)
+        self.setup = SetupServer(port.port, lambda: own.setup_identity)
+        self.setup.may_send_more = self._is_of_other_datacenter
+        self.handlers = self.setup.handlers
+        self.handlers.update({REDEEM: self._redeem, RELAY: self._redeem_relayed, RENEW: self._renew})
+        self.add_duty(FoundingDuty(writer, lambda: own.founding, own.founded))
+        self.add_duty(InvitationExpiry(writer))
+
+    def add_duty(self, duty: Service) -> None:
+        """Run a service while this server leads."""
+        duty.setServiceParent(self._server.duties)
+
+    def addresses(self) -> tuple[ServerAddresses, ...]:
+        """The addresses of this server, and of the other recorded servers that are alive."""
+        configuration, node = self._configuration, self._pools.lan.node
+        own = ServerAddresses(name=configuration.node_name, rpc=str(configuration.rpc_advertise))
+        if node is None:
+            return (own,)
+        names = dict.fromkeys([own.name, *sorted(agent.name for agent in self.writer.state.servers.values())])
+        found = [self._addresses_of(member) for member in map(node.members.get, names) if member is not None]
+        servers = [server for server in found if server is not None]
+        return tuple(servers if servers and servers[0].name == own.name else [own, *servers])
+
+    def _addresses_of(self, member: Member) -> ServerAddresses | None:
+        server, wan = server_of(member), self._pools.wan
+        if server is None or member.status is not MemberStatus.ALIVE:
+            return None
+        in_wan = wan.node.members.get(f"{member.name}.{server.datacenter}") if wan and wan.node else None
+        return ServerAddresses(
+            name=member.name,
+            rpc=server.address,
+            lan=join_address(server.host, member.port),
+            wan="" if in_wan is None else join_address(ip_address(in_wan.addr), in_wan.port),
+        )
+
+    def _members(self) -> Iterable[Member]:
+        node = self._pools.lan.node
+        return () if node is None else node.members
+
+    def _is_of_other_datacenter(self, caller: SetupCaller) -> bool:
+        cluster = self.writer.state.cluster
+        for other in cluster.datacenters if cluster is not None else ():
+            assert cluster is not None
+            roots, name = other.authority.roots, server_name(other.authority.datacenter, cluster.domain)
+            if not chain_problem(caller.chain, set(map(fingerprint, roots)), name, self.writer.now()):
+                return True
+        return False
+
+    # ---- requests ----
+
+    async def _renew(self, request: SetupRequest, caller: SetupCaller) -> SetupResponse:
+        return SetupResponse(credentials=self.issuer.renew(request, caller))
+
+    async def _redeem(self, request: SetupRequest, caller: SetupCaller) -> SetupResponse:
+        """Only the leader decides, so that no server with an outdated state accepts an invitation."""
+        self.redemption.check_rate(request, caller)
+        if self._server.context.status.is_leader:
+            return await self.redemption.redeem(request, caller)
+        try:
+            return await self._relay(replace(request, kind=RELAY, public_key=caller.public_key, source=caller.host))
+        except SetupRefused as refusal:
+            if refusal.is_final and self.writer.state.invitation_with_hash(hash_secret(request.secret)) is None:
+                self.redemption.failures.add(caller.host)
+            raise
+
+    async def _relay(self, request: SetupRequest) -> SetupResponse:
+        consensus = self._server.consensus
+        if not consensus.leader_address or consensus.is_leader:
+            raise NoLeader()
+        if self._relays >= RELAYS_MAX:
+            raise Unavailable("this server is busy with other invitations")
+        cluster = self.issuer.newest_cluster()
+        authority = cluster.authority
+        leader = ExpectedServer(
+            server_name(authority.datacenter, cluster.domain),
+            set(map(fingerprint, authority.roots)),
+            authority.removed_keys,
+        )
+        self._relays += 1
+        try:
+            return await setup_call(
+                self._network, consensus.leader_address, request, self._own.setup_identity, leader, self.writer.now
+            )
+        finally:
+            self._relays -= 1
+
+    async def _redeem_relayed(self, request: SetupRequest, follower: SetupCaller) -> SetupResponse:
+        if not self._server.context.status.is_leader:
+            raise NoLeader()
+        state = self.writer.state
+        record = state.agent_with_key(follower.key)
+        if record is None or record.role != SERVER or follower.key in state.removed:
+            # Not final: the invited agent can ask another server.
+            raise SetupRefused("only a server of this datacenter may relay a request", is_final=False)
+        caller = caller_with_key(request.public_key, [], request.source)
+        self.redemption.check_rate(request, caller)
+        return await self.redemption.redeem(request, caller)

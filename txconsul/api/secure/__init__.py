@@ -1,0 +1,1 @@
+"""The routes of secured clusters. Consul has none of them."""

@@ -1,0 +1,1 @@
+"""What the leader of a secured cluster does: founding, invitations and the records of agents."""

@@ -1,0 +1,54 @@
+"""Limits how often an address may present a wrong secret."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from ipaddress import IPv6Address, ip_address, ip_network
+
+from txconsul.records.secure.setup import SetupRefused
+
+#: So many failures may come at once.
+BURST = 10
+#: After that, one attempt in so many seconds.
+SECONDS_PER_FAILURE = 2.0
+#: The most addresses that are counted separately. Further ones share one count.
+ADDRESSES_MAX = 10_000
+_OTHERS = "others"
+
+
+class FailureLimit:
+    """The recent failures of each address. IPv6 addresses count by their first 64 bits."""
+
+    def __init__(self, seconds: Callable[[], float]) -> None:
+        self._seconds = seconds
+        #: When all failures of an address are forgotten. The one with the latest failure is the last.
+        self._clear_at: dict[str, float] = {}
+
+    def check(self, address: str) -> None:
+        """@raise SetupRefused: the address must wait."""
+        now = self._seconds()
+        if self._clear_at.get(self._subject(address), now) - now > (BURST - 1) * SECONDS_PER_FAILURE:
+            raise SetupRefused("too many failed attempts from this address: wait a moment", is_final=False)
+
+    def add(self, address: str) -> None:
+        """Count a failure."""
+        now, subject = self._seconds(), self._subject(address)
+        clear_at = max(now, self._clear_at.pop(subject, now)) + SECONDS_PER_FAILURE
+        self._clear_at[subject] = min(clear_at, now + BURST * SECONDS_PER_FAILURE)
+
+    def _subject(self, address: str) -> str:
+        rows, now = self._clear_at, self._seconds()
+        while rows and rows[oldest := next(iter(rows))] <= now:
+            del rows[oldest]
+        subject = _network_of(address)
+        return subject if subject in rows or len(rows) < ADDRESSES_MAX else _OTHERS
+
+
+def _network_of(address: str) -> str:
+    try:
+        parsed = ip_address(address.partition("%")[0])
+    except ValueError:
+        return address
+    if isinstance(parsed, IPv6Address):
+        return str(parsed.ipv4_mapped or ip_network((parsed, 64), strict=False))
+    return str(parsed)

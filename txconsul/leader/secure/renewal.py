@@ -1,0 +1,105 @@
+"""Gives recorded agents their certificates, keys and tokens. Any server does this, and writes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from txconsul.connect.agents_authority import credentials_for, sign_agent
+from txconsul.leader.secure.failure_limit import FailureLimit
+from txconsul.leader.secure.tokens import secret_of
+from txconsul.leader.secure.writer import NotYetFounded, SecureWriter
+from txconsul.records.secrets import same_secret
+from txconsul.records.secure.cluster import AgentRecord, SecureCluster, ServerAddresses, ServerCopy
+from txconsul.records.secure.setup import Credentials, SetupRefused, SetupRequest
+from txconsul.rpc.setup.server import SetupCaller
+from txconsul.state.secure import SecureState
+
+
+def refuse_removed(state: SecureState, key: str) -> None:
+    """@raise SetupRefused: this is the key of a removed agent."""
+    removed = state.removed.get(key)
+    if removed is not None:
+        raise SetupRefused(
+            f"the agent {removed.name} was removed from the cluster: it needs an empty data directory and a new"
+            " invitation",
+            is_removed=True,
+        )
+
+
+class CredentialsIssuer:
+    """Signs for the agents of this datacenter."""
+
+    def __init__(
+        self,
+        writer: SecureWriter,
+        copy: Callable[[], ServerCopy | None],
+        servers: Callable[[], Sequence[ServerAddresses]],
+    ) -> None:
+        """@param copy: returns what this server's file has."""
+        self._writer = writer
+        self._copy = copy
+        self._servers = servers
+        self._failures = FailureLimit(writer.server.clock.seconds)
+
+    def newest_cluster(self) -> SecureCluster:
+        """The cluster's record from the state, or from the file while the state is older."""
+        stored, copy = self._writer.state.cluster, self._copy()
+        if copy is not None and (stored is None or stored.authority.version < copy.cluster.authority.version):
+            return copy.cluster
+        if stored is None:
+            raise NotYetFounded()
+        return stored
+
+    def renew(self, request: SetupRequest, caller: SetupCaller) -> Credentials:
+        """@raise SetupRefused: the caller lacks the recorded key or the node's token."""
+        state, server, cluster = self._writer.state, self._writer.server, self.newest_cluster()
+        refuse_removed(state, caller.key)
+        agent, is_leader = state.agent_with_key(caller.key), server.status.is_leader
+        if cluster is not state.cluster or (agent is None and not server.status.caught_up):
+            return self._renew_from_copy(cluster, caller)
+        if agent is None or not agent.is_complete:
+            raise SetupRefused("this agent is not known here: it was removed, or is of another cluster", is_leader)
+        if request.node_name != agent.name:
+            raise SetupRefused(f"this agent was invited as {agent.name}: another node name needs a new invitation")
+        self._failures.check(caller.key)
+        secret = secret_of(server.store, agent.token_accessor)
+        if secret and not same_secret(secret, request.token):
+            self._failures.add(caller.key)
+            raise SetupRefused(f"this is not the token of the node {agent.name}")
+        return self.issue(agent, caller)
+
+    def _renew_from_copy(self, cluster: SecureCluster, caller: SetupCaller) -> Credentials:
+        """
+        Renew without a current state. That could lack a removal, so only the servers of the file get anything. They
+        may be needed to elect a leader.
+        """
+        copy = self._copy()
+        for agent in copy.servers if copy is not None else ():
+            if agent.key == caller.key and agent.key not in cluster.authority.removed_keys:
+                return self._credentials(cluster, agent, caller, "", "")
+        raise SetupRefused("this server has not yet caught up with a leader", is_final=False)
+
+    def issue(self, agent: AgentRecord, caller: SetupCaller) -> Credentials:
+        """
+        The credentials of an agent that has proven who it is.
+
+        @raise SetupRefused: its token was deleted.
+        """
+        store = self._writer.server.store
+        token = secret_of(store, agent.token_accessor)
+        if not token:
+            raise SetupRefused(
+                f'the token of the node {agent.name} was deleted: run "txconsul operator remove-agent {agent.name}",'
+                " and invite it again"
+            )
+        return self._credentials(self._writer.cluster, agent, caller, token, secret_of(store, agent.dns_accessor))
+
+    def _credentials(
+        self, cluster: SecureCluster, agent: AgentRecord, caller: SetupCaller, token: str, dns_token: str
+    ) -> Credentials:
+        writer = self._writer
+        certificate = sign_agent(
+            cluster, agent.role, agent.name, caller.public_key, [caller.host], writer.now(), writer.entropy
+        )
+        primary = writer.server.primary or cluster.authority.datacenter
+        return credentials_for(cluster, agent.role, certificate, primary, token, dns_token, self._servers())

@@ -1,0 +1,100 @@
+"""
+The ACL policies and tokens that a secured cluster creates for itself.
+
+The policies have the same IDs in all clusters. So a new datacenter can link them before they are replicated, and tokens
+stay valid with the snapshot of another cluster.
+"""
+
+from __future__ import annotations
+
+from uuid import UUID
+
+from msgspec.structs import replace
+
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import pack_time
+from txconsul.leader.secure.writer import SecureWriter
+from txconsul.records.acl.objects import (
+    ACLLink,
+    ACLNodeIdentity,
+    ACLPolicy,
+    ACLPolicyBatchSetRequest,
+    ACLToken,
+    ACLTokenBatchSetRequest,
+)
+from txconsul.records.command import Command
+from txconsul.records.secure.cluster import AgentRecord
+from txconsul.state.acl.hashes import policy_hash, token_hash
+from txconsul.state.store import Store
+
+DNS_POLICY = ACLPolicy(
+    id="74786373-0000-4000-8000-000000000001",
+    name="txconsul-dns",
+    description="What the agents of a secured cluster answer by DNS",
+    rules='node_prefix "" {\n  policy = "read"\n}\nservice_prefix "" {\n  policy = "read"\n}\n',
+)
+REPLICATION_POLICY = ACLPolicy(
+    id="74786373-0000-4000-8000-000000000002",
+    name="txconsul-replication",
+    description="What the servers of a secured cluster replicate from the primary datacenter",
+    rules='acl = "write"\noperator = "write"\nservice_prefix "" {\n  policy = "read"\n  intentions = "read"\n}\n',
+)
+
+
+def new_id(writer: SecureWriter) -> str:
+    """A random UUID."""
+    return str(UUID(bytes=writer.entropy(16), version=4))
+
+
+def secret_of(store: Store, accessor: str) -> str:
+    """The secret of a token; empty if it does not exist."""
+    token = store.acl_tokens.of(accessor)[1]
+    return "" if token is None else token.secret_id
+
+
+async def write_policies(writer: SecureWriter) -> None:
+    """Create the policies that are missing. Only the primary datacenter may."""
+    stored = writer.server.store.acl_policies
+    missing = [policy for policy in (DNS_POLICY, REPLICATION_POLICY) if stored.policy(policy.id)[1] is None]
+    if missing:
+        policies = tuple(replace(policy, hash=policy_hash(policy)) for policy in missing)
+        await writer.propose(Command.ACL_POLICY_SET, ACLPolicyBatchSetRequest(policies=policies))
+
+
+async def write_replication_token(writer: SecureWriter, secret: str) -> None:
+    """Create the token for replication, unless it exists. Only the primary datacenter may."""
+    if writer.server.store.acl_tokens.with_secret(secret)[1] is None:
+        token = ACLToken(
+            accessor_id=new_id(writer),
+            secret_id=secret,
+            description="Replication between datacenters",
+            policies=(ACLLink(id=REPLICATION_POLICY.id),),
+        )
+        await _write(writer, token)
+
+
+async def write_agent_tokens(writer: SecureWriter, agent: AgentRecord, agent_token: str, dns_token: str) -> None:
+    """Create an agent's two tokens with these secrets, unless they exist."""
+    identity = ACLNodeIdentity(node_name=agent.name, datacenter=writer.server.status.datacenter)
+    own = ACLToken(
+        accessor_id=agent.token_accessor,
+        secret_id=agent_token,
+        description=f"Agent {agent.name}",
+        local=True,
+        node_identities=(identity,),
+    )
+    dns = ACLToken(
+        accessor_id=agent.dns_accessor,
+        secret_id=dns_token,
+        description=f"DNS of agent {agent.name}",
+        local=True,
+        policies=(ACLLink(id=DNS_POLICY.id, name=DNS_POLICY.name),),
+    )
+    if missing := [token for token in (own, dns) if not secret_of(writer.server.store, token.accessor_id)]:
+        await _write(writer, *missing)
+
+
+async def _write(writer: SecureWriter, *tokens: ACLToken) -> None:
+    now = pack_time(int(writer.now() * SECOND))
+    complete = tuple(replace(token, create_time=now, hash=token_hash(token)) for token in tokens)
+    await writer.propose(Command.ACL_TOKEN_SET, ACLTokenBatchSetRequest(tokens=complete, allow_missing_links=True))
