@@ -37,6 +37,7 @@ nav:
   - Operate:
       - docs/configuration.md
       - docs/operating.md
+      - docs/containers.md
       - docs/outages.md
       - docs/backups.md
       - docs/datacenters.md

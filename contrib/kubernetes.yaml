@@ -1,5 +1,12 @@
-# Three servers in Kubernetes: kubectl apply -f contrib/kubernetes.yaml
+# Three servers with TLS, ACLs and encrypted gossip in Kubernetes. docs/containers.md has the commands.
 # Set the image to one that your cluster can pull; contrib/Dockerfile makes it.
+#
+# The key "invitation" of the Secret txconsul-invitation decides what a pod with an empty volume does:
+#   the word new-cluster   txconsul-0 founds the cluster, and the others wait
+#   an invitation          it joins
+#   nothing, or no Secret  it waits
+# The others can join only after an invitation has replaced that word. So a lost volume never leads to a second cluster.
+# The Secret is not in this file, since applying the file again must not bring the word back.
 apiVersion: v1
 kind: Service
 metadata:
@@ -14,7 +21,8 @@ spec:
     - {name: server, port: 8300}
     - {name: serf, port: 8301}
     - {name: serf-udp, port: 8301, protocol: UDP}
-    - {name: http, port: 8500}
+    - {name: https, port: 8501}
+    - {name: grpc-tls, port: 8503}
     - {name: dns, port: 8600}
     - {name: dns-udp, port: 8600, protocol: UDP}
 ---
@@ -35,7 +43,7 @@ metadata:
 spec:
   serviceName: txconsul
   replicas: 3
-  # No server is ready before there is a leader, and a leader needs them all.
+  # No server is ready before there is a leader, and a leader needs most of them.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: txconsul}
@@ -43,7 +51,13 @@ spec:
     metadata:
       labels: {app: txconsul}
     spec:
-      securityContext: {runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001, seccompProfile: {type: RuntimeDefault}}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        fsGroup: 10001
+        # By default, each start would give the group access to the files with keys and tokens.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -56,14 +70,31 @@ spec:
         - name: txconsul
           image: txconsul:latest
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          command:
+            - tini
+            - --
+            - sh
+            - -ec
+            - |
+              file=/run/invitation/invitation
+              while true; do
+                case "$POD_NAME:$(cat $file 2>/dev/null)" in
+                  txconsul-0:new-cluster) exec txconsul "$@" -secure -bootstrap ;;
+                  *:new-cluster | *:) if [ -e /var/lib/txconsul/secure/ca.pem ]; then exec txconsul "$@"; fi ;;
+                  *) exec txconsul "$@" -invitation-file=$file ;;
+                esac
+                echo "Waiting for an invitation in the Secret txconsul-invitation"
+                sleep 5
+              done
+            - sh
           args:
             - agent
             - -server
-            - -bootstrap-expect=3
             # A pod that is replaced keeps its vote. Else the next one could be replaced before it has it again.
             - -hcl=autopilot { min_quorum = 3 }
             - -node=$(POD_NAME)
             - -bind=$(POD_IP)
+            # Other pods get HTTPS. Plain HTTP stays on loopback.
             - -client=0.0.0.0
             - -data-dir=/var/lib/txconsul
             - -retry-join=txconsul-0.txconsul
@@ -78,17 +109,22 @@ spec:
             - {name: server, containerPort: 8300}
             - {name: serf, containerPort: 8301}
             - {name: serf-udp, containerPort: 8301, protocol: UDP}
-            - {name: http, containerPort: 8500}
+            - {name: https, containerPort: 8501}
+            - {name: grpc-tls, containerPort: 8503}
             - {name: dns, containerPort: 8600}
             - {name: dns-udp, containerPort: 8600, protocol: UDP}
-          # Fails while there is no leader, and while this server has none.
+          # Fails while there is no leader, and while this server has none. It needs no token.
           readinessProbe:
-            httpGet: {path: /v1/health/service/consul, port: http}
+            httpGet: {path: /v1/health/service/consul, port: https, scheme: HTTPS}
             timeoutSeconds: 8
           resources:
             requests: {cpu: 100m, memory: 256Mi}
           volumeMounts:
             - {name: data, mountPath: /var/lib/txconsul}
+            - {name: invitation, mountPath: /run/invitation, readOnly: true}
+      volumes:
+        - name: invitation
+          secret: {secretName: txconsul-invitation, optional: true}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import json
+import os
+import re
 import shutil
 import subprocess
 import sys
 from importlib.util import find_spec
 from pathlib import Path
+from typing import Any
 
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
@@ -15,6 +19,54 @@ from txconsul.agent.configuration import agent_flags, load
 
 ROOT = Path(__file__).resolve().parent.parent
 CONTRIB = ROOT / "contrib"
+
+#: Stand-ins for the image's programs. txconsul prints its arguments, and a script that would sleep ends.
+PROGRAMS = {
+    "tini": 'while [ "$1" != -- ]; do shift; done; shift; exec "$@"',
+    "txconsul": 'printf "%s\\n" "$@"',
+    "sleep": "exit 75",
+}
+
+
+def documents(name: str) -> list[Any]:
+    """The documents of a YAML file in C{contrib/}."""
+    if find_spec("yaml") is None:
+        raise SkipTest("PyYAML is not installed")
+    import yaml
+
+    return list(yaml.safe_load_all((CONTRIB / name).read_text()))
+
+
+def pod_command(name: str) -> tuple[list[str], str, str]:
+    """The command of a pod, and the paths at which it has the invitation and its volume."""
+    pod = documents("kubernetes.yaml")[-1]["spec"]["template"]["spec"]
+    (container,) = pod["containers"]
+    mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
+    (secret,) = pod["volumes"]
+    words = container["command"] + container["args"]
+    words = [word.replace("$(POD_NAME)", name).replace("$(POD_IP)", "127.0.0.1") for word in words]
+    return words, mounts[secret["name"]] + "/invitation", mounts["data"]
+
+
+def compose_command(name: str) -> tuple[list[str], str, str]:
+    """The same for a service of the Compose file."""
+    service = documents("compose.yaml")[0]["services"][name]
+    assert service["hostname"] == name
+    (secret,), (volume,) = service["secrets"], service["volumes"]
+    words = [word.replace("$$", "$") for word in service["entrypoint"] + service["command"]]
+    return words, f"/run/secrets/{secret}", volume.partition(":")[2]
+
+
+def run_in_image(directory: Path, command: list[str], **variables: str) -> subprocess.CompletedProcess[str]:
+    """Run a command with L{PROGRAMS}, which are written to a directory."""
+    if os.name != "posix":
+        raise SkipTest("there is no sh")
+    directory.mkdir(exist_ok=True)
+    for name, text in PROGRAMS.items():
+        (directory / name).write_text(f"#!/bin/sh\n{text}\n")
+        (directory / name).chmod(0o755)
+    variables["PATH"] = f"{directory}:{os.defpath}"
+    return subprocess.run(command, env=variables, capture_output=True, text=True, timeout=DEADLINE_SECONDS)
 
 
 class ContribTests(SynchronousTestCase):
@@ -51,26 +103,111 @@ class ContribTests(SynchronousTestCase):
                 kubernetes_validate.validate(wrong, kubernetes_validate.latest_version(), strict=True)
         self.assertEqual(kinds, ["Service", "PodDisruptionBudget", "StatefulSet"])
 
-    def test_servers(self) -> None:
-        """All pods' servers must be there for a new cluster, and they keep their votes when pods are replaced."""
-        if find_spec("yaml") is None:
-            raise SkipTest("PyYAML is not installed")
-        import yaml
 
-        *_, described = yaml.safe_load_all((CONTRIB / "kubernetes.yaml").read_text())
-        command, *arguments = described["spec"]["template"]["spec"]["containers"][0]["args"]
-        self.assertEqual(command, "agent")
-        pod = {"$(POD_NAME)": "txconsul-0", "$(POD_IP)": "127.0.0.1"}
-        for name, value in pod.items():
-            arguments = [argument.replace(name, value) for argument in arguments]
-        configuration = load(agent_flags(arguments))
-        count = described["spec"]["replicas"]
-        self.assertEqual((configuration.bootstrap_expect, configuration.autopilot.min_quorum), (count, count))
-        self.assertEqual(configuration.retry_join, tuple(f"txconsul-{number}.txconsul" for number in range(count)))
+class ImageTests(SynchronousTestCase):
+    """The Dockerfile and its entry point."""
 
-    def test_image(self) -> None:
+    def setUp(self) -> None:
+        """Read the instructions of the last stage."""
+        self.text = (CONTRIB / "Dockerfile").read_text().replace("\\\n", "")
+        stage = self.text.rpartition("\nFROM ")[2]
+        self.instructions = [line for line in stage.splitlines() if not line.startswith("#")]
+        self.directory = Path(self.mktemp()).absolute()
+
+    def arguments(self, instruction: str) -> list[str]:
+        """What follows each use of an instruction."""
+        return [line.partition(" ")[2] for line in self.instructions if line.startswith(instruction + " ")]
+
+    def test_copied(self) -> None:
         """What the Dockerfile copies from the checkout exists."""
-        lines = [line.split() for line in (CONTRIB / "Dockerfile").read_text().splitlines()]
+        lines = [line.split() for line in self.text.splitlines()]
         copied = [name for words in lines if words[:1] == ["COPY"] and words[1][0] != "-" for name in words[1:-1]]
         self.assertIn("setup.cfg", copied)
         self.assertEqual([name for name in copied if not (ROOT / name).exists()], [])
+
+    def test_helmChart(self) -> None:
+        """The image has the entry point, programs, user and directories that HashiCorp's chart 1.8.3 uses."""
+        self.assertIn("contrib/docker-entrypoint.sh /usr/local/bin/docker-entrypoint.sh", self.arguments("COPY"))
+        self.assertEqual([json.loads(text) for text in self.arguments("ENTRYPOINT")], [["docker-entrypoint.sh"]])
+        commands = "\n".join(part.strip() for text in self.arguments("RUN") for part in text.split("&&"))
+        (working_directory,) = self.arguments("WORKDIR")
+        for needed in (
+            r"apt-get install .* curl\b",
+            r"apt-get install .* tini\b",
+            r"ln -s /opt/txconsul/bin/txconsul /bin/consul$",
+            r"useradd .*--uid 100 --gid 1000 .*consul$",
+            r"install -d -o consul -g consul /consul/data /consul/config$",
+            rf"install -d -o txconsul -g txconsul {working_directory}\b",
+        ):
+            self.assertRegex(commands, re.compile("^" + needed, re.MULTILINE))
+
+    def test_entryPoint(self) -> None:
+        """It passes its arguments on unchanged, without the program's name."""
+        arguments = ["agent", "-hcl=ports { https = 8501 }", "-encrypt", "", "*"]
+        for name in ([], ["consul"], ["txconsul"]):
+            ended = run_in_image(self.directory, ["sh", str(CONTRIB / "docker-entrypoint.sh"), *name, *arguments])
+            self.assertEqual((ended.returncode, ended.stdout.splitlines()), (0, arguments))
+
+    def test_variablesOfConsulsImage(self) -> None:
+        """No agent starts with a variable that only Consul's image makes settings of."""
+        for name in ("CONSUL_LOCAL_CONFIG", "CONSUL_BIND_INTERFACE", "CONSUL_CLIENT_INTERFACE"):
+            command = ["sh", str(CONTRIB / "docker-entrypoint.sh"), "consul", "agent"]
+            ended = run_in_image(self.directory, command, **{name: "x"})
+            self.assertEqual((ended.returncode, ended.stdout), (1, ""))
+            self.assertIn(name, ended.stderr)
+
+
+class ServerStartTests(SynchronousTestCase):
+    """How the servers of C{kubernetes.yaml} and C{compose.yaml} start."""
+
+    def start(self, command_of, name: str, invitation: str | None, is_secured: bool = False) -> list[str] | None:
+        """The flags with which a container starts its agent, or None if it waits."""
+        directory = Path(self.mktemp()).absolute()
+        data, file = directory / "data", directory / "invitation"
+        (data / "secure").mkdir(parents=True)
+        if is_secured:
+            (data / "secure" / "ca.pem").touch()
+        if invitation is not None:
+            file.write_text(invitation)
+        words, invitation_path, volume = command_of(name)
+        words = [word.replace(invitation_path, str(file)).replace(volume, str(data)) for word in words]
+        ended = run_in_image(directory, words, HOSTNAME=name, POD_NAME=name)
+        if ended.returncode == 75:
+            self.assertIn("Waiting for an invitation", ended.stdout)
+            return None
+        command, *flags = ended.stdout.splitlines()
+        self.assertEqual((ended.returncode, command), (0, "agent"))
+        self.assertIn(f"-data-dir={data}", flags)
+        return flags
+
+    def test_onlyOneFounder(self) -> None:
+        """Only the first server founds a cluster, and only while the invitation's place has the word for that."""
+        founds, joins = ["-secure", "-bootstrap"], ["-invitation-file"]
+        table = [  # the file; with an empty volume: the first server, another one; another one with its data
+            (None, None, None, []),
+            ("", None, None, []),
+            ("new-cluster", founds, None, []),
+            ("new-cluster\n", founds, None, []),
+            ("an-invitation\n", joins, joins, joins),
+        ]
+        for command_of in (pod_command, compose_command):
+            for invitation, *expected in table:
+                found = []
+                for name, is_secured in (("txconsul-0", False), ("txconsul-1", False), ("txconsul-2", True)):
+                    flags = self.start(command_of, name, invitation, is_secured)
+                    names = [flag.partition("=")[0] for flag in flags or ()]
+                    found.append(flags and [name for name in names if name in (*founds, *joins, "-bootstrap-expect")])
+                self.assertEqual(found, expected, (command_of.__name__, invitation))
+
+    def test_settings(self) -> None:
+        """The agent accepts the flags. Servers find each other by name, and keep their votes when they are replaced."""
+        names = [f"txconsul-{number}" for number in range(3)]
+        self.assertEqual(documents("kubernetes.yaml")[-1]["spec"]["replicas"], len(names))
+        self.assertEqual(list(documents("compose.yaml")[0]["services"]), names)
+        for command_of, suffix in ((pod_command, ".txconsul"), (compose_command, "")):
+            for invitation in ("new-cluster", "an-invitation"):
+                flags = self.start(command_of, "txconsul-0", invitation)
+                configuration = load(agent_flags([*flags, "-bind=127.0.0.1"]))
+                self.assertTrue(configuration.is_secured)
+                self.assertEqual(configuration.autopilot.min_quorum, len(names))
+                self.assertEqual(configuration.retry_join, tuple(name + suffix for name in names))
