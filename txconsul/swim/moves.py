@@ -3,7 +3,8 @@ Accept the new address of a member within seconds.
 
 memberlist accepts it only after the member has been dead for some time, which takes minutes in a WAN pool. The
 incarnation cannot show which address is newer, since it starts again with the process. So if the delegate recognizes
-the same node, both addresses get pings: the member has moved if only the other one responds.
+the same node, both addresses get pings: the member has moved if only the other one responds. If neither does,
+the link may be down, and the check is repeated: gossip would bring the claim again only with the next push/pull.
 """
 
 from __future__ import annotations
@@ -24,17 +25,22 @@ if TYPE_CHECKING:
 CHECKS_MAX = 64
 #: Pings to each address, since packets may be lost.
 PINGS = 3
+#: The pause before a check is repeated, and how often it is made: together longer than between two push/pulls.
+PAUSE_SECONDS = 5.0
+ROUNDS = 10
 
 
 class _Check(msgspec.Struct):
     """
     @ivar other: the newest claim for the other address.
     @ivar responded: the addresses that have responded.
+    @ivar rounds: how often the addresses have got their pings.
     """
 
     known: SwimMember
     other: SwimMember
     responded: set[Address]
+    rounds: int = 0
 
 
 class MoveChecks:
@@ -55,16 +61,25 @@ class MoveChecks:
         if len(self._checks) >= CHECKS_MAX or not node.delegate.is_same_node(known, other):
             return False
         check = self._checks[key] = _Check(known, other, set())
-        until = now + node.timing.probe_timeout
-        for address in (known.address, other.address) * PINGS:
-            self._prober.ping_address(address, other.name, until, check.responded)
-        node.alarms.set(until, lambda later: self._end(self._checks.pop(key), later))
+        self._ping(check, now)
         return True
+
+    def _ping(self, check: _Check, now: float) -> None:
+        check.rounds += 1
+        until = now + self._node.timing.probe_timeout
+        for address in (check.known.address, check.other.address) * PINGS:
+            self._prober.ping_address(address, check.other.name, until, check.responded)
+        self._node.alarms.set(until, lambda later: self._end(check, later))
 
     def _end(self, check: _Check, now: float) -> None:
         node, other = self._node, check.other
         known = node.members.get(other.name)
-        if other.address not in check.responded or known is None or known.address != check.known.address:
+        is_current = known is not None and known.address == check.known.address
+        if is_current and not check.responded and check.rounds < ROUNDS:
+            node.alarms.set(now + PAUSE_SECONDS, lambda later: self._ping(check, later))
+            return
+        del self._checks[other.name, other.address]
+        if known is None or not is_current or other.address not in check.responded:
             return  # the claim is outdated
         if known.address in check.responded or known.name == node.name:
             node.emit(NameConflict(known, other))
