@@ -118,7 +118,7 @@ class LinkMonitor(Protocol):
         """Data has arrived after a ping: after this many seconds, or too late for a measurement."""
 
     def on_slow(self, link: Link) -> None:
-        """The response to a ping is late, and calls wait."""
+        """Calls wait, and the response to a ping is late or the keepalive has closed the connection."""
 
     def on_stalled(self, link: Link) -> None:
         """A ping has got no response in time."""
@@ -282,9 +282,13 @@ class Link(ABC):
     def interrupt_calls(self) -> None:
         """Calls that were not sent fail. The others get L{CallStalled}, in slices, since there may be thousands."""
         sent = [*(self._sent_calls() if self._is_ready else ()), *self._operations.calls]
+        self.fail_unsent_calls()
+        TimeSlicer(self._pool.clock).run(map(PendingCall.interrupt, sent))
+
+    def fail_unsent_calls(self) -> None:
+        """The calls that wait for the connection fail, so that they can go to another server."""
         for pending_call in self._waiting.take():
             pending_call.fail(ServerUnreachable(_NOT_CONNECTED))
-        TimeSlicer(self._pool.clock).run(map(PendingCall.interrupt, sent))
 
     # These are for the timer; see L{WatchedConnection<txconsul.rpc.silence.WatchedConnection>}.
 
@@ -390,9 +394,14 @@ class Link(ABC):
             self.retire()
 
     def _on_closed(self, why: str) -> None:
-        if why and why != "connection lost":
+        has_failed = bool(why) and why != "connection lost"
+        if has_failed:
             _log.warn("connection to {peer} ended: {why}", peer=self.peer.address, why=why)
+        was_waiting = self._last_call is not None or (self._silence.is_waiting and not self._silence.is_probe)
+        was_timed = self._silence.stage in (Stage.WATCHING, Stage.PINGED)
         self._end(f"failed to get conn: {why or 'the connection is closed'}")
+        if has_failed and was_waiting and was_timed:  # otherwise the time would start again with the next connection
+            self._monitor.on_slow(self)
 
     def _end(self, problem: str) -> None:
         was_stalled = self._silence.stage is Stage.STALLED

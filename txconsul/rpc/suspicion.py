@@ -131,6 +131,8 @@ class ServerMonitor:
         is_silent = not any(link.is_behind(other) for other in self._pool.links_to(peer))
         if is_silent and server is not None and not self._router.is_suspected(server):
             self._suspect(server, peer)
+            for other in self._pool.links_to(peer) if self._is_remote(peer) else ():
+                other.fail_unsent_calls()
         if self._is_remote(peer):
             link.replace(resends=not is_silent)
             link.interrupt_calls()

@@ -95,6 +95,18 @@ class OtherDatacenterTests(SilenceTestCase):
         self.cluster.advance(1.5)
         self.assertServed(0.1, client, "PUT", READ)
 
+    def test_keepaliveDuringCall(self):
+        """The time in which a server is noticed does not start again when the keepalive closes the connection."""
+        for closed_after in (0.9, 1.4, 2.5):
+            self.federate(1)
+            self.cut()
+            pool = self.here.agent.routing.calls.monitor._pool
+            for link in [link for peer in pool.peers for link in pool.links_to(peer)]:
+                self.cluster.clock.callLater(closed_after, link._receiver.close, "no response to a keepalive ping")
+            response, took = self.timed(self.here, "GET", READ)
+            self.assertEqual(response.body, UNREACHABLE)
+            self.assertLess(took, 3.6, closed_after)
+
     def test_shortCut(self):
         """A blocking query outlasts a cut, and does not wait for the retransmission on its old connection."""
         self.federate(1)
@@ -199,6 +211,19 @@ class GossipTests(SilenceTestCase):
         self.cluster.advance(70)
         self.assertEqual(self.members(self.here)["dc2-server1.dc2"], ("10.1.7.7", 1))
         self.assertEqual(self.lines("two agents are called"), [])
+
+    def test_newAddressBeforeCut(self):
+        """The new address is also accepted if the link is down while it is checked."""
+        self.federate(1)
+        self.there[0].kill(silent=True)
+        self.cluster.wire.between(self.here.name, self.there[0].name, Conditions(delay=0.2))
+        self.there[0].start("10.1.7.7")
+        self.cluster.until(lambda: "server1.dc1" in self.members(self.there[0]), 20)
+        self.cut()
+        self.cluster.advance(5)
+        self.cluster.mend()
+        self.cluster.advance(10)
+        self.assertEqual(self.members(self.here)["dc2-server1.dc2"], ("10.1.7.7", 1))
 
     def test_clone(self):
         """A copy of a running server does not take its name."""
