@@ -89,6 +89,7 @@ class ClientDelegate(ReportingMultiService):
                 is_proxy_token=is_proxy_token,
                 stored=stored_tokens,
                 shared=SharedTokens(routing.forwarder, routing.router.locals, configuration.node_name, network.clock),
+                clock=network.clock,
             )
             if configuration.acl.enabled
             else None,

@@ -55,7 +55,10 @@ class PrimaryTokenCache(Protocol):
     """
 
     def cached(self, secret: str) -> tuple[ACLTokenResponse, float] | None:
-        """A token with its roles and policies, and the seconds since the primary returned it; None if it is unknown."""
+        """
+        A token with its roles and policies, and the seconds since the primary returned it; None if it is unknown. An
+        outdated one is requested again in the background.
+        """
 
     async def refresh(self, secret: str) -> None:
         """Request a token again now. Nothing changes if the primary cannot be reached."""

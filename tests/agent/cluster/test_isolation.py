@@ -295,6 +295,17 @@ class CachedTokenTests(FederationTestCase):
             self.cluster.advance(3)
         self.assertLess(max(seconds.values()), NOTICE_SECONDS, seconds)
 
+    def test_leaderlessPrimary(self):
+        """A primary that responds to pings and holds the calls costs one wait too, at the client and the leader."""
+        self.begin()
+        client, secret = self.agents_of("dc2")[2], self.used_token(Policies=[{"Name": "global-management"}])["SecretID"]
+        self.write(client, "GET", "agent/self", secret=secret)
+        self.cluster.advance(TTL + 1)
+        context = self.primary.agent.server.context
+        context.status = context.status._replace(caught_up=False)  # as between its restart and the election
+        _, seconds = self.timed(self.write, client, "GET", "agent/connect/ca/leaf/web", b"", secret)
+        self.assertTrue(3 < seconds < 4, seconds)
+
     @long_search
     def test_stopAndStart(self):
         """Servers leave, stop, start and elect a leader without waiting for the silent datacenter."""

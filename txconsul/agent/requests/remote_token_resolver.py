@@ -64,8 +64,10 @@ from txconsul.state.db.watches import table
 if TYPE_CHECKING:
     from txconsul.state.store import Store
 
-#: How long requests at a secondary's server wait for the renewal of a cached token: as long as for a silent primary.
+#: How long requests in a secondary wait for the renewal of a cached token: as long as for a silent primary.
 RENEWAL_SECONDS = 3.7
+#: If a client agent's renewal takes longer, the servers begin theirs, so that a request does not wait for both in turn.
+SLOW_RENEWAL_SECONDS = 0.2
 #: So many bytes of tokens are kept for C{down_policy}, whatever the budget: more than Consul's 1,024 tokens.
 TOKENS_BYTES_MIN = 4 << 20
 #: Seconds without a new request after a server replied that ACLs are disabled.
@@ -96,7 +98,7 @@ class RemoteTokenResolver:
     @param is_proxy_token: whether a registered proxy uses a token. Such a token is never evicted.
     @param shared: the caches of the other servers.
     @param stored: only if C{down_policy} extends the cache.
-    @param clock: with it, requests wait at most L{RENEWAL_SECONDS} for a token that was cached.
+    @param clock: with it, requests wait at most L{RENEWAL_SECONDS} for a cached token of another datacenter.
     """
 
     def __init__(
@@ -157,6 +159,8 @@ class RemoteTokenResolver:
         self._shared = shared
         self._stored = stored
         self._clock = clock
+        #: Whether tokens come from another datacenter. A client agent sees that in the responses.
+        self._asks_primary = self._token_datacenter != datacenter
         #: The tokens whose request takes so long that their stored permissions or C{down_policy} count meanwhile.
         self._overdue: set[str] = set()
         if stored is not None:
@@ -213,8 +217,11 @@ class RemoteTokenResolver:
                 is_down = cached is not None and cached.is_stored and now < cached.until + STILL_DOWN_SECONDS
                 timer = self._stored.clock.callLater(0 if is_down else TRY_SECONDS, self._on_overdue, token)
                 resolution.addBoth(_cancel_timer, timer)
-            elif cached is not None and self._clock is not None:
+            if cached is not None and self._clock is not None and self._asks_primary:
                 resolution.addBoth(_cancel_timer, self._clock.callLater(RENEWAL_SECONDS, self._on_overdue, token))
+                if self._store is None and self._shared is not None:
+                    timer = self._clock.callLater(SLOW_RENEWAL_SECONDS, self._shared.renew_if_outdated, token)
+                    resolution.addBoth(_cancel_timer, timer)
             resolution.addErrback(self._on_resolve_failed, token).addBoth(self._notify_waiters, token, now)
         if cached is not None and self._settings.down_policy == "async-cache":
             waiter.addErrback(lambda _: None)
@@ -258,11 +265,13 @@ class RemoteTokenResolver:
 
     def _fall_back(self, token: str) -> bool:
         """
-        Cache permissions for a token whose request is overdue, and return whether there are any. A client agent uses
-        the stored ones. A server applies C{down_policy}, since a primary without a leader holds the call for long.
+        Cache permissions for a token whose request is overdue, and return whether there are any. The stored ones
+        come first. In a secondary, C{down_policy} applies, since a primary without a leader holds the call for long.
         """
-        if self._clock is None:
-            return self._use_stored(token) is not None
+        if self._use_stored(token) is not None:
+            return True
+        if not self._asks_primary:
+            return False
         self._on_resolve_failed(Failure(Unavailable("the primary datacenter has not responded in time")), token)
         return True
 
@@ -319,6 +328,12 @@ class RemoteTokenResolver:
     def cached(self, secret: str) -> tuple[ACLTokenResponse, float] | None:
         original = self._original(secret)
         if original is None:
+            return None
+        try:
+            self.authorizer(secret)  # renews an outdated token, since the caller's request may come here next
+        except TokenUnresolved as unresolved:
+            unresolved.known.addErrback(lambda _: None)
+        except ACLNotFound:
             return None
         original = self._with_replicated(original)
         response = ACLTokenResponse(
@@ -429,6 +444,8 @@ class RemoteTokenResolver:
         token = response.token
         if token is None:
             raise ACLNotFound()
+        if response.source_datacenter and self._store is None:
+            self._asks_primary = response.source_datacenter != self._datacenter
         if token.local and response.source_datacenter not in ("", self._datacenter):
             raise PermissionDenied(
                 f'Permission denied: This is a local token in datacenter "{response.source_datacenter}"'

@@ -45,6 +45,10 @@ class SharedTokens:
         found = [response for response in responses if response.value.token is not None]
         return min(found, key=lambda response: response.last_contact, default=None)
 
+    def renew_if_outdated(self, secret: str) -> None:
+        """Make the servers request a token from the primary datacenter, if they have cached it for too long."""
+        self._ask_all(ACLCachedTokenRequest(token=secret), FIND_SECONDS)
+
     def refresh(self, secret: str) -> Deferred[object]:
         """Make the other servers request a token from the primary datacenter. It never fails."""
         return self._ask_all(ACLCachedTokenRequest(token=secret, refresh=True), REFRESH_SECONDS).addCallback(len)
