@@ -182,6 +182,8 @@ class LocalClient(FederationClient):
         is_slow = troubles.had(since, Trouble.SLOW, dc, primary) or (dc, primary) in self._faults.still_heard
         seconds = TIMEOUT_SECONDS if is_slow else NOTICE_SECONDS + PROMPT_SECONDS
         if self._federation.down_policy == "deny":
+            if "query" in outcome.request and address_in(dc) not in outcome.text:
+                return  # the token could not see the local instance, so the query needed the other datacenters
             holds = outcome.status != 0 and outcome.seconds <= seconds
             self._require("cached_tokens_wait_once", holds, outcome, f"it must end within {seconds:g} s")
         else:

@@ -131,7 +131,10 @@ class Troubles:
 
     def resolves_tokens(self, since: float, dc: str) -> bool:
         """Whether a datacenter could resolve a token without waiting."""
-        return self._federation.stores_tokens(dc) or self.is_undisturbed(since, dc, self.primary_of(dc))
+        if self._federation.stores_tokens(dc):
+            return True
+        primaries = {str(server.configuration["primary_datacenter"]) for server in self._federation.servers[dc]}
+        return all(self.is_undisturbed(since, dc, primary) for primary in primaries)  # two during a promotion
 
     def can_send(self, since: float, agent: MemoryAgent) -> bool:
         """Whether an agent's own datacenter was no obstacle for its requests to others."""
