@@ -120,6 +120,7 @@ class RequestParts:
             responses.has_expired = lambda secret: tokens.has_expired(secret, basic.environment.wall_ns())
             responses.lacks_token = lambda secret: bool(secret) and not tokens.has(secret)
             tokens.on_refused = responses.delete_token
+            tokens.on_used = responses.on_servers_tried
         return responses
 
     def _make_client(self, basic: BasicParts, cluster: ClusterParts) -> ClientDelegate:

@@ -39,6 +39,7 @@ class StoredTokens:
     """
     @ivar cached: returns the permissions of a token that the resolver has, unless they may just be changing.
     @ivar on_refused: deletes what else is stored for a token.
+    @ivar on_used: called when stored permissions apply, since no server has resolved a token.
     """
 
     def __init__(
@@ -46,6 +47,7 @@ class StoredTokens:
     ) -> None:
         self.cached: Callable[[str], TokenPermissions | None] = lambda secret: None
         self.on_refused: Callable[[str], Deferred[None]] = lambda secret: succeed(None)
+        self.on_used: Callable[[], object] = lambda: None
         self.clock = clock
         self._stored = stored
         self._owners = owners
@@ -85,6 +87,7 @@ class StoredTokens:
             self._stored.drop_damaged(_KIND, key, error)
             return None
         self._stored.set_in_use(_KIND, key, True)
+        self.on_used()
         return permissions
 
     async def save(self, secret: str, permissions: TokenPermissions) -> None:

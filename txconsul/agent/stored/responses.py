@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from math import inf
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, DeferredList
@@ -86,6 +87,8 @@ class StoredResponses:
         self._dropped: set[ResponseKey] = set()
         #: By datacenter: since when its servers have been tried without a response.
         self._trying_since: dict[str, float] = {}
+        #: When the servers of this datacenter were last tried in vain for a token.
+        self._tried_at = -inf
         for kind in (MESH, DNS):
             items.on_dropped(kind, self._on_item_dropped)
         items.on_services_removed.append(self._on_services_removed)
@@ -255,6 +258,10 @@ class StoredResponses:
             return False
         return not self.has_expired(key[2])
 
+    def on_servers_tried(self) -> None:
+        """No server has resolved a token in time. The requests that have waited for it do not wait again."""
+        self._tried_at = self._clock.seconds()
+
     async def load(self, key: ResponseKey, request: ReadRequest) -> tuple[ReadResponse[object], float] | None:
         """
         Wait until the servers have been tried long enough. That time counts once for all requests.
@@ -263,7 +270,10 @@ class StoredResponses:
         """
         now, name = self._clock.seconds(), item_key(key)
         first = now if self._items.has_contact else self._items.started_at
-        since = self._trying_since.setdefault(request.datacenter or self._datacenter, first)
+        datacenter = request.datacenter or self._datacenter
+        since = self._trying_since.setdefault(datacenter, first)
+        if datacenter == self._datacenter and now < self._tried_at + TRY_SECONDS:
+            since = self._trying_since[datacenter] = min(since, now - TRY_SECONDS)
         await deferLater(self._clock, max(0.0, since + TRY_SECONDS - now))
         if (item := self._find(name)) is None:
             return None
