@@ -254,6 +254,9 @@ class Leaves(Protocol):
     ) -> ReadResponse[IssuedCert] | Deferred[ReadResponse[IssuedCert]]:
         """The same for a mesh gateway."""
 
+    def keep_for(self, gateway_id: str, name: str) -> None:
+        """Store the certificate of a service for as long as a terminating gateway is registered."""
+
 
 class AgentExaminer(Protocol):
     """For C{operator doctor}; L{txconsul.agent.doctor.examiner.Examiner} implements it."""

@@ -285,6 +285,7 @@ class LeafTests(_WithService):
         self.reboot()
         self.cluster.advance(3)
         self.client.agent._requests.on_proxy_authorized("terminating-gateway", "root")
+        self.client.agent.leaves.keep_for("terminating-gateway", "legacy")
 
         def certificates():
             leaves = self.client.agent.leaves

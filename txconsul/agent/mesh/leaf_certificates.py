@@ -250,6 +250,11 @@ class LeafCertificates(Service):
         """Return the certificate of the datacenter's mesh gateways, as L{get} does."""
         return self.get(Subject(is_mesh_gateway=True, token=token), min_index, seconds)
 
+    def keep_for(self, gateway_id: str, name: str) -> None:
+        """Store the certificate of a service for as long as a terminating gateway is registered."""
+        if self._stored is not None:
+            self._stored.add_link(gateway_id, name)
+
     def adopt(
         self, subject: Subject, issued: IssuedCert, changed: Callable[[IssuedCert, IndexedCARoots], object]
     ) -> None:

@@ -177,6 +177,10 @@ class Queries:
         if self.reads is not None:
             self.reads.add((method.name, request))
 
+    def keep_certificate(self, name: str) -> None:
+        """The same for the certificate of a terminating gateway's linked service."""
+        self.sources.leaves.keep_for(self._proxy_id, name)
+
     def cached(
         self, compute: Callable[Concatenate[Queries, P], T], key: Hashable, /, *arguments: P.args, **keywords: P.kwargs
     ) -> T:

@@ -33,6 +33,7 @@ class StoredLeaves:
     def __init__(self, stored: StoredItems, owners: ItemOwners, unconfirmed: UnconfirmedItems) -> None:
         self.when_loaded = stored.when_loaded
         self.listen, self.call_listeners = owners.listen, owners.call_listeners
+        self.add_link = owners.add_link
         self._stored = stored
         self._owners = owners
         self._unconfirmed = unconfirmed
@@ -108,11 +109,11 @@ class StoredLeaves:
             return None
 
     def _owners_of(self, subject: Subject) -> set[str]:
-        """A terminating gateway has the certificates of its linked services, so it is found by its token."""
+        """A terminating gateway has the certificates of its linked services, if they are for its token."""
         owners = self._owners
         if subject.is_mesh_gateway:
             return owners.of_kind("mesh-gateway")
-        gateways = owners.of_kind("terminating-gateway")
+        gateways = owners.of_link(subject.service)
         if gateways and subject.token not in owners.agent_tokens:
             gateways &= owners.of_token(subject.token)
         return owners.of_name(subject.service) | gateways

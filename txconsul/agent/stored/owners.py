@@ -30,6 +30,8 @@ class ItemOwners(Service):
         self._local = local
         self._tokens = tokens
         self._used: dict[str, dict[str, None]] = {}
+        #: By the ID of a terminating gateway: the names of its linked services.
+        self._linked: dict[str, set[str]] = {}
         self._index: dict[tuple[str, str], set[str]] | None = None
         self._listeners: list[Callable[[], Steps[None]]] = []
         self._slices = TimeSlicer(clock)
@@ -62,6 +64,7 @@ class ItemOwners(Service):
 
     def _run_listeners(self) -> Steps[None]:
         self._used = {id: tokens for id, tokens in self._used.items() if self.is_registered(id)}
+        self._linked = {id: names for id, names in self._linked.items() if self.is_registered(id)}
         self._index = None  # it may have former names and tokens
         for listener in self._listeners:
             yield from listener()
@@ -81,6 +84,14 @@ class ItemOwners(Service):
             if len(tokens) > TOKENS_MAX:
                 del tokens[next(iter(tokens))]
             self.add_service(service_id)
+
+    def add_link(self, gateway_id: str, name: str) -> None:
+        """Note that a terminating gateway represents a service."""
+        if self.running and name not in self._linked.get(gateway_id, ()) and self.is_registered(gateway_id):
+            self._linked.setdefault(gateway_id, set()).add(name)
+            if self._index is not None:
+                self._index.setdefault(("link", name), set()).add(gateway_id)
+            self.call_listeners()
 
     def is_registered(self, service_id: str) -> bool:
         """Whether the agent has a service."""
@@ -104,6 +115,10 @@ class ItemOwners(Service):
         """The services with a name, and their sidecars."""
         return self._find("name", name)
 
+    def of_link(self, name: str) -> set[str]:
+        """The terminating gateways that represent a service."""
+        return self._find("link", name)
+
     def of_kind(self, kind: str) -> set[str]:
         """The proxies or gateways of a kind."""
         return self._find("kind", kind)
@@ -123,5 +138,7 @@ class ItemOwners(Service):
         entry = self._local.services[id]
         yield "name", entry.service.proxy.destination_service_name or entry.service.service
         yield "kind", entry.service.kind
+        for name in self._linked.get(id, ()):
+            yield "link", name
         for token in (entry.token, *self._used.get(id, ())):
             yield "token", token

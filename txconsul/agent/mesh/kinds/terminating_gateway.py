@@ -40,6 +40,7 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[TerminatingGateway]:
 def _linked_service(queries: Queries, link: GatewayService) -> RepresentedService | None:
     """Return one service; None without the data that protects it."""
     name = link.service.name
+    queries.keep_certificate(name)
     leaf, intentions = leaf_certificate(queries, name, secret=linked_leaf_name(name)), intentions_for(queries, name)
     chain = compiled_chain(queries, Upstream(destination_name=name))
     resolver = config_entry(queries, ServiceResolverConfigEntry, name)
