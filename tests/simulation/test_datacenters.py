@@ -29,12 +29,21 @@ from txconsul.swim.moves import MoveChecks
 class DatacentersTests(SynchronousTestCase):
     """No rule is violated in any federation."""
 
-    def test_seeds(self) -> None:
-        """Federations with random faults."""
-        for seed in seeds("datacenters", 4):
+    def assertHolds(self, tried) -> None:
+        """The worlds of these seeds violate nothing."""
+        for seed in tried:
             report = simulate(seed, kind="datacenters")
             if report is not None:
                 self.fail("\n" + report)
+
+    def test_seeds(self) -> None:
+        """Federations with random faults."""
+        self.assertHolds(seeds("datacenters", 4))
+
+    @long_search
+    def test_moreSeeds(self) -> None:
+        """Worlds that once failed in rare ways. Each starts a federation of its own, which takes seconds."""
+        self.assertHolds(seeds("more-datacenters", 1))
 
     @long_search
     def test_layouts(self) -> None:
