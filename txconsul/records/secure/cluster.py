@@ -54,10 +54,34 @@ class ServerAddresses(Record, frozen=True):
 
 
 class KnownDatacenter(Record, frozen=True):
-    """Another datacenter, with the last known addresses of its servers."""
+    """
+    Another datacenter, with the last known addresses of its servers.
+
+    @ivar authority: without its links, which its servers present themselves.
+    @ivar confirmed: the version of this datacenter's authority that the other one has stored.
+    @ivar generation: grows when the primary datacenter admits or forgets one with this name.
+    @ivar invitation_hash: in the datacenter that has admitted it. C{founder_key} may repeat the redemption, until the
+        first exchange.
+    """
 
     authority: PublicAuthority = PublicAuthority()
+    confirmed: int = 0
+    founder_key: str = ""
+    generation: int = 0
+    invitation_hash: str = ""
     servers: tuple[ServerAddresses, ...] = ()
+
+    @property
+    def name(self) -> str:
+        """The name of the datacenter."""
+        return self.authority.datacenter
+
+
+class ForgottenDatacenter(Record, frozen=True):
+    """A datacenter that is no longer trusted. With this record, no other datacenter can introduce it again."""
+
+    generation: int = 0
+    name: str = ""
 
 
 class SecureCluster(RecordWithSecrets, frozen=True):
@@ -72,6 +96,7 @@ class SecureCluster(RecordWithSecrets, frozen=True):
     authority: PublicAuthority = PublicAuthority()
     datacenters: tuple[KnownDatacenter, ...] = ()
     domain: str = ""
+    forgotten: tuple[ForgottenDatacenter, ...] = ()
     lan_keys: tuple[str, ...] = ()
     private_key: str = ""
     replication_token: str = ""

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 from txconsul.errors import TxconsulError
 from txconsul.records.secure.cluster import KnownDatacenter, PublicAuthority, RecordWithSecrets, ServerAddresses
+from txconsul.records.secure.datacenters import DatacenterReport
 
 #: The kinds of requests. With C{RELAY}, a follower passes a C{REDEEM} to the leader.
 REDEEM, RENEW, RELAY, EXCHANGE = "redeem", "renew", "relay", "exchange"
@@ -33,6 +34,7 @@ class SetupRequest(RecordWithSecrets, frozen=True):
     @ivar token: the secret of the node's token, for C{RENEW}.
     @ivar public_key: for C{RELAY}: the key that the agent has proven, as PEM. C{source} is its IP address.
     @ivar authority: that of a new datacenter.
+    @ivar report: for C{EXCHANGE}.
     """
 
     authority: PublicAuthority | None = None
@@ -41,6 +43,7 @@ class SetupRequest(RecordWithSecrets, frozen=True):
     node_id: str = ""
     node_name: str = ""
     public_key: str = ""
+    report: DatacenterReport | None = None
     role: str = ""
     secret: str = ""
     source: str = ""
@@ -70,9 +73,13 @@ class Credentials(RecordWithSecrets, frozen=True):
 
 
 class SetupResponse(RecordWithSecrets, frozen=True):
-    """@ivar error: with C{is_final} and C{is_removed}, a L{SetupRefused}."""
+    """
+    @ivar error: with C{is_final} and C{is_removed}, a L{SetupRefused}.
+    @ivar report: instead of C{credentials}, for another datacenter.
+    """
 
     credentials: Credentials | None = None
     error: str = ""
     is_final: bool = False
     is_removed: bool = False
+    report: DatacenterReport | None = None
