@@ -70,6 +70,10 @@ class SystemMetadataEntry(Record, frozen=True):
     modify_index: Uint = 0
     value: Annotated[str, OMIT_JSON] = ""
 
+    def __repr__(self) -> str:
+        value = "<hidden>" if self.key.startswith(SECURE_KEYS) else self.value
+        return f"SystemMetadataEntry({self.key!r}, {value!r}, {self.create_index}, {self.modify_index})"
+
 
 class SystemMetadataRequest(WriteRequest, frozen=True):
     """

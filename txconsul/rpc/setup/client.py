@@ -65,7 +65,7 @@ def setup_call(
     tls, call = SetupTLS(identity), _SetupCall(address, request, expected, wall)
     dialer = Dialer(network, lambda datacenter: tls, bind_address=bind_address)
     call.connecting = dialer.dial(Peer(address, address), FirstByte.SETUP, call)
-    call.connecting.addErrback(lambda reason: call.fail(reason.value))
+    call.connecting.addErrback(call.on_connect_failed)
     return call.response.addTimeout(CALL_SECONDS, network.clock, _raise_timeout)
 
 
@@ -121,11 +121,15 @@ class _SetupCall(Protocol):
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self.fail(CallLost(f"{self._address} closed the connection without a response"))
 
-    def fail(self, error: BaseException) -> None:
+    def on_connect_failed(self, reason: Failure) -> None:
+        """There is no connection, or its handshake has failed."""
+        self.fail(reason.value if isinstance(reason.value, TxconsulError) else CallLost(reason.getErrorMessage()))
+
+    def fail(self, error: TxconsulError) -> None:
         """End the call with an error."""
         if not self._is_over:
             self._end()
-            self.response.errback(error if isinstance(error, TxconsulError) else CallLost(str(error)))
+            self.response.errback(error)
 
     def _end(self) -> None:
         self._is_over = True

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from ipaddress import ip_address
 
+from msgspec.structs import replace
+
 from txconsul.cli.command_call import Call, command, failing
 from txconsul.cli.commands.snapshot.file import file_argument, open_snapshot
 from txconsul.cli.commands.snapshot.inspect import StateReader, type_name
@@ -21,7 +23,7 @@ from txconsul.records.kv.sessions import Session
 from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARoot
 from txconsul.records.mesh.federation import FederationStateRequest
 from txconsul.records.mesh.virtual_ip import FreeVirtualIP, ServiceVirtualIP
-from txconsul.records.operator.autopilot import AutopilotConfig, SystemMetadataEntry
+from txconsul.records.operator.autopilot import SECURE_KEYS, AutopilotConfig, SystemMetadataEntry
 
 #: The record of each type. Other types are shown without one.
 _RECORDS: dict[int, type[Record]] = {
@@ -40,7 +42,6 @@ _RECORDS: dict[int, type[Record]] = {
     Command.CONNECT_CA_PROVIDER_STATE: CAConsulProviderState,
     Command.CONNECT_CA_CONFIG: CAConfiguration,
     Command.FEDERATION_STATE: FederationStateRequest,
-    Command.SYSTEM_METADATA: SystemMetadataEntry,
 }
 
 
@@ -81,7 +82,14 @@ def _readers() -> dict[int, Callable[[object], object]]:
     readers[Command.SERVICE_VIRTUAL_IP] = _virtual_ip_reader(ServiceVirtualIP)
     readers[Command.FREE_VIRTUAL_IP] = _virtual_ip_reader(FreeVirtualIP)
     readers[Command.CONFIG_ENTRY] = _read_config_entry
+    readers[Command.SYSTEM_METADATA] = _read_metadata
     return readers
+
+
+def _read_metadata(value: object) -> SystemMetadataEntry:
+    """Hide the rows of a secured cluster, which have the key of the agents' authority and the gossip keys."""
+    entry = from_wire(SystemMetadataEntry)(value)
+    return replace(entry, value="<hidden>") if entry.key.startswith(SECURE_KEYS) else entry
 
 
 def _read_coordinates(value: object) -> list[Coordinate]:

@@ -1,0 +1,105 @@
+"""The certificates of a secured cluster's agents."""
+
+from random import Random
+
+from cryptography import x509
+from msgspec.structs import replace
+from OpenSSL import crypto
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.connect import agents_authority as authority
+from txconsul.connect.agents_authority import CERTIFICATE_SECONDS, EARLY_SECONDS, LINKS_MAX, fingerprint
+from txconsul.connect.certificate_parsing import read_certificate
+
+NOW = 1_700_000_000
+SERVER_NAME = "server.dc1.consul"
+
+
+class AgentsAuthorityTests(SynchronousTestCase):
+    def setUp(self):
+        self.entropy = Random(1).randbytes
+        self.key = authority.new_private_key(self.entropy)
+        self.cluster = self.found()
+        self.first_root = self.cluster.authority.roots[0]
+
+    def found(self):
+        return authority.new_founding("dc1", "consul.", "one", "id", self.key, NOW, self.entropy).cluster
+
+    def sign(self, role="server", name="one", cluster=None):
+        public = authority.public_key_of(self.key)
+        addresses = ["::ffff:10.0.0.1", "example.com"]
+        return authority.sign_agent(cluster or self.cluster, role, name, public, addresses, NOW, self.entropy)
+
+    def rotate(self, times):
+        for _ in range(times):
+            self.cluster = authority.with_new_root(self.cluster, NOW, self.entropy)
+
+    def problem(self, certificate, *more, now=NOW, name=SERVER_NAME):
+        chain = (*authority.setup_chain(certificate, self.cluster.authority), *more)
+        return authority.chain_problem([*map(read_certificate, chain)], {fingerprint(self.first_root)}, name, now)
+
+    def test_names(self):
+        """A client agent's certificate has nothing of its node name, whatever that is."""
+        for role, name, hosts in (
+            ("server", "one", [SERVER_NAME, f"one.{SERVER_NAME}", "localhost"]),
+            ("client", SERVER_NAME, ["client.dc1.consul", "localhost"]),
+        ):
+            names = read_certificate(self.sign(role, name)).extensions.get_extension_for_class(
+                x509.SubjectAlternativeName
+            )
+            self.assertEqual([str(entry.value) for entry in names.value], [*hosts, "127.0.0.1", "::1", "10.0.0.1"])
+
+    def test_otherNames(self):
+        self.assertEqual(self.problem(self.sign()), "")
+        self.assertIn("not valid for", self.problem(self.sign("client", SERVER_NAME)))
+        self.assertIn("not valid for", self.problem(self.sign(), name="server.dc2.consul"))
+
+    def test_dates(self):
+        certificate = self.sign()
+        for now in (NOW - EARLY_SECONDS, NOW + CERTIFICATE_SECONDS):
+            self.assertEqual(self.problem(certificate, now=now), "")
+        for now in (NOW - EARLY_SECONDS - 1, NOW + CERTIFICATE_SECONDS + 1):
+            self.assertIn("expired or is not yet valid", self.problem(certificate, now=now))
+
+    def test_otherAuthority(self):
+        """It does not help to send the real root too, or to sign it."""
+        other = self.found()
+        root = other.authority.roots[0]
+        link = authority.link(self.first_root, root, other.private_key, NOW, self.entropy)
+        self.assertIn("not from the expected authority", self.problem(self.sign(cluster=other), root, link))
+
+    def test_forgedIssuer(self):
+        """The name of the real root is not enough."""
+        forged = replace(self.cluster, private_key=self.key)
+        self.assertIn("not from the expected authority", self.problem(self.sign(cluster=forged)))
+
+    def test_agentCannotSign(self):
+        own = self.sign("client")
+        forged = replace(self.cluster, private_key=self.key, authority=replace(self.cluster.authority, roots=(own,)))
+        self.assertIn("not from the expected authority", self.problem(self.sign(cluster=forged), own))
+
+    def test_links(self):
+        """The first root verifies certificates until its own link is dropped."""
+        self.rotate(LINKS_MAX - 1)
+        self.cluster = replace(self.cluster, authority=replace(self.cluster.authority, roots=self.roots()[-1:]))
+        self.assertEqual(self.problem(self.sign()), "")
+        self.rotate(1)
+        self.assertEqual(len(self.cluster.authority.links), LINKS_MAX)
+        self.assertIn("not from the expected authority", self.problem(self.sign()))
+
+    def roots(self):
+        return self.cluster.authority.roots
+
+    def test_ordinaryChain(self):
+        """OpenSSL accepts it under each trusted root. It has no link of a distrusted one."""
+        self.rotate(2)
+        leaf, *links = (
+            crypto.X509.from_cryptography(read_certificate(pem))
+            for pem in authority.ordinary_chain(self.sign(), self.cluster.authority)
+        )
+        for root in self.roots():
+            store = crypto.X509Store()
+            store.add_cert(crypto.X509.from_cryptography(read_certificate(root)))
+            store.set_time(read_certificate(root).not_valid_before_utc)
+            crypto.X509StoreContext(store, leaf, links).verify_certificate()
+        self.assertEqual(authority.ordinary_chain("", replace(self.cluster.authority, roots=self.roots()[-1:])), ("",))

@@ -1,0 +1,63 @@
+"""The parsed rows of a secured cluster."""
+
+from random import Random
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.records.operator.autopilot import SystemMetadataEntry
+from txconsul.records.secure.cluster import AgentRecord, RemovedKey, SecureCluster, StoredInvitation
+from txconsul.state import secure
+from txconsul.state.secure import entry_of, row_key, secure_state
+from txconsul.state.store import Store
+
+
+def put(store, row):
+    store.tables.metadata.put(row_key(row), entry_of(row))
+    store.applied()
+
+
+def agent(number, role="client"):
+    return AgentRecord(
+        name=f"N{number}", node_id=f"id{number}", key=f"k{number}", role=role, invitation_id="i", use=number
+    )
+
+
+class SecureStateTests(SynchronousTestCase):
+    def test_followsChanges(self):
+        """After each change, also a malformed row, it equals what is parsed from the whole table."""
+        rows = [SecureCluster(domain="a"), SecureCluster(domain="b"), agent(1), agent(2, "server")]
+        rows += [StoredInvitation(id="i", hash="h", used=used) for used in (0, 1)] + [RemovedKey(key="k", name="n")]
+        random, store = Random(1), Store()
+        state, table = secure_state(store), store.tables.metadata
+        for _ in range(200):
+            row, choice = random.choice(rows), random.random()
+            if choice < 0.6:
+                put(store, row)
+            elif choice < 0.7:
+                table.put(row_key(row), SystemMetadataEntry(key=row_key(row), value='{"'))
+            elif row_key(row) in table.rows:
+                table.remove(row_key(row))
+            fresh = Store()
+            fresh.tables.metadata.rows.update(table.rows)
+            self.assertEqual(vars(state), vars(secure_state(fresh)))
+
+    def test_claimCounts(self):
+        """An agent's record is a use, although the invitation's row is not yet updated."""
+        store, invitation = Store(), StoredInvitation(id="i", used=1)
+        put(store, agent(2))
+        self.assertEqual(secure_state(store).used(invitation), 2)
+
+    def test_watches(self):
+        """A client agent's row wakes nothing that waits for the servers or the authority."""
+        store, woken = Store(), []
+        for name in ("CLUSTER_WATCH", "SERVERS_WATCH", "AGENTS_WATCH", "INVITATIONS_WATCH"):
+            store.watches.wait([getattr(secure, name)], lambda name=name: woken.append(name))
+        put(store, agent(1))
+        self.assertEqual(woken, ["AGENTS_WATCH"])
+        put(store, agent(2, "server"))
+        put(store, SecureCluster())
+        self.assertEqual(woken, ["AGENTS_WATCH", "SERVERS_WATCH", "CLUSTER_WATCH"])
+
+    def test_repr(self):
+        cluster = SecureCluster(private_key="hush")
+        self.assertNotIn("hush", repr((cluster, secure.upsert(cluster))))
