@@ -327,6 +327,7 @@ SAMPLES = [
     *[Sample(method, "operator/keyring", {"Key": _KEY}, scope=Scope.DATACENTER) for method in ("POST", "PUT")],
     Sample("DELETE", "operator/keyring", {"Key": base64.b64encode(bytes(32)).decode()}, scope=Scope.DATACENTER),
     *_reads("operator/keyring", scope=Scope.DATACENTER),
+    *[Sample(method, "operator/keyring/rotation", status=400) for method in ("GET", "PUT")],
     # the agent itself
     *_reads(
         *("/", "/debug/pprof/", "agent/members", "agent/self", "agent/version", "agent/host", "agent/metrics"),

@@ -159,6 +159,9 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
     ("operator", "raft", "transfer-leader"): CommandRow(
         "Transfer the leadership", ".commands.operator.raft:transfer_leader"
     ),
+    ("operator", "rotate-gossip-key"): CommandRow(
+        "Replace the gossip keys of a secured cluster", ".commands.operator.rotate_gossip_key:run"
+    ),
     ("operator", "usage"): CommandRow("Count what is registered"),
     ("operator", "usage", "instances"): CommandRow(
         "Count services and their instances", ".commands.operator.usage:instances"

@@ -24,6 +24,7 @@ from txconsul.records.secure.cluster import (
     ServerAddresses,
 )
 from txconsul.records.secure.datacenters import DatacenterReport
+from txconsul.records.secure.gossip import RingRotation
 
 #: The most other datacenters, and the most forgotten ones that are remembered.
 DATACENTERS_MAX = 100
@@ -47,7 +48,12 @@ def report_of(cluster: SecureCluster, servers: Iterable[ServerAddresses], *, is_
     )
     if not is_primary:
         return report
-    return replace(report, wan_keys=cluster.wan_keys, replication_token=cluster.replication_token)
+    return replace(
+        report,
+        wan_keys=cluster.wan_keys,
+        wan_rotation=cluster.wan_rotation,
+        replication_token=cluster.replication_token,
+    )
 
 
 def with_report(cluster: SecureCluster, report: DatacenterReport, primary: str) -> SecureCluster:
@@ -114,6 +120,7 @@ def as_secondary(founding: Founding, report: DatacenterReport, domain: str) -> F
     """Turn the founding of a cluster into that of a further datacenter, by the primary's response to its invitation."""
     own = founding.cluster.authority.datacenter
     cluster = _with_shared_secrets(replace(founding.cluster, domain=domain, forgotten=report.forgotten), report)
+    cluster = replace(cluster, lan_rotation=RingRotation(number=report.wan_rotation.number))  # its key is new
     for known in (KnownDatacenter(authority=report.authority, servers=report.servers), *report.datacenters):
         if known.name != own:
             cluster = _with_known(cluster, known)
@@ -153,7 +160,9 @@ def check_authority(cluster: SecureCluster, authority: PublicAuthority) -> None:
 
 
 def _with_shared_secrets(cluster: SecureCluster, report: DatacenterReport) -> SecureCluster:
-    return replace(cluster, wan_keys=report.wan_keys, replication_token=report.replication_token)
+    return replace(
+        cluster, wan_keys=report.wan_keys, wan_rotation=report.wan_rotation, replication_token=report.replication_token
+    )
 
 
 def _with_introduced(cluster: SecureCluster, other: KnownDatacenter) -> SecureCluster:

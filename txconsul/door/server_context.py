@@ -25,12 +25,14 @@ from txconsul.records.command import Command
 from txconsul.records.kv.replication import KeyReplicationStatus
 from txconsul.records.mesh.ca import CAConfiguration
 from txconsul.records.mesh.certificate_requests import IssuedCert
+from txconsul.records.operator.keyring import KeyringResponse
 from txconsul.records.operator.raft import AutopilotHealthReply, AutopilotState
 from txconsul.records.operator.replication_sources import SourceConfirmation
 from txconsul.records.peer_stream import ExchangeSecretRequest
 from txconsul.records.peering import Peering, PeeringEstablishRequest, PeeringGenerateTokenRequest
 from txconsul.records.query import ReadRequest
 from txconsul.records.raft.log import Configuration
+from txconsul.records.secure.gossip import PoolRotation
 from txconsul.state.catalog.overview import Overview
 from txconsul.state.commands import encode_command
 from txconsul.state.db.watches import Key
@@ -198,6 +200,25 @@ class PeeringTokenIssuer(Protocol):
         """A peering with the state of its stream."""
 
 
+class StoredGossipKeys(Protocol):
+    """The keys of a secured cluster; L{txconsul.leader.secure.gossip_keys.GossipKeys} implements it."""
+
+    async def rotate(self, local_only: bool) -> None:
+        """On the leader: begin a rotation."""
+
+    def progress(self) -> list[PoolRotation]:
+        """On the leader: the progress of the last rotation."""
+
+    async def change(self, operation: str, key: bytes) -> list[KeyringResponse]:
+        """On the leader: install, use or remove a key."""
+
+    def listed(self, wan: bool) -> KeyringResponse:
+        """The keys of one pool."""
+
+    def other_datacenters(self) -> list[str]:
+        """The names of the other datacenters, also of those that are off."""
+
+
 class SnapshotDownload(msgspec.Struct, frozen=True):
     """
     A snapshot archive that is being sent.
@@ -280,6 +301,7 @@ class ServerContext(DoorContext):
     @ivar secure: None unless the cluster is secured by C{-secure} and invitations.
     @ivar key_replications: the state of C{kv_replication}, on the leader.
     @ivar confirm_source: on the leader; see L{txconsul.leader.replication_sources.ReplicationSources.confirm}.
+    @ivar gossip_keys: None unless the cluster is secured.
     @ivar read_indexes: None if this server forwards reads while it does not lead.
     @ivar check_shared_write: raises an error while the servers disagree on the primary datacenter, so that a write of
         what all datacenters share could be lost.
@@ -304,6 +326,7 @@ class ServerContext(DoorContext):
     secure: SecureAccess | None = None
     key_replications: Callable[[], Sequence[KeyReplicationStatus]] = list
     confirm_source: Callable[[str, bool], Awaitable[SourceConfirmation]] = lambda *_: succeed(SourceConfirmation())
+    gossip_keys: StoredGossipKeys | None = None
     read_indexes: ReadIndexWaiter | None = None
     check_shared_write: Callable[[], None] = lambda: None
     changes_role: Callable[[], bool] = lambda: False

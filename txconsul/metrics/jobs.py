@@ -164,6 +164,7 @@ KINDS = {
         "Check the addresses in retry_join or retry_join_wan, the gossip ports, and the encryption key.",
         time_limit=900,
     ),
+    "gossip_key_rotation": JobKind(CLUSTER, "Rotation of the gossip keys", _WRITES),
     "raft_snapshot": JobKind(CLUSTER, "Snapshot that shortens the Raft log", _DISK, time_limit=1800),
     "key_expiry": JobKind(EXPIRY, "Deleting expired keys", _WRITES),
     "token_expiry": JobKind(EXPIRY, "Deleting expired tokens", _WRITES),

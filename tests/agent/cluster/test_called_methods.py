@@ -144,6 +144,7 @@ DIFFERENCES = [
     ("peering/establish", "Establish", "Peering.Establish", _GRPC),
     ("peering/token", "GenerateToken", "Peering.GenerateToken", _GRPC),
     ("peerings", "PeeringList", "Peering.List", _GRPC),
+    ("operator/keyring/rotation", "", "Operator.GossipKeyRotation Operator.RotateGossipKeys", "only txconsul has it"),
     ("invitation", "", "Invitation.Create", "Consul has no invitations"),
     ("invitation/", "", "Invitation.Delete", "Consul has no invitations"),
     ("invitations", "", "Invitation.List", "Consul has no invitations"),

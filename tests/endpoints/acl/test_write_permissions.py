@@ -50,6 +50,9 @@ NOT_SAMPLED = {
     ),
     "it lets replication continue, with permissions that test_replication_sources checks": ("Operator.ConfirmSource",),
     "they change only invitations, with acl:write; see tests/leader/secure": ("Invitation.Create", "Invitation.Delete"),
+    "they change only gossip keys, with keyring:write; see tests/leader/secure": (
+        *("Operator.ChangeGossipKeys", "Operator.RotateGossipKeys"),
+    ),
     "they issue certificates, and only count serial numbers": (
         *("AutoEncrypt.Sign", "ConnectCA.Leaf", "ConnectCA.Sign", "ConnectCA.SignIntermediate"),
     ),

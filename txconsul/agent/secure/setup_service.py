@@ -15,6 +15,7 @@ from txconsul.connect.agents_authority import chain_problem, fingerprint, server
 from txconsul.errors import NoLeader, Unavailable
 from txconsul.language.host_port import join_address
 from txconsul.leader.secure.founding import FoundingDuty
+from txconsul.leader.secure.gossip_keys import GossipKeys
 from txconsul.leader.secure.invitations import InvitationExpiry, Invitations
 from txconsul.leader.secure.redemption import Redemption
 from txconsul.leader.secure.renewal import CredentialsIssuer
@@ -95,6 +96,8 @@ class SetupService(Service):
         self.handlers.update({REDEEM: self._redeem, RELAY: self._redeem_relayed, RENEW: self._renew})
         self.add_duty(FoundingDuty(writer, lambda: own.founding, own.founded))
         self.add_duty(InvitationExpiry(writer))
+        server.context.gossip_keys = gossip_keys = GossipKeys(writer, pools.lan, pools.wan)
+        self.add_duty(gossip_keys)
 
     def add_duty(self, duty: Service) -> None:
         """Run a service while this server leads."""

@@ -1,5 +1,5 @@
 """
-C{/v1/operator/keyring}: the gossip keys of all pools.
+C{/v1/operator/keyring}: the gossip keys of all pools, and in a secured cluster their rotation.
 
 Source: Consul's documentation of the keyring HTTP API.
 """
@@ -11,14 +11,16 @@ from collections.abc import Sequence
 from txconsul.api.actions import API, IGNORED, Action, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.responses import json_value
-from txconsul.api.route_definition import Route, calls, read_body, render_nothing
+from txconsul.api.route_definition import Route, calls, datacenter, read_body, render_nothing
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.operator import keyring
+from txconsul.endpoints.secure import gossip_keys
 from txconsul.errors import BadRequest, InvalidRequest, several
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.go.strconv import atoi, parse_bool
 from txconsul.records.operator.keyring import KeyBody, KeyringRequest, KeyringResponse, KeyringResponses
+from txconsul.records.secure.gossip import KeyRotationRequest
 
 #: The most members that may relay a copy of a response, as in Consul.
 RELAY_FACTOR_MAX = 5
@@ -61,7 +63,7 @@ def _parse_relay_factor(target: RequestTarget) -> int | None:
     return factor
 
 
-def _parse_local_only(target: RequestTarget, operation: str) -> bool:
+def _parse_local_only(target: RequestTarget, operation: str = "list") -> bool:
     """@raise BadRequest: it is not a boolean, or is used for a change of keys."""
     parameter = target.get("local-only")
     if not parameter:
@@ -100,7 +102,18 @@ def _render_change(api: API, call: RouteCall, result: ReadResponse[KeyringRespon
     return render_nothing(api, call, result)
 
 
+def _rotation_request(api: API, call: RouteCall, request: Request) -> KeyRotationRequest:
+    return KeyRotationRequest(datacenter=datacenter(api, call.target), local_only=_parse_local_only(call.target))
+
+
 ROUTES = [
+    Route(
+        b"/v1/operator/keyring/rotation",
+        {
+            "GET": calls(gossip_keys.gossip_key_rotation, _rotation_request, tenancy=IGNORED),
+            "PUT": calls(gossip_keys.rotate_gossip_keys, _rotation_request, tenancy=IGNORED),
+        },
+    ),
     Route(
         b"/v1/operator/keyring",
         {
@@ -109,5 +122,5 @@ ROUTES = [
             "PUT": _keyring_action("use"),
             "DELETE": _keyring_action("remove"),
         },
-    )
+    ),
 ]

@@ -1,7 +1,8 @@
 """
 Internal.KeyringOperation: the gossip keys of all pools.
 
-The server changes its own pools, LAN and WAN, and forwards the request to a server of each other datacenter.
+The server changes its own pools, LAN and WAN, and forwards the request to a server of each other datacenter. In a
+secured cluster, the leaders change the keys in their state instead.
 
 Source: Consul's documentation of the keyring HTTP API.
 """
@@ -19,14 +20,16 @@ from txconsul.door.agent_context import MemberPool, MemberPools, require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import call_method, server
 from txconsul.door.read_responses import ReadResponse
+from txconsul.endpoints.secure.gossip_keys import change_gossip_keys
 from txconsul.errors import InvalidRequest, RequestRefused
 from txconsul.language.go.base64 import BadBase64, decode_base64
 from txconsul.records.operator.keyring import KeyringRequest, KeyringResponse, KeyringResponses
 from txconsul.records.query import Context
+from txconsul.records.secure.gossip import ChangeKeysRequest
 from txconsul.serf.keyring_queries import KeyResults
 
 if TYPE_CHECKING:
-    from txconsul.door.server_context import ServerContext
+    from txconsul.door.server_context import ServerContext, StoredGossipKeys
 
 _CHANGES = ("install", "use", "remove")
 
@@ -50,6 +53,8 @@ def keyring_operation(
         raise InvalidRequest(f'Invalid keyring operation "{request.operation}"')
     if not 0 <= request.relay_factor < 1 << 8:
         raise InvalidRequest(f"Invalid relay factor {request.relay_factor}")
+    if server.gossip_keys is not None:
+        return Deferred.fromCoroutine(_gather_responses([*_use_stored_keys(server, server.gossip_keys, request)]))
     pools = require_part(server.agent.pools, "This server belongs to no gossip pool")
     return Deferred.fromCoroutine(_gather_responses([*_query_pools(server, pools, request)]))
 
@@ -59,8 +64,25 @@ async def _gather_responses(calls: list[Deferred[list[KeyringResponse]]]) -> Rea
         results = await gatherResults(calls, consumeErrors=True)
     except FirstError as error:
         error.subFailure.raiseException()
-    responses = KeyringResponses(responses=tuple([response for result in results for response in result]))
+    wan_first = sorted([response for result in results for response in result], key=lambda one: not one.wan)
+    responses = KeyringResponses(responses=tuple(wan_first))
     return ReadResponse(0, responses, 0.0, False)  # it is not from the state, so there is no index
+
+
+def _use_stored_keys(
+    server: ServerContext, keys: StoredGossipKeys, request: KeyringRequest
+) -> Iterator[Deferred[list[KeyringResponse]]]:
+    """Start the keyring operation in each datacenter of a secured cluster that the request covers."""
+    is_local = request.local_only or request.forwarded
+    others = [] if is_local else keys.other_datacenters()
+    if request.operation == "list":
+        yield succeed([keys.listed(wan) for wan in ((False,) if is_local else (True, False))])
+        yield from (_query_datacenter(server, name, request) for name in others)
+        return
+    for name in (server.status.datacenter, *others):
+        change = ChangeKeysRequest(datacenter=name, operation=request.operation, key=request.key)
+        call = call_method(server.ask, change_gossip_keys, change, Context(token=request.token, source="keyring"))
+        yield call.addCallback(lambda changed: list(changed.responses))
 
 
 def _query_pools(

@@ -12,6 +12,7 @@ from typing import TypeVar
 import msgspec
 
 from txconsul.records.base import Record
+from txconsul.records.secure.gossip import RingRotation
 
 R = TypeVar("R", bound=Record)
 
@@ -98,9 +99,11 @@ class SecureCluster(RecordWithSecrets, frozen=True):
     domain: str = ""
     forgotten: tuple[ForgottenDatacenter, ...] = ()
     lan_keys: tuple[str, ...] = ()
+    lan_rotation: RingRotation = RingRotation()
     private_key: str = ""
     replication_token: str = ""
     wan_keys: tuple[str, ...] = ()
+    wan_rotation: RingRotation = RingRotation()
 
 
 class AgentRecord(Record, frozen=True):

@@ -10,6 +10,7 @@ from txconsul.records.secure.cluster import (
     RecordWithSecrets,
     ServerAddresses,
 )
+from txconsul.records.secure.gossip import RingRotation
 
 
 class DatacenterReport(RecordWithSecrets, frozen=True):
@@ -19,7 +20,7 @@ class DatacenterReport(RecordWithSecrets, frozen=True):
     @ivar servers: all of them, with their addresses in the WAN as far as these are known.
     @ivar datacenters: the others that it knows.
     @ivar is_leader: only a leader stores the caller's report. Other servers name it in C{leader}, if there is one.
-    @ivar is_primary: only then it has C{wan_keys} and C{replication_token}.
+    @ivar is_primary: only then it has C{wan_keys}, C{wan_rotation} and C{replication_token}.
     """
 
     authority: PublicAuthority = PublicAuthority()
@@ -31,6 +32,7 @@ class DatacenterReport(RecordWithSecrets, frozen=True):
     replication_token: str = ""
     servers: tuple[ServerAddresses, ...] = ()
     wan_keys: tuple[str, ...] = ()
+    wan_rotation: RingRotation = RingRotation()
 
 
 class ForgetDatacenterRequest(WriteRequest, frozen=True):
