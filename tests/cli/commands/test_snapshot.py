@@ -142,6 +142,12 @@ class DecodeTests(FileTestCase):
         self.assertEqual((header["Type"], header["Data"]["Index"]), ("SnapshotHeader", 9))
         return [(line["Type"], line["Data"]) for line in lines]
 
+    def test_securedCluster(self) -> None:
+        """The rows of a secured cluster are hidden, and other metadata is not."""
+        keys = ("txconsul/secure/cluster", "virtual-ips")
+        shown = self.decoded(*(record(Command.SYSTEM_METADATA, {"Key": name, "Value": "true"}) for name in keys))
+        self.assertEqual([data["Value"] for _, data in shown], ["<hidden>", "true"])
+
     def test_records(self) -> None:
         """Each record is shown in the format of the HTTP API."""
         entry = pack("service-defaults") + pack({"Entry": {"Kind": "service-defaults", "Protocol": "http"}})

@@ -20,6 +20,7 @@ from txconsul.connect.spiffe import ServerID
 from txconsul.errors import ConfigurationError
 from txconsul.leader.mesh import ca
 from txconsul.providers.vault.client import REQUEST_SECONDS
+from txconsul.records.secure.invitation import Invitation
 from txconsul.testing import MemoryAgent, MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
 
@@ -352,6 +353,21 @@ class TokenTests(VaultCase):
         self.assertIn(f"{path}: No such file", self.refused("GET", next(self.services)))
         sent = [request.document for request in self.vault.requests("login")]
         self.assertEqual(sent, [{"role": "ca", "jwt": "a.b.c"}, {"role": "ca", "jwt": "d.e.f"}])
+
+    def test_secretsOfTheCluster(self) -> None:
+        """The settings cannot send a secured cluster's management token or an invitation, also through a link."""
+        folder = Path(self.mktemp()).absolute()
+        folder.mkdir()
+        path = folder / "role"
+        path.write_text("a")
+        self.start(vault={"Token": "", "AuthMethod": {"Type": "approle", "Params": {"role_id_file_path": str(path)}}})
+        for name, text in (("management.token", "b"), ("invitation", Invitation(role="server").line())):
+            (folder / name).write_text(text)
+            path.unlink()
+            path.symlink_to(folder / name)
+            self.vault.tokens.clear()
+            self.assertIn("has a secret of this cluster", self.refused("GET", next(self.services)))
+        self.assertEqual([request.document for request in self.vault.requests("login")], [{"role_id": "a"}])
 
     def test_quotedSecret(self) -> None:
         """A secret in Vault's error is not passed on."""

@@ -29,6 +29,8 @@ RENEW_SECONDS_MIN, RENEW_SECONDS_MAX = 1.0, 3600.0
 CREDENTIAL_BYTES_MAX = 64 * 1024
 #: What the file for a field of a login must contain. So the settings cannot send any file of the server elsewhere.
 _JWT, _ONE_WORD = re.compile(r"[\w-]+\.[\w-]+\.[\w-]*", re.ASCII), re.compile(r"[!#-~]*")
+#: An invitation is one word too, like a secured cluster's management token. Both give more than C{operator:write}.
+_INVITATION = re.compile(r"txconsul\d+\.(client|server|datacenter)\.")
 _LOOKUP, _RENEW = "auth/token/lookup-self", "auth/token/renew-self"
 
 _log = Logger("txconsul.vault")
@@ -149,4 +151,6 @@ def _read_credential(name: str, path: str) -> str:
     value = data.decode("latin-1").strip()
     if len(data) > CREDENTIAL_BYTES_MAX or not (_JWT if name == "jwt" else _ONE_WORD).fullmatch(value):
         raise InvalidRequest(f"cannot read the {name} for Vault: {path} contains something else")
+    if os.path.basename(os.path.realpath(path)) == "management.token" or _INVITATION.search(value):
+        raise InvalidRequest(f"cannot read the {name} for Vault: {path} has a secret of this cluster")
     return value
