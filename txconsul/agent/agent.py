@@ -40,6 +40,7 @@ from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch, configured_watches
 from txconsul.agent.watches.watcher import Watcher, Watchers
 from txconsul.driver import TimeSlicer
+from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import Job
 from txconsul.process import PidFile
@@ -47,6 +48,8 @@ from txconsul.storage.disk_thread import Worker
 
 if TYPE_CHECKING:
     from txconsul.agent.auto_config.client import ReceivedConfiguration
+    from txconsul.agent.parts.secured import SecuredParts
+    from txconsul.agent.secure.secured_agent import SecuredAgent
     from txconsul.agent.server.server import ServerService
 
 
@@ -75,6 +78,7 @@ class Agent(ReportingMultiService):
         change_log_level: Callable[[str], object] | None = None,
         ended: Callable[[], object] = lambda: None,
         received: ReceivedConfiguration | None = None,
+        secured: SecuredAgent | None = None,
     ) -> None:
         """
         @param environment: randomness, the time of day and the process.
@@ -83,11 +87,13 @@ class Agent(ReportingMultiService):
         @param change_log_level: changes the log level; None if another part decides that.
         @param ended: called when the agent has left; it must stop the process.
         @param received: with C{auto_config}, the response of the servers. Its settings are in C{configuration}.
+        @param secured: in a secured cluster, the agent's credentials.
         """
         super().__init__()
         clock = network.clock
         self._configuration = configuration
         self._received = received
+        self.secured = secured
         self._change_log_level = change_log_level
         #: Fires when all services and checks are loaded, from the configuration and the data directory.
         self._loaded: Deferred[None] = Deferred()
@@ -97,7 +103,7 @@ class Agent(ReportingMultiService):
             configuration, reread, self._reloadable, stores.configuration, TimeSlicer(clock).run, self._reload_job
         )
 
-        self._basic = basic = BasicParts(self, configuration, stores, network, environment, failed)
+        self._basic = basic = BasicParts(self, configuration, stores, network, environment, failed, secured)
         self._cluster = cluster = ClusterParts(basic)
         self._requests = requests = RequestParts(basic, cluster)
         self._local_parts = local = LocalParts(basic, cluster, requests)
@@ -113,7 +119,14 @@ class Agent(ReportingMultiService):
         self.listeners, self.job_registry = serving.listeners, basic.job_registry
 
         self._certificate = None
-        if configuration.tls.automatic:
+        self.secured_parts: SecuredParts | None = None
+        if secured is not None:
+            from txconsul.agent.parts.secured import SecuredParts
+
+            self.secured_parts = SecuredParts(
+                secured, basic, cluster, requests, self.reloading, self._certificate_users
+            )
+        elif configuration.tls.automatic:
             from txconsul.agent.parts.certificate import add_certificate
 
             self._certificate = add_certificate(
@@ -170,7 +183,8 @@ class Agent(ReportingMultiService):
     def _reloadable(self) -> list[reloading.Part]:
         """Return the parts that a reload changes, in their order."""
         parts = [
-            # This comes first, since a definition may still be refused when it is applied.
+            self._keep_secured,
+            # This is the first change, since a definition may still be refused when it is applied.
             reloading.at_once(
                 lambda configuration: self._local_parts.registrations.loader.reload_in_steps(
                     configuration.services, configuration.checks
@@ -191,7 +205,14 @@ class Agent(ReportingMultiService):
         ]
         if self._change_log_level is not None:
             parts.append(reloading.log_level(self._change_log_level))
+        if self.secured_parts is not None:
+            parts.append(reloading.at_once(self.secured_parts.use_tokens))
         return parts
+
+    def _keep_secured(self, configuration: AgentConfiguration) -> reloading.Change:
+        if configuration.is_secured != self._configuration.is_secured:
+            raise ConfigurationError("a reload cannot change whether the agent is in a secured cluster", "secure")
+        return lambda: None
 
     def _check_identities(self, configuration: AgentConfiguration) -> reloading.Change:
         identity = check_identity(configuration, self.tls.issued_identity)
@@ -256,6 +277,8 @@ class Agent(ReportingMultiService):
         self._basic.stored.follow_services(lambda id: self.local.service(id) is not None)
         self._loaded.callback(None)
         await self.listeners.open()
+        if self.secured_parts is not None:
+            await self.secured_parts.on_listening()
         self._basic.cache_budget.measure()
         if self.running:
             joins = configured_joins(
@@ -302,6 +325,8 @@ class Agent(ReportingMultiService):
             await self._basic.file_writer.flush()
             if self._received is not None:
                 await self._received.flush()
+            if self.secured is not None:
+                await self.secured.flush()
         finally:
             await self._basic.stores.close()
         self._log.info("Stopped")

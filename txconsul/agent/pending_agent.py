@@ -1,11 +1,12 @@
 """
-The start of a client agent with C{auto_config}. The parts of an agent are made from its configuration, so there is no
-agent before the response of the servers is known.
+The start of a secured agent, or of a client agent with C{auto_config}. The parts of an agent are made from its
+configuration, so there is no agent before the response of the servers is known.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from typing import TYPE_CHECKING, Protocol
 
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
@@ -13,49 +14,66 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.agent import Agent, reopen_log
-from txconsul.agent.auto_config.client import AutoConfigRequest, ReceivedConfiguration
-from txconsul.agent.certificates.automatic import request_until_issued
-from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.environment import Environment
-from txconsul.agent.links import make_links
 from txconsul.agent.logs.file import LogFile
-from txconsul.agent.mesh.leaf_requests import SigningContext
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import cancel
-from txconsul.interfaces import INetwork
-from txconsul.metrics.metrics import Metrics
-from txconsul.rpc.dialer import Dialer
+
+if TYPE_CHECKING:
+    from txconsul.agent.auto_config.client import ReceivedConfiguration
+    from txconsul.agent.secure.secured_agent import SecuredAgent
 
 _log = Logger("txconsul.agent")
 
 
+class Preparation(Protocol):
+    """Gets what an agent needs from its data directory, or else from the servers."""
+
+    @property
+    def subject(self) -> str:
+        """What the agent waits for, for the log."""
+
+    @property
+    def settings(self) -> Mapping[str, object]:
+        """Keys and values that lie below those of the user."""
+
+    @property
+    def received(self) -> ReceivedConfiguration | None:
+        """See L{Agent}, like C{secured}."""
+
+    @property
+    def secured(self) -> SecuredAgent | None:
+        """See L{Agent}."""
+
+    async def run(
+        self, read: Callable[[], Awaitable[AgentConfiguration]], is_running: Callable[[], bool]
+    ) -> AgentConfiguration:
+        """Return the whole configuration. @param read: reads it with the present C{settings}."""
+
+    async def flush(self) -> None:
+        """Wait until its files are written."""
+
+
 class PendingAgent(Service):
-    """Reads or requests the configuration, and then makes and starts the agent. It owns the stores."""
+    """Runs a preparation, and then makes and starts the agent. It owns the stores."""
 
     def __init__(
         self,
-        configuration: AgentConfiguration,
+        preparation: Preparation,
         stores: Stores,
-        network: INetwork,
-        environment: Environment,
         failed: Callable[[Failure], object],
         reread: Callable[[Mapping[str, object]], AgentConfiguration],
-        make_agent: Callable[[AgentConfiguration, Callable[[], AgentConfiguration], ReceivedConfiguration], Agent],
+        make_agent: Callable[[AgentConfiguration, Callable[[], AgentConfiguration], Preparation], Agent],
     ) -> None:
         """
-        @param configuration: from the user's files alone.
-        @param reread: reads them again, above the given settings.
-        @param make_agent: gets the whole configuration, the function for its reloads, and the response.
+        @param reread: reads the user's files again, above the given settings.
+        @param make_agent: gets the whole configuration, the function for its reloads, and the preparation.
         """
-        self._configuration = configuration
+        self._preparation = preparation
         self._stores = stores
-        self._network = network
-        self._environment = environment
         self._failed = failed
         self._reread = reread
         self._make_agent = make_agent
-        self._received = ReceivedConfiguration(configuration.data_dir, stores.files)
         self._starting: Deferred[None] | None = None
         self._agent: Agent | None = None
 
@@ -69,51 +87,15 @@ class PendingAgent(Service):
             self._failed(reason)
 
     def _read_configuration(self) -> AgentConfiguration:
-        return self._reread(self._received.settings)
+        return self._reread(self._preparation.settings)
 
     async def _start(self) -> None:
-        configuration = await self._stored_configuration()
-        if configuration is None:
-            await self._request()
-            if not self.running:
-                return
-            configuration = await self._stores.configuration.run(self._read_configuration)
-        self._agent = self._make_agent(configuration, self._read_configuration, self._received)
-        self._agent.startService()
-
-    async def _stored_configuration(self) -> AgentConfiguration | None:
-        """The configuration with the stored response; None if there is none for this node."""
-        received = self._received
-        await received.read()
-        if received.response is None:
-            return None
-        configuration = await self._stores.configuration.run(self._read_configuration)
-        stored = received.response.settings
-        if (stored.get("node_name"), stored.get("datacenter")) != (configuration.node_name, configuration.datacenter):
-            _log.warn(
-                "auto_config: the stored configuration is for another node_name or datacenter path={path}",
-                path=str(received.path),
-            )
-            received.response = None
-            return None
-        _log.info("auto_config: using the stored configuration path={path}", path=str(received.path))
-        return configuration
-
-    async def _request(self) -> None:
-        configuration, stores, environment = self._configuration, self._stores, self._environment
-        _log.info("auto_config: requesting the configuration from the servers; the agent starts when it has it")
-        tls = InternalTLS(configuration)
-        links = make_links(configuration, self._network, tls, Metrics())
-        dialer = Dialer(links.rpc, tls.outgoing, bind_address=configuration.rpc_source_address)
-        request = AutoConfigRequest(configuration, self._received, self._network, dialer, stores.configuration)
-        signing = SigningContext(
-            stores.signing,
-            environment.random.randbytes,
-            environment.fork_random(),
-            environment.now_utc,
-            self._network.clock,
+        configuration = await self._preparation.run(
+            lambda: self._stores.configuration.run(self._read_configuration), lambda: bool(self.running)
         )
-        await request_until_issued(request, configuration, signing, self._received.store, lambda: bool(self.running))
+        if self.running:
+            self._agent = self._make_agent(configuration, self._read_configuration, self._preparation)
+            self._agent.startService()
 
     def hang_up(self, log_file: LogFile | None) -> None:
         """Handle SIGHUP; see L{Agent.hang_up}."""
@@ -121,7 +103,9 @@ class PendingAgent(Service):
             self._agent.hang_up(log_file)
         elif self.running:
             reopen_log(log_file, self._stores.configuration)
-            _log.warn("No reload: the agent still waits for auto_config. Restart it to change that block")
+            _log.warn(
+                "No reload: the agent still waits for {what}. Restart it to change that", what=self._preparation.subject
+            )
 
     def leave_at(self, signal_number: int) -> Deferred[None] | None:
         """See L{Agent.leave_at}."""
@@ -134,6 +118,6 @@ class PendingAgent(Service):
         return Deferred.fromCoroutine(self._stop()) if self._agent is None else self._agent.stopService()
 
     async def _stop(self) -> None:
-        await self._received.flush()
+        await self._preparation.flush()
         await self._stores.close()
         _log.info("Stopped")

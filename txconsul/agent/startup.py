@@ -30,8 +30,7 @@ from txconsul.system.host import ID_FILES, machine_id
 from txconsul.system.memory import release_free_memory
 
 if TYPE_CHECKING:
-    from txconsul.agent.auto_config.client import ReceivedConfiguration
-    from txconsul.agent.pending_agent import PendingAgent
+    from txconsul.agent.pending_agent import PendingAgent, Preparation
 
 _log = Logger("txconsul.agent")
 
@@ -108,28 +107,38 @@ def agent_service(
     change_log_level: Callable[[str], object] | None = None,
 ) -> Agent | PendingAgent:
     """
-    Make the service that starts and stops an agent: the agent itself, or with C{auto_config} one that makes it later.
-    See L{Agent} for the parameters.
+    Make the service that starts and stops an agent: the agent itself, or one that makes it later, if it is secured or
+    has C{auto_config}. See L{Agent} for the parameters.
 
     @param made: called with the agent before its start.
-    @param reread: C{auto_config} needs it.
+    @param reread: that second kind needs it.
     """
 
     def make(
         complete: AgentConfiguration,
         read: Callable[[], AgentConfiguration] | None,
-        received: ReceivedConfiguration | None,
+        preparation: Preparation | None,
     ) -> Agent:
-        agent = Agent(complete, stores, network, environment, failed, read, change_log_level, ended, received)
+        received, secured = (None, None) if preparation is None else (preparation.received, preparation.secured)
+        agent = Agent(complete, stores, network, environment, failed, read, change_log_level, ended, received, secured)
         made(agent)
         return agent
 
-    if not configuration.auto_config.enabled:
+    preparation: Preparation
+    if configuration.is_secured:
+        from txconsul.agent.secure.start import SecuredStart
+
+        preparation = SecuredStart(configuration, stores, network, environment)
+    elif configuration.auto_config.enabled:
+        from txconsul.agent.auto_config.start import AutoConfigStart
+
+        preparation = AutoConfigStart(configuration, stores, network, environment)
+    else:
         return make(configuration, reread, None)
     from txconsul.agent.pending_agent import PendingAgent
 
     assert reread is not None
-    return PendingAgent(configuration, stores, network, environment, failed, reread, make)
+    return PendingAgent(preparation, stores, failed, reread, make)
 
 
 def open_agent(

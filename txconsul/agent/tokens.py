@@ -58,6 +58,7 @@ class AgentTokens:
         changed: Callable[[], object] = lambda: None,
     ) -> None:
         self._configured = dict(configured or {})
+        self._issued: Mapping[str, str] = {}
         self._file = file
         self._writer = writer or FileWriter()
         self._set = self._read()
@@ -69,7 +70,7 @@ class AgentTokens:
             )
 
     def _get(self, name: str) -> str:
-        return self._set.get(name, self._configured.get(name, ""))
+        return self._set.get(name, self._configured.get(name) or self._issued.get(name, ""))
 
     @property
     def default(self) -> str:
@@ -124,6 +125,12 @@ class AgentTokens:
         self._configured = dict(configured)
         self._set = {} if self._file is None else self._tokens_to_store()
         self.changed()
+
+    def use_issued(self, issued: Mapping[str, str]) -> None:
+        """Use the tokens that the servers of a secured cluster have issued, for the kinds that have no other."""
+        if issued != self._issued:
+            self._issued = issued
+            self.changed()
 
     def replace_configured(self, name: str, old: str, new: str) -> None:
         """Replace one configured token if it is C{old}, as a reload would. The others stay as they are."""

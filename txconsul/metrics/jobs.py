@@ -126,6 +126,12 @@ KINDS = {
         "Check that the mesh's authority can sign, and that the tokens of the proxies still have service:write.",
     ),
     "agent_certificate": JobKind(CERTIFICATES, "Renewal of the agent's certificate", _AGENT_TOKEN),
+    "secure_credentials": JobKind(
+        CERTIFICATES,
+        "Renewal of the agent's certificate and keys",
+        "Check that the agent reaches a server's port, that their clocks are right, and that its disk has space. If it"
+        " is refused, use txconsul operator remove-agent, and start it with a new invitation and data directory.",
+    ),
     "server_certificate": JobKind(CERTIFICATES, "Renewal of the server's HTTPS certificate", _AUTHORITY),
     "mesh_roots": JobKind(CERTIFICATES, "Trusting the root certificates of the mesh", _AUTHORITY, time_limit=900),
     "anti_entropy": JobKind(

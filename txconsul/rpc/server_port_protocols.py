@@ -24,7 +24,7 @@ from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_connection, tls_error
 from txconsul.net.tls.handshakes import HandshakeQueue
-from txconsul.net.tls.transport import TLSTransport
+from txconsul.net.tls.transport import Creator, TLSTransport
 
 #: Seconds within which a new connection must send its first byte (Consul's C{rpc_handshake_timeout}).
 HANDSHAKE_TIMEOUT = 5.0
@@ -76,7 +76,7 @@ class PortTLS(Interface):
         """Whether connections without TLS are refused (Consul's C{verify_incoming})."""
 
     @property
-    def incoming(self) -> CertificateOptions | None:
+    def incoming(self) -> Creator | None:
         """The TLS options for incoming connections; None without a certificate."""
 
     @property

@@ -5,6 +5,7 @@ killed.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from random import Random
 from typing import TYPE_CHECKING, Any
@@ -20,12 +21,14 @@ from txconsul.agent.environment import Environment
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.startup import agent_service
 from txconsul.agent.unsupported_settings import check
+from txconsul.children import INVITATION_VARIABLE
 from txconsul.language.duration import SECOND
 from txconsul.net.http.client import request
 from txconsul.net.http.http1 import Response
 from txconsul.net.memory import MemoryNetwork
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
+from txconsul.storage.named_files import FilesInMemory
 from txconsul.testing.cache_disk import CacheDisk
 from txconsul.testing.clock import ProcessClock
 
@@ -52,8 +55,10 @@ class MemoryAgent:
     @ivar disk: survives restarts. For faults, set L{MemoryDisk}'s C{full}, C{failing} and C{sync_seconds}.
     @ivar events_disk: the same for the history of the keys' changes (C{kv_events}).
     @ivar cache_disk: for what a client agent stores for a restart without servers; with None, it stores nothing.
+    @ivar files: those of a secured agent, by their names in the data directory. They survive restarts.
+    @ivar invitation: the line of an invitation to a secured cluster, for its next start.
     @ivar wall_offset: the error of its wall clock, in seconds.
-    @ivar agent: the running agent; None if there is none, or while it waits for C{auto_config}.
+    @ivar agent: the running agent; None if there is none, or while it waits for C{auto_config} or for its invitation.
     @ivar failure: the error with which the agent ended by itself, if it did.
     @ivar runs: how often it was started.
     """
@@ -73,6 +78,8 @@ class MemoryAgent:
         self.disk = MemoryDisk(sync_seconds=lambda: 0.0)
         self.events_disk = MemoryDisk(sync_seconds=lambda: self.disk.sync_seconds())
         self.cache_disk: CacheDisk | None = None
+        self.files: dict[str, bytes] = {}
+        self.invitation = ""
         self._cluster = cluster
         self._clock = ProcessClock(cluster.clock)
         self._network: MemoryNetwork | None = None
@@ -92,6 +99,15 @@ class MemoryAgent:
     def is_server(self) -> bool:
         """Whether it is configured as a server."""
         return bool(self.configuration.get("server"))
+
+    @property
+    def is_secured(self) -> bool:
+        """Whether it is, or is to be, in a secured cluster."""
+        return bool(self.configuration.get("secure") or self.invitation or self.files)
+
+    @property
+    def _variables(self) -> dict[str, str]:
+        return {INVITATION_VARIABLE: self.invitation} if self.invitation else {}
 
     @property
     def leads(self) -> bool:
@@ -131,6 +147,7 @@ class MemoryAgent:
             close=lambda: succeed(None),
             kv_events=MemoryLogStore(self.events_disk) if configuration.kv_events.enabled else None,
             cache=None if self.cache_disk is None else self.cache_disk.mount(clock),
+            named_files=FilesInMemory(self.files),
         )
         environment = Environment(
             random=Random(f"{self._cluster.seed} {self.name} {self.runs}"),
@@ -138,6 +155,7 @@ class MemoryAgent:
             hostname=self.name,
             begin=lambda: FILES,
             notify=lambda state: None,
+            environment=self._variables,
         )
         reread = self._load_configuration
         self._service = agent_service(
@@ -186,6 +204,7 @@ class MemoryAgent:
         if self.is_up:
             raise ValueError(f"{self.name} is still running")
         self.node_id = node_id
+        self.files = {}
         self.disk = MemoryDisk(sync_seconds=self.disk.sync_seconds)
         self.events_disk = MemoryDisk(sync_seconds=self.events_disk.sync_seconds)
         self.cache_disk = None if self.cache_disk is None else CacheDisk(self.cache_disk.seconds)
@@ -219,8 +238,16 @@ class MemoryAgent:
             "data_dir": _DIRECTORY,
             **self.configuration,
         }
-        host = HostInfo(hostname=lambda: self.name, interfaces=lambda: (), descriptors=lambda: FILES, environment={})
-        loaded = load(agent_flags([]), host=host, defaults=keys, received=received, plugins=self._cluster.plugins)
+        host = HostInfo(
+            hostname=lambda: self.name,
+            interfaces=lambda: (),
+            descriptors=lambda: FILES,
+            environment=self._variables,
+            read_file=lambda path: self.files.get(path.removeprefix(f"{_DIRECTORY}/")),
+        )
+        # A secured agent treats settings differently from defaults.
+        given: dict[str, Any] = {"settings": json.dumps(keys)} if self.is_secured else {"defaults": keys}
+        loaded = load(agent_flags([]), host=host, received=received, plugins=self._cluster.plugins, **given)
         return msgspec.structs.replace(check(loaded), data_dir="")
 
     # ---- requests ----
@@ -233,9 +260,12 @@ class MemoryAgent:
         headers: Mapping[str, str] | None = None,
     ) -> Deferred[Response]:
         """
-        Send an HTTP request, from a client host of the simulated network. See
+        Send an HTTP request, from a client host of the simulated network; to a secured agent, from its own host. See
         L{request<txconsul.net.http.client.request>}.
         """
+        if self.is_secured:
+            program = MemoryNetwork(self._cluster.wire, self.name, [self.address], self._cluster.clock, lambda: False)
+            return request(program, "tcp:127.0.0.1:8500", method, target, body, headers)
         return request(self._cluster.client, f"tcp:{self.address}:8500", method, target, body, headers)
 
     def ask(

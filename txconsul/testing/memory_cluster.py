@@ -11,6 +11,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.net.memory import Conditions, Wire
+from txconsul.testing import secured_cluster
 from txconsul.testing.clock import SimulatedClock
 from txconsul.testing.memory_agent import MemoryAgent
 
@@ -53,6 +54,7 @@ class MemoryCluster:
         conditions: Conditions | None = None,
         configuration: Mapping[str, object] | None = None,
         plugins: Iterable[object] = (),
+        secure: bool = False,
     ) -> None:
         """
         @param servers: the number of servers in each datacenter: C{server1} and so on; after the first datacenter,
@@ -61,8 +63,11 @@ class MemoryCluster:
         @param conditions: of the network; by default half a millisecond each way, and no loss.
         @param configuration: for every agent: keys and values as in a configuration file.
         @param plugins: that the agents can use although they are not installed.
+        @param secure: make a secured cluster. L{start} founds it with C{server1}, and invites the other agents.
         """
         self.seed = seed
+        self._secure = secure
+        self._management_token = ""
         self.plugins = tuple(plugins)
         self.clock = SimulatedClock(1000.0)
         self.wire = Wire(self.clock, Random(f"{seed} wire"), conditions)
@@ -103,6 +108,9 @@ class MemoryCluster:
             keys["retry_join_wan"] = self._first_servers
         elif server:
             keys["ports"] = {"serf_wan": -1}  # a WAN pool would have no other member
+        if self._secure:  # the invitations have the addresses
+            keys = {key: keys[key] for key in keys if key not in ("retry_join", "retry_join_wan", "bootstrap_expect")}
+            keys |= {"secure": True} if name == "server1" else {}
         node_id = str(UUID(bytes=self._random.randbytes(16), version=4))
         address = f"10.{number}.{2 if read_replica else 0 if server else 1}.{count}"
         agent = self.agents[name] = MemoryAgent(self, name, address, node_id, {**keys, **self._configuration})
@@ -132,6 +140,24 @@ class MemoryCluster:
         ]
         return max(leading, key=lambda server: server.agent.server.consensus.term if server.agent else 0, default=None)
 
+    # ---- secured clusters ----
+
+    @property
+    def management_token(self) -> str:
+        """The management token of a secured cluster; empty until it is founded."""
+        if not self._management_token:
+            self._management_token = secured_cluster.read_management_token(self)
+        return self._management_token
+
+    def invite(self, role: str = "client", via: MemoryAgent | None = None, **body: object) -> str:
+        """
+        Create an invitation to a secured cluster, and return its line.
+
+        @param via: the agent that is asked; by default the leader of the first datacenter.
+        @param body: further fields of C{PUT /v1/invitation}.
+        """
+        return secured_cluster.invite(self, via or self.leader(self._datacenters[0]), {"Role": role, **body})
+
     # ---- start and stop ----
 
     def start(self) -> MemoryCluster:
@@ -140,6 +166,8 @@ class MemoryCluster:
 
         @raise TimeoutError: this takes too long.
         """
+        if self._secure:
+            secured_cluster.start_agents(self)
         for agent in self.agents.values():
             if not agent.is_up:
                 agent.start()

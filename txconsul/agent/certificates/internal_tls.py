@@ -27,7 +27,8 @@ from txconsul.net.tls.certificates import ANONYMOUS, Identity, TLSUnusable, iden
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import protocol_arguments, server_options
 from txconsul.net.tls.names import has_name
-from txconsul.transports.context import Peers
+from txconsul.net.tls.transport import Creator
+from txconsul.transports.context import MutualTLS, Peers
 
 
 class InternalTLS:
@@ -40,7 +41,7 @@ class InternalTLS:
     """
 
     _log = Logger("txconsul.agent")
-    incoming: CertificateOptions | None
+    incoming: Creator | None
     insecure: CertificateOptions | None
 
     def __init__(self, configuration: AgentConfiguration) -> None:
@@ -233,7 +234,7 @@ class InternalTLS:
 
     # ---- transports ----
 
-    def mutual(self, peers: Peers) -> MutualConnections:
+    def mutual(self, peers: Peers) -> MutualTLS:
         """See L{txconsul.transports.context.AgentTLS.mutual}."""
         if not self._configuration.tls.automatic and (problem := identity_problem(self._own)):
             raise ValueError(problem)
@@ -242,7 +243,7 @@ class InternalTLS:
 
     # ---- the server port ----
 
-    def of_remote_servers(self, protocols: tuple[bytes, ...]) -> MutualConnections:
+    def of_remote_servers(self, protocols: tuple[bytes, ...]) -> MutualTLS:
         """
         Like L{mutual} for servers, for connections that come through mesh gateways. Anybody may reach a gateway, so the
         name of a server is always required.

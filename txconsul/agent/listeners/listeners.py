@@ -133,7 +133,8 @@ class Listeners:
             await self._ports.listen("HTTP", address, http)
         if config.https_addresses:
             self._https = HTTPSOptions(config, self._tls.issued_identity)
-            if self._server is not None and config.connect.enabled and not config.tls.https.cert_file:
+            has_certificate = config.tls.https.cert_file or config.is_secured
+            if self._server is not None and config.connect.enabled and not has_certificate:
                 from txconsul.agent.certificates.server_certificate import ServerCertificateRenewal
 
                 self._https_renewal = ServerCertificateRenewal(self._server, self._environment.now_utc, self._https.use)

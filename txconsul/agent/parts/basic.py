@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from twisted.python.failure import Failure
 
@@ -27,6 +28,9 @@ from txconsul.metrics.jobs import JobRegistry
 from txconsul.storage.file_writer import FileWriter
 from txconsul.system.host import CPUTimes
 
+if TYPE_CHECKING:
+    from txconsul.agent.secure.secured_agent import SecuredAgent
+
 
 class BasicParts:
     """
@@ -34,6 +38,7 @@ class BasicParts:
 
     @ivar parent: starts and stops the services of all groups.
     @ivar configuration: that of the start. A reload does not change it.
+    @ivar secured: the agent's credentials; None unless the cluster is secured.
     @ivar budget: the memory for all caches.
     @ivar stored: what a client agent keeps in its data directory for a restart without servers.
     """
@@ -46,7 +51,9 @@ class BasicParts:
         network: INetwork,
         environment: Environment,
         failed: Callable[[Failure], object],
+        secured: SecuredAgent | None,
     ) -> None:
+        self.secured = secured
         self.parent = parent
         self.configuration = configuration
         self.stores = stores
@@ -90,6 +97,8 @@ class BasicParts:
             metrics.counted("cache.stored.written_bytes", lambda: stored.bytes_written)
         file = token_file(configuration.data_dir, configuration.acl.enable_token_persistence)
         self.tokens = AgentTokens(configuration.acl.tokens, file, self.file_writer)
+        if secured is not None:
+            self.tokens.use_issued(secured.tokens(configuration))
         self.owners = ItemOwners(self.local, self.tokens, clock)
         self.unconfirmed = UnconfirmedItems(stored, clock)
         if stored.is_enabled:

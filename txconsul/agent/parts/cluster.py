@@ -36,7 +36,8 @@ class ClusterParts:
         self._basic = basic
         self._federation: GatewayFederation | None = None
         self.join_sources: list[AddressSource] = []
-        self.tls = InternalTLS(configuration)
+        self.tls = _make_tls(basic)
+        credentials = None if basic.secured is None else basic.secured.credentials
         wan_servers = WANServers()
         unlimited = make_links(
             configuration, basic.network, self.tls, basic.metrics, wan_servers.server_at, self.gateways_to
@@ -57,6 +58,7 @@ class ClusterParts:
             nameserver=environment.nameserver,
             joined=lambda: environment.notify("READY=1"),
             is_new_replica=configuration.read_replica and not stores.log.last,
+            keys=None if credentials is None else (credentials.lan_keys, credentials.wan_keys),
         )
         if pools.wan is not None:
             pools.listen(lambda pool, event: wan_servers.on_event(event) if pool is pools.wan else None)
@@ -102,3 +104,11 @@ class ClusterParts:
     def gateways_to(self, datacenter: str) -> list[tuple[str, int]]:
         """Return the mesh gateways for a connection to a datacenter; none without L{federate_by_gateways}."""
         return [] if self._federation is None else self._federation.gateways_to(datacenter)
+
+
+def _make_tls(basic: BasicParts) -> InternalTLS:
+    if basic.secured is None:
+        return InternalTLS(basic.configuration)
+    from txconsul.agent.secure.tls import SecuredTLS
+
+    return SecuredTLS(basic.configuration, basic.secured)

@@ -173,6 +173,7 @@ class RequestParts:
             budget=basic.budget,
             registration=registration_of(basic.configuration, basic.stores.node_id),
             failed=basic.failed,
+            is_founding=basic.secured is not None and basic.secured.founding is not None,
         )
         self.server = server = delegate.server
         cluster.routing.forwarder.leader_address = lambda: server.consensus.leader_address

@@ -7,6 +7,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from functools import partial
 
+from msgspec.structs import replace
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -84,12 +85,14 @@ class ServerDelegate(ReportingMultiService):
         budget: Budget,
         registration: RegisterRequest,
         failed: Callable[[Failure], object],
+        is_founding: bool,
     ) -> None:
         """
         @param rpc_network: has the server port.
         @param grpc_tls: the port for cluster peers.
         @param registration: the catalog entry of this node.
         @param failed: called once if the server cannot continue.
+        @param is_founding: whether this is the new first server of a secured datacenter, which elects itself.
         """
         super().__init__()
         load_endpoint_modules()
@@ -98,8 +101,9 @@ class ServerDelegate(ReportingMultiService):
         self._pools = pools
         self.port = OwnPort(configuration, stores.node_id, rpc_network, dialer, tls, failed=failed, metrics=metrics)
         group = ServersOfPool(pools.lan, configuration.datacenter, routing.stats)
+        settings = server_settings(configuration, stores.node_id, registration)
         self.server: ServerService = ServerService(
-            server_settings(configuration, stores.node_id, registration),
+            replace(settings, bootstrap=True) if is_founding else settings,
             stores,
             environment,
             transport=self.port.raft,
@@ -158,7 +162,7 @@ class ServerDelegate(ReportingMultiService):
         elif configuration.bootstrap_expect > 1:
             self._bootstrap_expect.setServiceParent(self)
         elif not (configuration.bootstrap or configuration.dev_mode):
-            has_retry_join = bool(configuration.retry_join)
+            has_retry_join = bool(configuration.retry_join) or configuration.is_secured
             MissingBootstrap(has_retry_join, self.server.consensus, network.clock).setServiceParent(self)
         reconcile = self.server.duties.reconcile
         separate = SeparateClusters(pools.lan, routing, self.server.consensus, network.clock, reconcile.member_changed)

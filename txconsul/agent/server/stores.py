@@ -9,6 +9,7 @@ import uuid
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import partial
+from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
 from twisted.internet.defer import Deferred, succeed
@@ -27,6 +28,7 @@ from txconsul.storage.disk_thread import DiskThread, Inline, Worker
 from txconsul.storage.file_system import Files
 from txconsul.storage.log_metrics import LogCounts
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
+from txconsul.storage.named_files import FilesInDirectory, FilesInMemory, NamedFiles
 
 if TYPE_CHECKING:
     from txconsul.agent.server.backends import Backend, OpenBackend
@@ -58,6 +60,7 @@ class Stores(NamedTuple):
     @ivar votes: writes term and vote to C{stable}.
     @ivar plugins: runs what blocks for the plugin of the certificate authority, which may hang.
     @ivar cache: where a client agent stores what its services need without servers; None for nowhere.
+    @ivar named_files: those of a secured agent. C{files} reads and writes them.
     """
 
     node_id: str
@@ -79,6 +82,7 @@ class Stores(NamedTuple):
     votes: Worker = Inline()
     plugins: Worker = Inline()
     cache: CacheDirectory | None = None
+    named_files: NamedFiles = FilesInMemory(MappingProxyType({}))  # type: ignore[arg-type]  # it cannot be written
 
 
 class _Threads:
@@ -210,6 +214,7 @@ def on_disk(
         vote_thread,
         threads.plugins,
         CacheDirectory(str(directory.cache), Files(), threads.cache) if uses_cache else None,
+        FilesInDirectory(path),
     )
 
 

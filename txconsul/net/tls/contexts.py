@@ -128,7 +128,7 @@ def server_options(
         context = certificate_options.getContext()
         identity.load_into(context)
         certificate_options.certificate = identity.chain[0]  # only to be read: the context exists already
-        context.set_alpn_select_callback(partial(_select_protocol, tuple(protocols)))
+        context.set_alpn_select_callback(partial(select_protocol, tuple(protocols)))
         if verify_incoming:
             context.set_verify(SSL.VERIFY_PEER | SSL.VERIFY_FAIL_IF_NO_PEER_CERT, verify)
             trust_partial_chains(context)
@@ -164,7 +164,7 @@ def _verify_for(
     return verify_callback(connection, certificate, number, depth, good)
 
 
-def _select_protocol(ours: Sequence[bytes], connection: SSL.Connection, theirs: Sequence[bytes]) -> Any:
+def select_protocol(ours: Sequence[bytes], connection: SSL.Connection, theirs: Sequence[bytes]) -> Any:
     """
     For L{SSL.Context.set_alpn_select_callback}: the first of our protocols that the client offers. Without a common
     one, the client decides whether to continue.

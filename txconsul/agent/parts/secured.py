@@ -1,0 +1,123 @@
+"""The parts of an agent in a secured cluster."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable
+
+from twisted.logger import Logger
+
+from txconsul.agent.configuration.addresses import ListenAddress, is_wildcard
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.parts.basic import BasicParts
+from txconsul.agent.parts.cluster import ClusterParts
+from txconsul.agent.parts.requests import RequestParts
+from txconsul.agent.reloading import Part, Reloading
+from txconsul.agent.secure.agent_file import LISTENERS_FILE
+from txconsul.agent.secure.renewal import VERSION_TAG, CredentialsRenewal
+from txconsul.agent.secure.secured_agent import SecuredAgent
+from txconsul.connect.agents_authority import server_name
+from txconsul.errors import DiskFailed, DiskFull
+from txconsul.language.host_port import join_address
+
+_log = Logger("txconsul.agent")
+
+
+class SecuredParts:
+    """Keeps the credentials current, and passes them to the other parts."""
+
+    def __init__(
+        self,
+        secured: SecuredAgent,
+        basic: BasicParts,
+        cluster: ClusterParts,
+        requests: RequestParts,
+        reloading: Reloading,
+        users: Callable[[], list[Part]],
+    ) -> None:
+        """@param users: returns the parts that use the agent's certificate for clients."""
+        self._secured, self._basic, self._cluster, self._reloading, self._users = (
+            secured,
+            basic,
+            cluster,
+            reloading,
+            users,
+        )
+        self._certificate, self._roots = secured.certificate, secured.trust.roots
+        self._on_change()
+        secured.listen(self._on_change)
+        self.renewal = CredentialsRenewal(
+            secured,
+            basic.configuration,
+            cluster.pools,
+            cluster.links.rpc,
+            basic.environment,
+            basic.stores.configuration,
+        )
+        self.renewal.setServiceParent(basic.parent)
+        cluster.join_sources.append(self.renewal.gossip_addresses)
+        if basic.configuration.server:
+            self._add_server_parts(requests)
+
+    def _add_server_parts(self, requests: RequestParts) -> None:
+        from txconsul.agent.secure.setup_service import SetupService
+        from txconsul.agent.secure.state_copy import StateCopy
+        from txconsul.agent.server.delegate import ServerDelegate
+
+        basic, cluster, delegate, secured = self._basic, self._cluster, requests.delegate, self._secured
+        assert isinstance(delegate, ServerDelegate)
+        server = delegate.server
+        self.setup = SetupService(
+            server, delegate.port, cluster.pools, basic.configuration, basic.environment, cluster.links.rpc, secured
+        )
+        self.setup.setServiceParent(basic.parent)
+        StateCopy(server.context, secured).setServiceParent(basic.parent)
+
+    def _on_change(self) -> None:
+        secured, pools = self._secured, self._cluster.pools
+        self.use_tokens(self._reloading.current)
+        pools.replace_keys(secured.credentials.lan_keys, secured.credentials.wan_keys)
+        pools.add_tags({VERSION_TAG: str(secured.trust.version)})
+        if (secured.certificate, secured.trust.roots) != (self._certificate, self._roots):
+            self._certificate, self._roots = secured.certificate, secured.trust.roots
+            self._reloading.renew(self._users)
+
+    def use_tokens(self, configuration: AgentConfiguration) -> None:
+        """Use the tokens of the credentials. This also reloads C{disable_dns_token}."""
+        self._basic.tokens.use_issued(self._secured.tokens(configuration))
+
+    async def on_listening(self) -> None:
+        """Write the addresses for C{txconsul env}, and log what is open without a token."""
+        configuration, stores = self._basic.configuration, self._basic.stores
+        self._reloading.renew(self._users)  # the certificate may have changed while the ports were opened
+        if configuration.dns_addresses and self._basic.tokens.dns == self._secured.credentials.dns_token:
+            _log.info(
+                "DNS answers anyone who reaches its port, by a token that may only read services and nodes."
+                " 'disable_dns_token = true' closes that"
+            )
+        listeners = {
+            **{
+                name: _reachable(getattr(configuration, f"{name}_addresses"), configuration)
+                for name in ("http", "https", "grpc", "grpc_tls")
+            },
+            "datacenter": configuration.datacenter,
+            "server_name": server_name(configuration.datacenter, configuration.domain),
+            "own_https_certificate": bool(configuration.tls.https.cert_file),
+            "founder": self._secured.file.is_founder,
+        }
+        data = json.dumps(listeners, indent=2).encode()
+        try:
+            await stores.files.run(lambda: stores.named_files.write(LISTENERS_FILE, data, is_public=True))
+        except (DiskFull, DiskFailed) as error:
+            _log.warn("Cannot write the addresses for 'txconsul env': {error}", error=error)
+
+
+def _reachable(addresses: Iterable[ListenAddress], configuration: AgentConfiguration) -> list[str]:
+    """The addresses at which a command on this machine can connect."""
+    return [
+        f"unix://{address.path}"
+        if address.is_unix
+        else join_address(configuration.advertise_address if is_wildcard(address.host) else address.host, address.port)
+        for address in addresses
+        if (address.is_unix or address.host) and not address.is_proxied
+    ]

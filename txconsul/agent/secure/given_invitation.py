@@ -1,0 +1,75 @@
+"""Read the invitation that an agent was given, and compare it with the agent's settings."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.secure.agent_file import CannotSetUp
+from txconsul.children import INVITATION_VARIABLE
+from txconsul.records.secure.cluster import CLIENT, DATACENTER
+from txconsul.records.secure.invitation import BadInvitation, Invitation, parse_invitation
+
+_BYTES_MAX = 64 * 1024
+
+
+def read_invitation(configuration: AgentConfiguration, variables: Mapping[str, str]) -> Invitation | None:
+    """
+    Read C{invitation_file}, or else the environment variable; None if there is neither. This blocks.
+
+    @raise CannotSetUp: it cannot be read, or is no invitation.
+    """
+    path = configuration.invitation_file
+    text: str | bytes = variables.get(INVITATION_VARIABLE, "").strip()
+    if not path and not text:
+        return None
+    source = f"invitation_file {path}" if path else INVITATION_VARIABLE
+    try:
+        if path:
+            with open(path, "rb") as file:
+                text = file.read(_BYTES_MAX)
+        return parse_invitation(text)
+    except OSError as error:
+        raise CannotSetUp(f"{source}: {error.strerror}") from None
+    except (BadInvitation, ValueError) as error:
+        raise CannotSetUp(f"{source}: {error}") from None
+
+
+def check_invitation(invitation: Invitation, configuration: AgentConfiguration) -> None:
+    """@raise CannotSetUp: the invitation is for another role, datacenter or domain. No server is asked for that."""
+    if invitation.role == CLIENT and configuration.server:
+        raise CannotSetUp(
+            "the invitation is for the role client agent, but this is a server. Leave out -server, or use an invitation"
+            " from 'txconsul invite create -server'"
+        )
+    if invitation.role != CLIENT and not configuration.server:
+        raise CannotSetUp(
+            "the invitation is for the role server, but this is a client agent. Add -server, or use an invitation from"
+            " 'txconsul invite create' without options"
+        )
+    is_founder = invitation.role == DATACENTER
+    if is_founder and configuration.read_replica:
+        raise CannotSetUp("the invitation is for the first server of a datacenter, which cannot be a read_replica")
+    datacenter = invitation.new_datacenter if is_founder else invitation.datacenter
+    check_names(configuration, datacenter, invitation.domain, "the invitation")
+
+
+def check_names(configuration: AgentConfiguration, datacenter: str, domain: str, source: str) -> None:
+    """
+    @param source: what has these names.
+    @raise CannotSetUp: a file or a flag sets another datacenter or domain.
+    """
+    for key, own, other, advice in (
+        (
+            "datacenter",
+            configuration.datacenter,
+            datacenter,
+            "A new one needs 'txconsul invite create -new-datacenter'",
+        ),
+        ("domain", configuration.domain.removesuffix("."), domain, "DNS can answer for a second one with alt_domain"),
+    ):
+        if key in configuration.origins and own.lower() != other.lower():
+            raise CannotSetUp(
+                f"{source} is for the {key} {other}, but this agent's {key} is set to {own}"
+                f" ({configuration.origins[key]}). Remove that setting. {advice}"
+            )

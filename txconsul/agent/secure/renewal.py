@@ -1,0 +1,253 @@
+"""When a secured agent renews its credentials, and how it finds its servers again."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred
+from twisted.logger import Logger
+
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.environment import Environment
+from txconsul.agent.joining.server_search import HostPort
+from txconsul.agent.pools.pools import Pools
+from txconsul.agent.secure.given_invitation import read_invitation
+from txconsul.agent.secure.secured_agent import SecuredAgent
+from txconsul.agent.secure.server_calls import SetupCalls, configured_servers
+from txconsul.agent.timers import cancel, in_background
+from txconsul.backoff import Backoff, spread_seconds
+from txconsul.connect.agents_authority import fingerprint, server_name
+from txconsul.driver import Alarm
+from txconsul.errors import TxconsulError
+from txconsul.gossip.addresses import parse
+from txconsul.gossip.pool import GossipPool
+from txconsul.interfaces import INetwork
+from txconsul.language.host_port import join_address
+from txconsul.metrics.jobs import Job
+from txconsul.records.secure.cluster import ServerAddresses
+from txconsul.records.secure.setup import RENEW, SetupRefused, SetupRequest
+from txconsul.rpc.setup.client import ExpectedServer
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.outputs import Event, MemberEvent
+from txconsul.serf.server_members import server_of
+from txconsul.storage.disk_thread import Worker
+
+#: The gossip tag with the version of the authority that an agent uses.
+VERSION_TAG = "authority"
+#: Seconds between two looks at the time of day, which may jump.
+CHECK_SECONDS = 5.0
+#: Between attempts that do not end the need for a renewal. In a large pool, a spread is added.
+RETRY = Backoff(1.0, 20.0, jitter=0.3)
+#: Seconds after a final refusal.
+REFUSED_SECONDS = 300.0
+
+_log = Logger("txconsul.agent")
+
+
+class CredentialsRenewal(Service):
+    """
+    Asks the servers for new credentials: at the start, when the certificate is due, when a server's tag has a higher
+    version, and while no other server is alive, since the gossip key may have changed. A server signs its own
+    certificate instead, if it can.
+
+    @ivar is_removed: whether a server has said that this agent was removed.
+    """
+
+    def __init__(
+        self,
+        secured: SecuredAgent,
+        configuration: AgentConfiguration,
+        pools: Pools,
+        network: INetwork,
+        environment: Environment,
+        worker: Worker,
+    ) -> None:
+        """
+        @param network: reaches the server ports.
+        @param worker: reads the file of the invitation.
+        """
+        self._secured, self._configuration, self._pools = secured, configuration, pools
+        self._network, self._environment, self._worker = network, environment, worker
+        self._clock = network.clock
+        self._rng = environment.fork_random()
+        self._calls = SetupCalls(network, secured.file.private_key, configuration, environment)
+        self._alarm = Alarm(self._clock, self._check)
+        self._job = Job("secure_credentials", self._clock.seconds)
+        self.jobs = [self._job]
+        self.is_removed = False
+        #: The other servers that are alive, with the versions in their tags.
+        self._alive: dict[str, tuple[ServerAddresses, int]] = {}
+        self._is_starting = not secured.is_new
+        self._attempts = 0
+        self._next_attempt: float | None = None
+        self._last_error = ""
+        self._work: Deferred[None] | None = None
+        self._joining: Deferred[None] | None = None
+        pools.listen(self._on_event)
+
+    def startService(self) -> None:
+        """Join the stored servers, and start checking."""
+        super().startService()
+        self._pools.when_open().addCallback(self._on_open)
+
+    def _on_open(self, _: None) -> None:
+        if self.running:
+            self._join()
+            self._next_attempt = self._clock.seconds()
+            self._check()
+
+    def stopService(self) -> None:
+        """Stop all attempts."""
+        super().stopService()
+        self._alarm.close()
+        cancel(self._work)
+        cancel(self._joining)
+
+    # ---- gossip ----
+
+    def _on_event(self, pool: GossipPool, event: Event) -> None:
+        if pool is not self._pools.lan or not isinstance(event, MemberEvent):
+            return
+        member, server = event.member, server_of(event.member)
+        if server is None or member.name == self._configuration.node_name:
+            return
+        self._alive.pop(member.name, None)
+        if member.status is MemberStatus.ALIVE:
+            tag = member.tags.get(VERSION_TAG, "")
+            addresses = ServerAddresses(
+                name=member.name, rpc=server.address, lan=join_address(server.host, member.port)
+            )
+            self._alive[member.name] = addresses, int(tag[:18]) if tag.isascii() and tag.isdigit() else 0
+        if self.running:
+            self._alarm.start(0)
+
+    def _stored_servers(self) -> list[ServerAddresses]:
+        return [server for server in self._secured.credentials.servers if server.name != self._configuration.node_name]
+
+    async def gossip_addresses(self) -> list[HostPort]:
+        """The stored addresses, for the search for servers."""
+        parsed = [parse(server.lan, 0) for server in self._stored_servers() if server.lan]
+        return [(address.host, address.port) for address in parsed]
+
+    def _join(self) -> None:
+        addresses = [server.lan for server in self._stored_servers() if server.lan]
+        if addresses and not self._alive and not self._pools.lan.core.is_leaving:
+            cancel(self._joining)
+            self._joining = in_background(self._join_quietly(addresses), _log, "Joining the servers failed")
+
+    async def _join_quietly(self, addresses: list[str]) -> None:
+        with suppress(TxconsulError):  # the search for servers goes on
+            await self._pools.join(addresses)
+
+    # ---- deciding ----
+
+    @property
+    def _is_behind(self) -> bool:
+        return any(version > self._secured.trust.version for _, version in self._alive.values())
+
+    @property
+    def _is_outdated(self) -> bool:
+        """Whether the credentials must be renewed, so that a failure is a fault."""
+        return self._is_behind or (self._secured.is_due and not self._secured.can_sign)
+
+    @property
+    def _needs_server(self) -> bool:
+        is_only_server = self._secured.can_sign and not self._stored_servers()
+        is_lost = self._is_starting or not (self._alive or self._pools.lan.core.is_leaving)
+        return not self.is_removed and (self._is_outdated or (is_lost and not is_only_server))
+
+    def _moved_servers(self) -> list[ServerAddresses]:
+        stored = {(server.name, server.rpc, server.lan) for server in self._secured.credentials.servers}
+        alive = [server for server, _ in self._alive.values()]
+        return alive if any((one.name, one.rpc, one.lan) not in stored for one in alive) else []
+
+    def _spread(self) -> float:
+        """A random delay, since all agents of a pool see the same event."""
+        return self._rng.random() * (spread_seconds(len(self._pools.lan.core.members)) - spread_seconds(0) + 0.5)
+
+    def _check(self) -> None:
+        if self._work is not None and not self._work.called:
+            return
+        now, secured = self._clock.seconds(), self._secured
+        if not self._needs_server:
+            self._attempts, self._next_attempt, self._is_starting = 0, None, False
+            if secured.is_stored and not self.is_removed:
+                self._job.idle()
+        elif self._next_attempt is None:
+            self._next_attempt = now + self._spread()
+        asks = self._next_attempt is not None and self._next_attempt <= now
+        if asks or not secured.is_stored or (secured.is_due and secured.can_sign) or self._moved_servers():
+            self._work = in_background(self._renew(asks), _log, "The renewal of the agent's credentials failed")
+            self._work.addCallback(lambda _: self._schedule())
+        else:
+            self._schedule()
+
+    def _schedule(self) -> None:
+        now = self._clock.seconds()
+        if self.running:
+            self._alarm.set(min(now + CHECK_SECONDS, max(now + 0.01, self._next_attempt or now + CHECK_SECONDS)))
+
+    # ---- renewing ----
+
+    async def _renew(self, asks: bool) -> None:
+        secured, version = self._secured, self._secured.trust.version
+        pause = RETRY.pause(self._attempts + 1, self._rng) + self._spread()
+        try:
+            try:
+                await secured.remember_servers(self._moved_servers())
+            finally:  # also with a full disk
+                if asks:
+                    await self._ask_servers()
+        except TxconsulError as error:
+            if self._on_error(error):
+                pause = REFUSED_SECONDS
+        else:
+            self._job.succeeded()
+            self._last_error = ""
+        finally:
+            if asks:
+                self._attempts = 0 if secured.trust.version != version else self._attempts + 1
+                self._next_attempt = self._clock.seconds() + (pause if self._attempts else 0)
+
+    def _on_error(self, error: TxconsulError) -> bool:
+        """Report an error, and return whether it is final."""
+        is_final = isinstance(error, SetupRefused) and error.is_final
+        if is_final or self._is_outdated or not self._secured.is_stored:  # an outage alone has its own findings
+            self._job.failed(error, lasting=is_final)
+        if str(error) != self._last_error:
+            self._last_error = str(error)
+            (_log.error if is_final else _log.warn)("Cannot renew the agent's credentials: {error}", error=error)
+        if isinstance(error, SetupRefused) and error.is_removed:
+            self.is_removed = True
+            self._joining = in_background(self._pools.leave(), _log, "Leaving the gossip pools failed")
+        return is_final
+
+    async def _ask_servers(self) -> None:
+        secured = self._secured
+        credentials, authority = secured.credentials, secured.credentials.authority
+        request = SetupRequest(kind=RENEW, node_name=secured.file.node_name, token=credentials.agent_token)
+        name = server_name(authority.datacenter, credentials.domain)
+        expected = ExpectedServer(name, set(map(fingerprint, authority.roots)), secured.trust.removed_keys)
+        response = await self._calls.first_response(await self._addresses(), request, expected)
+        self._is_starting = False
+        if response.credentials is not None:
+            try:
+                await secured.apply(response.credentials)
+            finally:
+                self._join()
+
+    async def _addresses(self) -> list[str]:
+        """The server ports to try: first those of alive servers with the newest version."""
+        alive, stored = list(self._alive.values()), [server.rpc for server in self._stored_servers()]
+        self._rng.shuffle(alive)
+        self._rng.shuffle(stored)
+        addresses = [server.rpc for server, _ in sorted(alive, key=lambda entry: -entry[1])] + stored
+        if self._attempts:
+            known = [*stored, *self._secured.file.invitation_addresses]
+            with suppress(TxconsulError):  # the file is no longer needed
+                given = await self._worker.run(read_invitation, self._configuration, self._environment.environment)
+                known += given.addresses if given is not None else ()
+            addresses += await configured_servers(self._configuration, self._network, known)
+        own = str(self._configuration.rpc_advertise) if self._configuration.server else ""
+        return [address for address in addresses if address != own]

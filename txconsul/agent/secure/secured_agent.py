@@ -1,0 +1,271 @@
+"""The key, the certificate and the tokens of a secured agent, and their changes."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Callable, Iterable
+from ipaddress import ip_address
+
+from cryptography import x509
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, DeferredLock
+from twisted.logger import Logger
+
+from txconsul.agent.configuration.addresses import is_wildcard
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.configuration.own_files import MANAGEMENT_TOKEN_FILE, SECURED_AGENT_FILE
+from txconsul.agent.environment import Environment
+from txconsul.agent.secure.agent_file import ROOTS_FILE, AgentFile
+from txconsul.agent.secure.trust import Trust
+from txconsul.agent.server.stores import Stores
+from txconsul.connect.agents_authority import (
+    CERTIFICATE_SECONDS,
+    EARLY_SECONDS,
+    credentials_for,
+    public_key_of,
+    setup_chain,
+    sign_agent,
+)
+from txconsul.connect.certificate_parsing import extension, read_certificate
+from txconsul.records.secure.cluster import SERVER, Founding, PublicAuthority, ServerAddresses, ServerCopy, encode
+from txconsul.records.secure.setup import Credentials
+from txconsul.rpc.setup.messages import SetupIdentity
+
+#: A certificate is renewed after a third of its life, so an agent can be without servers for twenty days.
+RENEW_SECONDS = CERTIFICATE_SECONDS / 3
+#: The most servers whose addresses are stored.
+SERVERS_MAX = 32
+
+_log = Logger("txconsul.agent")
+
+
+class SecuredAgent:
+    """
+    Changes are made one at a time. Each is stored, and then used. If it cannot be stored, it is used all the same, and
+    its method raises the error of the disk: a full disk must not end the agent's certificate.
+
+    @ivar file: the present content of the agent's file.
+    @ivar certificate: the parsed one of L{credentials}.
+    @ivar is_stored: whether the disk has that content.
+    @ivar is_new: whether the credentials were issued during this start.
+    """
+
+    certificate: x509.Certificate
+    setup_identity: SetupIdentity
+
+    def __init__(
+        self,
+        file: AgentFile,
+        configuration: AgentConfiguration,
+        stores: Stores,
+        environment: Environment,
+        *,
+        is_new: bool = False,
+    ) -> None:
+        """@param file: with credentials. The first server of a datacenter has no certificate in them yet."""
+        self._configuration, self._stores, self._environment = configuration, stores, environment
+        self._addresses = _own_addresses(configuration)
+        self._lock = DeferredLock()
+        self._listeners: list[Callable[[], object]] = []
+        self.is_new = is_new
+        self._set(self._with_own_certificate(file))
+        self.is_stored = False
+        self.trust = Trust(self.credentials, environment.now_utc)
+
+    @property
+    def credentials(self) -> Credentials:
+        """The newest ones, from a server or from this server's own state."""
+        assert self.file.credentials is not None
+        return self.file.credentials
+
+    @property
+    def founding(self) -> Founding | None:
+        """See L{AgentFile}."""
+        return self.file.founding
+
+    @property
+    def server_copy(self) -> ServerCopy | None:
+        """See L{AgentFile}."""
+        return self.file.server_copy
+
+    @property
+    def can_sign(self) -> bool:
+        """Whether this is a server with the key of the newest authority that it knows."""
+        return _can_sign(self.file)
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the certificate should be renewed."""
+        return _is_due(self.certificate, self._environment.now_utc())
+
+    def listen(self, callback: Callable[[], object]) -> None:
+        """Call a function after each change of the credentials. L{trust} has changed by then."""
+        self._listeners.append(callback)
+
+    def tokens(self, configuration: AgentConfiguration) -> dict[str, str]:
+        """The agent's tokens by their names in C{acl.tokens}."""
+        credentials = self.credentials
+        dns = "" if configuration.disable_dns_token else credentials.dns_token
+        return {"agent": credentials.agent_token, "dns": dns, "replication": credentials.replication_token}
+
+    # ---- changes ----
+
+    async def apply(self, credentials: Credentials) -> None:
+        """Use the response of a server, unless it is older than the present credentials."""
+
+        def update(file: AgentFile) -> AgentFile:
+            old, new = self.credentials, credentials
+            if _is_older(new.authority, old.authority):
+                return file
+            if not new.agent_token:
+                new = replace(new, agent_token=old.agent_token, dns_token=old.dns_token)
+            if old.role == SERVER:
+                new = replace(new, primary_datacenter=old.primary_datacenter)
+            return replace(file, credentials=replace(new, servers=_merged(new.servers, old.servers)))
+
+        await self.change(update)
+
+    async def copy_state(self, copy: ServerCopy) -> None:
+        """On a server: keep a copy of the state, and take the credentials from it unless it is older than they are."""
+
+        def update(file: AgentFile) -> AgentFile:
+            old, authority = self.credentials, copy.cluster.authority
+            if file.server_copy is not None and _is_older(authority, file.server_copy.cluster.authority):
+                return file
+            if _is_older(authority, old.authority):
+                return replace(file, server_copy=copy)
+            new = credentials_for(
+                copy.cluster,
+                SERVER,
+                old.certificate,
+                old.primary_datacenter,
+                old.agent_token,
+                old.dns_token,
+                old.servers,
+            )
+            return replace(file, server_copy=copy, credentials=new)
+
+        await self.change(update)
+
+    async def remember_servers(self, servers: Iterable[ServerAddresses]) -> None:
+        """Store new addresses of servers."""
+        servers = tuple(servers)
+        await self.change(
+            lambda file: replace(
+                file, credentials=replace(self.credentials, servers=_merged(servers, self.credentials.servers))
+            )
+        )
+
+    async def founded(self) -> None:
+        """The state has everything of the founding. Write the management token, and never elect itself again."""
+        founding, files = self.file.founding, self._stores.named_files
+        if founding is not None and founding.management_token:
+            await self._stores.files.run(files.write, MANAGEMENT_TOKEN_FILE, f"{founding.management_token}\n".encode())
+        await self.change(lambda file: replace(file, founding=None))
+        if founding is not None:
+            self.log_next_steps()
+
+    def log_next_steps(self) -> None:
+        """Log the commands that follow the start of a datacenter's first server."""
+        directory = self._configuration.data_dir
+        if self.file.is_founder:
+            _log.info(
+                "The secured cluster is ready. Its management token is in {path}. To use it, type:"
+                ' eval "$(txconsul env -management -data-dir {directory})"',
+                path=os.path.join(directory, MANAGEMENT_TOKEN_FILE),
+                directory=shlex.quote(os.path.abspath(directory)),
+            )
+        _log.info(
+            "To add a server, type: txconsul invite create -server > invitation (without -server: a client agent)."
+            " Then start it with -invitation-file invitation"
+        )
+
+    async def change(self, update: Callable[[AgentFile], AgentFile] = lambda file: file) -> None:
+        """Change the file. A server also signs a new certificate, if it needs one."""
+        async with self._lock:
+            old, new = self.file, self._with_own_certificate(update(self.file))
+            if new == old and self.is_stored:
+                return
+            self.is_stored = False
+            try:
+                await self._stores.files.run(self._write, new)
+                self.is_stored = True
+            finally:
+                self._set(new)
+                if new.credentials != old.credentials:
+                    self.trust.update(self.credentials)
+                    for listener in self._listeners:
+                        listener()
+
+    def flush(self) -> Deferred[object]:
+        """Return a Deferred that fires when all changes up to now are made."""
+        return self._lock.run(lambda: None)
+
+    def _write(self, file: AgentFile) -> None:
+        files = self._stores.named_files
+        assert file.credentials is not None
+        roots = "".join(file.credentials.authority.roots).encode()
+        if files.read(SECURED_AGENT_FILE) != (data := encode(file)):
+            files.write(SECURED_AGENT_FILE, data)
+        if files.read(ROOTS_FILE) != roots:
+            files.write(ROOTS_FILE, roots, is_public=True)
+
+    def _set(self, file: AgentFile) -> None:
+        self.file = file
+        credentials = self.credentials
+        self.certificate = read_certificate(credentials.certificate)
+        self.setup_identity = SetupIdentity(
+            setup_chain(credentials.certificate, credentials.authority), file.private_key
+        )
+
+    def _with_own_certificate(self, file: AgentFile) -> AgentFile:
+        """On a server that can sign: replace a certificate that is due, of an earlier root, or for other addresses."""
+        credentials, copy, now = file.credentials, file.server_copy, self._environment.now_utc()
+        if credentials is None or copy is None or not _can_sign(file):
+            return file
+        if credentials.certificate:
+            old = read_certificate(credentials.certificate)
+            names = extension(old, x509.SubjectAlternativeName)
+            has_addresses = names is not None and self._addresses <= set(
+                map(str, names.get_values_for_type(x509.IPAddress))
+            )
+            is_of_active_root = old.issuer == read_certificate(credentials.authority.roots[-1]).subject
+            if has_addresses and is_of_active_root and not _is_due(old, now):
+                return file
+        key, entropy = public_key_of(file.private_key), self._environment.random.randbytes
+        certificate = sign_agent(copy.cluster, SERVER, file.node_name, key, sorted(self._addresses), now, entropy)
+        return replace(file, credentials=replace(credentials, certificate=certificate))
+
+
+def _is_older(authority: PublicAuthority, other: PublicAuthority) -> bool:
+    """Versions are comparable only within one cluster ID. A restore on new machines makes another."""
+    return authority.cluster_id == other.cluster_id and authority.version < other.version
+
+
+def _can_sign(file: AgentFile) -> bool:
+    copy, credentials = file.server_copy, file.credentials
+    return copy is not None and credentials is not None and copy.cluster.authority == credentials.authority
+
+
+def _is_due(certificate: x509.Certificate, now: float) -> bool:
+    """A certificate that is not yet valid is due too: the clock was wrong at its issue."""
+    start = certificate.not_valid_before_utc.timestamp()
+    return not start <= now < start + EARLY_SECONDS + RENEW_SECONDS
+
+
+def _merged(new: Iterable[ServerAddresses], old: Iterable[ServerAddresses]) -> tuple[ServerAddresses, ...]:
+    """The new addresses, and the old ones of other servers, which may be stopped just now."""
+    servers = {server.name: server for server in new}
+    for server in old:
+        servers.setdefault(server.name, server)
+    return tuple(sorted([*servers.values()][:SERVERS_MAX], key=lambda server: server.name))
+
+
+def _own_addresses(configuration: AgentConfiguration) -> set[str]:
+    """The IP addresses for a server's certificate."""
+    listeners = (*configuration.https_addresses, *configuration.grpc_tls_addresses)
+    hosts = [configuration.advertise_address, configuration.advertise_address_wan, configuration.bind_address]
+    hosts += [address.host for address in listeners]
+    addresses = [ip_address(host.partition("%")[0]) for host in hosts if host and not is_wildcard(host)]
+    return {str(getattr(address, "ipv4_mapped", None) or address) for address in addresses}

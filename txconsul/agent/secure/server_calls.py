@@ -1,0 +1,113 @@
+"""Find the servers of a secured cluster without gossip, and send them a request over setup connections."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+
+from twisted.internet.defer import Deferred, DeferredQueue
+from twisted.python.failure import Failure
+
+from txconsul.agent.checks.programs import program_starter
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.environment import Environment
+from txconsul.agent.joining.retry_join_setup import resolve_entries
+from txconsul.agent.pools.join_addresses import resolve
+from txconsul.agent.timers import cancel
+from txconsul.connect.agents_authority import self_signed
+from txconsul.errors import TxconsulError, Unavailable
+from txconsul.interfaces import INetwork
+from txconsul.language.host_port import join_address, split_address
+from txconsul.records.secure.setup import SetupRefused, SetupRequest, SetupResponse
+from txconsul.rpc.setup.client import ExpectedServer, SetupIdentity, setup_call
+
+#: Seconds after which the next server is asked too, since one that is off does not refuse the connection.
+NEXT_SECONDS = 1.0
+#: The most servers whose errors are reported.
+_ERRORS_MAX = 3
+
+_Outcome = tuple[str, SetupResponse | Failure]
+
+
+class SetupCalls:
+    """Sends requests with one agent's key."""
+
+    def __init__(
+        self, network: INetwork, private_key: str, configuration: AgentConfiguration, environment: Environment
+    ) -> None:
+        self._network = network
+        self._source = configuration.rpc_source_address
+        self._now_utc = environment.now_utc
+        certificate = self_signed(private_key, environment.now_utc(), environment.random.randbytes)
+        self._identity = SetupIdentity((certificate,), private_key)
+
+    async def first_response(
+        self,
+        addresses: Sequence[str],
+        request: SetupRequest,
+        expected: ExpectedServer,
+        *,
+        trusts_refusals: bool = False,
+    ) -> SetupResponse:
+        """
+        Ask the servers in their order, until one responds.
+
+        @param trusts_refusals: whether a final refusal ends the round. Otherwise a server with a newer state may accept.
+        @raise SetupRefused: a final refusal, if no server has responded.
+        @raise Unavailable: with the errors of the servers, if there is none of that either.
+        """
+        waiting, clock = list(dict.fromkeys(addresses)), self._network.clock
+        calls: dict[str, Deferred[None]] = {}
+        outcomes: DeferredQueue[_Outcome | None] = DeferredQueue()
+        errors: dict[str, BaseException] = {}
+        timer = None
+        try:
+            while waiting or calls:
+                cancel(timer)
+                if waiting:
+                    address = waiting.pop(0)
+                    call = setup_call(
+                        self._network, address, request, self._identity, expected, self._now_utc, self._source
+                    )
+                    calls[address] = call.addBoth(lambda result, at=address: outcomes.put((at, result)))
+                    timer = clock.callLater(NEXT_SECONDS, outcomes.put, None)
+                if (outcome := await outcomes.get()) is None:
+                    continue
+                address, result = outcome
+                del calls[address]
+                if not isinstance(result, Failure):
+                    return result
+                result.trap(TxconsulError)
+                assert result.value is not None
+                errors[address] = result.value
+                if trusts_refusals and _is_final(result.value):
+                    break
+        finally:
+            cancel(timer)
+            for pending in calls.values():
+                pending.cancel()
+        for error in filter(_is_final, errors.values()):
+            raise error
+        texts = [str(error) if address in str(error) else f"{address}: {error}" for address, error in errors.items()]
+        raise Unavailable("; ".join(texts[:_ERRORS_MAX]) or "no address of a server is known")
+
+
+def _is_final(error: BaseException) -> bool:
+    return isinstance(error, SetupRefused) and error.is_final
+
+
+async def configured_servers(configuration: AgentConfiguration, network: INetwork, known: Iterable[str]) -> list[str]:
+    """
+    Return further addresses of server ports: all those of the names in C{known}, and the hosts of C{retry_join}.
+
+    @param known: C{host:port} of server ports. Their ports are tried for C{retry_join} too.
+    """
+    addresses, ports = [], {configuration.ports.server}
+    for address in known:
+        with suppress(TxconsulError):
+            for host, port in await resolve(network, address, configuration.ports.server):
+                addresses.append(join_address(host, port))
+                ports.add(port)
+    start = program_starter(network.clock)
+    joins = await resolve_entries(configuration.retry_join, configuration, network, start, keep_ports=False)
+    return addresses + [join_address(split_address(join)[0], port) for join in joins for port in sorted(ports)]

@@ -1,0 +1,220 @@
+"""
+What a secured agent does before its parts are made: it reads its file, makes a new cluster, or redeems its invitation.
+
+Each step can be repeated after a crash. The key is stored first, and the servers accept the same key again.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Awaitable, Callable, Mapping
+from itertools import count
+
+from msgspec.structs import replace
+from twisted.internet.task import deferLater
+from twisted.logger import Logger
+
+from txconsul.agent.certificates.internal_tls import InternalTLS
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.configuration.own_files import SECURED_AGENT_FILE
+from txconsul.agent.environment import Environment
+from txconsul.agent.links import make_links
+from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp, read_agent_file
+from txconsul.agent.secure.given_invitation import check_invitation, check_names, read_invitation
+from txconsul.agent.secure.secured_agent import SecuredAgent
+from txconsul.agent.secure.server_calls import SetupCalls, configured_servers
+from txconsul.agent.server.stores import Stores
+from txconsul.backoff import Backoff
+from txconsul.connect.agents_authority import credentials_for, new_founding, new_private_key
+from txconsul.errors import DiskFailed, DiskFull, TxconsulError
+from txconsul.interfaces import INetwork
+from txconsul.metrics.metrics import Metrics
+from txconsul.records.secure.cluster import CLIENT, SERVER, Founding, ServerCopy, encode
+from txconsul.records.secure.invitation import Invitation, node_name_problem
+from txconsul.records.secure.setup import REDEEM, SetupRefused, SetupRequest, SetupResponse
+from txconsul.rpc.setup.client import ExpectedServer
+
+#: Between two rounds over the servers of an invitation.
+RETRY = Backoff(0.5, 15.0, jitter=0.3)
+#: Files of an agent that was in a cluster, besides Raft's.
+_OTHER_CLUSTER_FILES = ("serf/local.snapshot", "serf/local.keyring", "auto-config.json", "acl-tokens.json")
+
+_log = Logger("txconsul.agent")
+
+
+class SecuredStart:
+    """A L{Preparation<txconsul.agent.pending_agent.Preparation>}."""
+
+    subject = "its invitation to be accepted"
+    received = None
+
+    def __init__(
+        self, configuration: AgentConfiguration, stores: Stores, network: INetwork, environment: Environment
+    ) -> None:
+        self._configuration = configuration
+        self._stores = stores
+        self._network = network
+        self._environment = environment
+        self._path = os.path.join(configuration.data_dir, SECURED_AGENT_FILE)
+        self.settings: Mapping[str, object] = {}
+        self.secured: SecuredAgent | None = None
+
+    async def run(
+        self, read: Callable[[], Awaitable[AgentConfiguration]], is_running: Callable[[], bool]
+    ) -> AgentConfiguration:
+        """@raise TxconsulError: the agent cannot start."""
+        stores = self._stores
+        file = await stores.files.run(read_agent_file, stores.named_files, self._configuration.data_dir)
+        is_new = file is None or file.credentials is None
+        if file is None or is_new:
+            file = await self._set_up(file)
+        self._check_identity(file)
+        credentials = file.credentials
+        assert credentials is not None
+        self.settings = {
+            "datacenter": credentials.authority.datacenter,
+            "primary_datacenter": credentials.primary_datacenter,
+            "domain": f"{credentials.domain}.",
+        }
+        configuration = await read()
+        file = replace(file, credentials=replace(credentials, primary_datacenter=configuration.primary_datacenter))
+        self.secured = SecuredAgent(file, configuration, stores, self._environment, is_new=is_new)
+        try:
+            await self.secured.change()
+        except (DiskFull, DiskFailed):
+            if is_new:  # otherwise the renewal tries again, and reports it
+                raise
+        return configuration
+
+    async def flush(self) -> None:
+        if self.secured is not None:
+            await self.secured.flush()
+
+    def _check_identity(self, file: AgentFile) -> None:
+        """@raise CannotSetUp: the settings describe another agent than the one that the servers have admitted."""
+        configuration, credentials = self._configuration, file.credentials
+        assert credentials is not None
+        anew = (
+            f"For another, use 'txconsul operator remove-agent {file.node_name}', and start with a new invitation and an"
+            " empty data directory"
+        )
+        for what, stored, now, advice in (
+            ("node name", file.node_name, configuration.node_name, f"with -node {file.node_name}"),
+            ("node ID", file.node_id, self._stores.node_id, f"with -node-id {file.node_id}"),
+            ("role", credentials.role, self._role, "with -server" if credentials.role == SERVER else "without -server"),
+        ):
+            if stored != now:
+                raise CannotSetUp(
+                    f"the {what} is now {now}, but {self._path} is for the {what} {stored}. Start {advice}. {anew}"
+                )
+        check_names(configuration, credentials.authority.datacenter, credentials.domain, self._path)
+
+    @property
+    def _role(self) -> str:
+        return SERVER if self._configuration.server else CLIENT
+
+    # ---- the first start ----
+
+    async def _set_up(self, file: AgentFile | None) -> AgentFile:
+        """Return a file with credentials. @param file: with the key of an earlier attempt."""
+        configuration, stores, environment = self._configuration, self._stores, self._environment
+        invitation = await stores.configuration.run(read_invitation, configuration, environment.environment)
+        if problem := node_name_problem(configuration.node_name):
+            raise CannotSetUp(f"{problem}. Set another with -node")
+        if invitation is not None:
+            check_invitation(invitation, configuration)
+        elif file is not None:
+            raise CannotSetUp(
+                "this agent was started with an invitation, and is not yet admitted: give one with -invitation-file."
+                f" To start otherwise, delete {self._path}"
+            )
+        if file is None:
+            await self._refuse_other_cluster()
+            file = AgentFile(private_key=new_private_key(environment.random.randbytes))
+        named = replace(file, node_name=configuration.node_name, node_id=stores.node_id)
+        if invitation is None:
+            return self._found(named)
+        await self._store(file)
+        return await self._join(replace(named, invitation_addresses=invitation.addresses), invitation)
+
+    async def _store(self, file: AgentFile) -> None:
+        await self._stores.files.run(self._stores.named_files.write, SECURED_AGENT_FILE, encode(file))
+
+    async def _refuse_other_cluster(self) -> None:
+        stores = self._stores
+        has_files = await stores.files.run(lambda: any(map(stores.named_files.read, _OTHER_CLUSTER_FILES)))
+        if has_files or stores.log.last or stores.snapshots.list():
+            raise CannotSetUp(
+                f"the data directory {self._configuration.data_dir} has the data of a cluster that was not made with"
+                " -secure, and such a cluster cannot be secured in place. Use an empty data directory, or start without"
+                " -secure and without an invitation"
+            )
+
+    def _found(self, file: AgentFile) -> AgentFile:
+        configuration, environment = self._configuration, self._environment
+        founding = new_founding(
+            configuration.datacenter,
+            configuration.domain.lower(),
+            file.node_name,
+            file.node_id,
+            file.private_key,
+            environment.now_utc(),
+            environment.random.randbytes,
+        )
+        _log.info("Making a secured cluster: datacenter={datacenter}", datacenter=configuration.datacenter)
+        return replace(with_founding(file, founding, configuration.datacenter), is_founder=True)
+
+    async def _join(self, file: AgentFile, invitation: Invitation) -> AgentFile:
+        request = SetupRequest(
+            kind=REDEEM,
+            node_name=file.node_name,
+            node_id=file.node_id,
+            role=self._role,
+            datacenter=invitation.datacenter,
+            secret=invitation.secret,
+        )
+        response = await self._redeem(file, invitation, request)
+        if response.credentials is None:
+            raise CannotSetUp("the server's response to the invitation has no credentials")
+        file = replace(file, credentials=response.credentials)
+        await self._store(file)
+        _log.info("The invitation was accepted. It is not needed again: datacenter={dc}", dc=invitation.datacenter)
+        return file
+
+    async def _redeem(self, file: AgentFile, invitation: Invitation, request: SetupRequest) -> SetupResponse:
+        """Ask the servers until one has decided. @raise CannotSetUp: it has refused."""
+        configuration, network = self._configuration, self._network
+        links = make_links(configuration, network, InternalTLS(configuration), Metrics())
+        link = links.wan_calls if invitation.new_datacenter else links.rpc
+        calls = SetupCalls(link, file.private_key, configuration, self._environment)
+        expected, rng = (
+            ExpectedServer(invitation.server_name, {invitation.fingerprint}),
+            self._environment.fork_random(),
+        )
+        _log.info("Redeeming the invitation: servers={servers}", servers=", ".join(invitation.addresses))
+        for attempt in count(1):
+            addresses = rng.sample(invitation.addresses, len(invitation.addresses))
+            if attempt > 1:
+                addresses += await configured_servers(configuration, network, addresses)
+            try:
+                return await calls.first_response(addresses, request, expected, trusts_refusals=True)
+            except TxconsulError as error:
+                if isinstance(error, SetupRefused) and error.is_final:
+                    raise CannotSetUp(f"the invitation is refused: {error}") from None
+                seconds = RETRY.pause(attempt, rng)
+                _log.warn(
+                    "No server has accepted the invitation yet: attempt={attempt} next_in={seconds:.1f}s: {error}",
+                    attempt=attempt,
+                    seconds=seconds,
+                    error=error,
+                )
+            await deferLater(network.clock, seconds)
+        raise AssertionError("unreachable")
+
+
+def with_founding(file: AgentFile, founding: Founding, primary_datacenter: str) -> AgentFile:
+    """Return the file of a datacenter's first server. L{SecuredAgent} signs its certificate."""
+    cluster = founding.cluster
+    credentials = credentials_for(cluster, SERVER, "", primary_datacenter, founding.agent_token, founding.dns_token, ())
+    copy = ServerCopy(cluster=cluster, servers=(founding.agent,))
+    return replace(file, founding=founding, credentials=credentials, server_copy=copy)

@@ -1,0 +1,50 @@
+"""A secured server takes its credentials from its state, and keeps a copy of the authority in its file."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from twisted.logger import Logger
+
+from txconsul.agent.secure.secured_agent import SecuredAgent
+from txconsul.agent.timers import in_background
+from txconsul.door.server_context import ServerContext
+from txconsul.errors import DiskFailed, DiskFull
+from txconsul.leader.state_watcher import StateWatcher
+from txconsul.metrics.jobs import NoJob
+from txconsul.records.secure.cluster import ServerCopy
+from txconsul.state.secure import CLUSTER_WATCH, REMOVED_WATCH, SERVERS_WATCH, secure_state
+
+#: Seconds between two checks while the server catches up.
+_CATCH_UP_SECONDS = 0.5
+
+
+class StateCopy(StateWatcher):
+    """Follows the authority, the records of servers, and the removed keys."""
+
+    jobs = NoJob("the renewal of the credentials repeats a failed write, and reports it")
+    _log = Logger("txconsul.agent")
+
+    def __init__(self, server: ServerContext, secured: SecuredAgent) -> None:
+        super().__init__(server.store, server.clock)
+        self._server = server
+        self._secured = secured
+        self._copied: ServerCopy | None = None
+
+    def _check(self) -> None:
+        self._watch_keys(CLUSTER_WATCH, SERVERS_WATCH, REMOVED_WATCH)
+        state, secured = secure_state(self._store), self._secured
+        secured.trust.refuse(state.removed)
+        copy, stored = state.server_copy(), secured.server_copy
+        if not self._server.status.caught_up:
+            self._check_in(_CATCH_UP_SECONDS)
+            # While the log is applied again, the records of one version may be older than the stored ones.
+            if copy and stored and copy.cluster.authority.version <= stored.cluster.authority.version:
+                return
+        if copy is not None and copy != self._copied:
+            self._copied = copy
+            in_background(self._copy(copy), self._log, "Copying the authority to the agent's file failed")
+
+    async def _copy(self, copy: ServerCopy) -> None:
+        with suppress(DiskFull, DiskFailed):
+            await self._secured.copy_state(copy)

@@ -1,0 +1,172 @@
+"""
+TLS between the agents of a secured cluster.
+
+OpenSSL verifies the signatures of a chain, and L{Trust.verify} everything else, within the handshake. Sessions are never
+resumed, so no connection avoids that check.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+from weakref import WeakKeyDictionary
+
+from cryptography import x509
+from OpenSSL import SSL, crypto
+from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IOpenSSLServerConnectionCreator
+from zope.interface import implementer
+
+from txconsul.agent.certificates.internal_tls import InternalTLS
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.secure.secured_agent import SecuredAgent
+from txconsul.agent.secure.trust import NotTrusted, VerifiedPeer
+from txconsul.connect.agents_authority import ordinary_chain
+from txconsul.net.tls.certificates import certificates, pair
+from txconsul.net.tls.contexts import select_protocol
+from txconsul.net.tls.errors import set_untrusted, verify_callback
+from txconsul.transports.context import Peers
+
+#: X509_V_FLAG_NO_CHECK_TIME: the dates are compared with the agent's clock, which may be simulated.
+_NO_CHECK_TIME = 0x200000
+#: SSL_MODE_NO_AUTO_CHAIN: otherwise OpenSSL builds the own chain in each handshake, and sends the root.
+_NO_AUTO_CHAIN = 0x8
+
+
+class _Expected(NamedTuple):
+    """
+    What the other side of a connection must be.
+
+    @ivar datacenter: empty for any.
+    """
+
+    datacenter: str = ""
+    is_server: bool = False
+
+
+class _Presented(NamedTuple):
+    """@ivar chain: as far as OpenSSL has verified it, the root last."""
+
+    expected: _Expected
+    chain: list[x509.Certificate]
+
+
+class SecuredTLS(InternalTLS):
+    """The settings follow the agent's credentials. Files of C{tls.internal_rpc} and the mesh's roots play no part."""
+
+    def __init__(self, configuration: AgentConfiguration, secured: SecuredAgent) -> None:
+        self._secured, self._trust = secured, secured.trust
+        self._contexts: dict[tuple[bytes, ...], SSL.Context] = {}
+        self._presented: WeakKeyDictionary[SSL.Connection, _Presented] = WeakKeyDictionary()
+        super().__init__(configuration)
+        self.incoming, self.insecure = self._connections(_Expected()), None
+        secured.listen(self._update_options)
+
+    def _update_options(self) -> None:
+        secured = self._secured
+        chain = ordinary_chain(secured.credentials.certificate, secured.credentials.authority)
+        own = pair("".join(chain).encode(), secured.file.private_key.encode())
+        self._issued = own._replace(trusted=certificates("".join(self._trust.roots).encode()))
+        self._contexts.clear()
+
+    # ---- new connections ----
+
+    def to_server(self, datacenter: str) -> _Connections:
+        return self._connections(_Expected(datacenter or self._trust.datacenter, is_server=True))
+
+    def mutual(self, peers: Peers) -> _Connections:
+        self.is_mutual = True
+        return self._connections(_Expected(is_server=True) if peers == "servers" else _Expected(self._trust.datacenter))
+
+    def of_remote_servers(self, protocols: tuple[bytes, ...]) -> _Connections:
+        return self._connections(_Expected(is_server=True), protocols)
+
+    def _connections(self, expected: _Expected, protocols: tuple[bytes, ...] = ()) -> _Connections:
+        return _Connections(partial(self._new_connection, expected, protocols))
+
+    def _new_connection(self, expected: _Expected, protocols: tuple[bytes, ...]) -> SSL.Connection:
+        if protocols not in self._contexts:
+            self._contexts[protocols] = self._new_context(protocols)
+        connection = SSL.Connection(self._contexts[protocols], None)
+        self._presented[connection] = _Presented(expected, [])
+        return connection
+
+    def _new_context(self, protocols: tuple[bytes, ...]) -> SSL.Context:
+        context = SSL.Context(SSL.TLS_METHOD)
+        context.set_min_proto_version(SSL.TLS1_3_VERSION)
+        context.set_options(SSL.OP_NO_TICKET)
+        context.set_session_cache_mode(SSL.SESS_CACHE_OFF)
+        context.set_mode(_NO_AUTO_CHAIN)
+        context.set_verify(SSL.VERIFY_PEER | SSL.VERIFY_FAIL_IF_NO_PEER_CERT, self._verify)
+        context.set_alpn_select_callback(partial(select_protocol, protocols))
+        self._issued.load_into(context)
+        store = context.get_cert_store()
+        assert store is not None
+        store.set_flags(_NO_CHECK_TIME)
+        for roots in (self._trust.roots, *self._trust.other_roots.values()):
+            for root in roots:
+                store.add_cert(certificates(root.encode())[0])
+        return context
+
+    # ---- the check ----
+
+    def _verify(self, connection: SSL.Connection, certificate: crypto.X509, error: int, depth: int, good: int) -> bool:
+        """OpenSSL calls this for each certificate of the chain, from the root down to the peer's own."""
+        if not good:
+            return verify_callback(connection, certificate, error, depth, good)
+        try:
+            self._presented[connection].chain.insert(0, certificate.to_cryptography())
+            problem = "" if depth else self.problem_of(connection)
+        except (ValueError, x509.InvalidVersion) as invalid:
+            problem = f"certificate is invalid: {invalid}"
+        if problem:
+            set_untrusted(connection, problem)
+        return not problem
+
+    def peer_of(self, connection: SSL.Connection) -> VerifiedPeer:
+        """
+        Check the other side of a connection by the present trust.
+
+        @raise NotTrusted: it is refused, or the handshake is not done.
+        """
+        presented = self._presented.get(connection)
+        if presented is None or not presented.chain:
+            raise NotTrusted("it has no certificate")
+        peer, expected = self._trust.verify(presented.chain), presented.expected
+        if expected.is_server and not peer.is_server:
+            raise NotTrusted("certificate is not that of a server")
+        if expected.datacenter not in ("", peer.datacenter):
+            raise NotTrusted(f"certificate is not that of an agent of {expected.datacenter}")
+        return peer
+
+    def problem_of(self, connection: SSL.Connection) -> str:
+        """Return why L{peer_of} refuses a connection; empty if it does not."""
+        try:
+            self.peer_of(connection)
+        except NotTrusted as error:
+            return str(error)
+        return ""
+
+    def server_problem(self, connection: SSL.Connection) -> str:
+        try:
+            peer = self.peer_of(connection)
+        except NotTrusted as error:
+            return str(error)
+        is_own_server = peer.is_server and peer.datacenter == self._trust.datacenter
+        return "" if is_own_server else f"its certificate is not valid for {self.server_name(self._trust.datacenter)}"
+
+
+@implementer(IOpenSSLClientConnectionCreator, IOpenSSLServerConnectionCreator)
+class _Connections:
+    """A L{MutualTLS<txconsul.transports.context.MutualTLS>}."""
+
+    is_ready = True
+
+    def __init__(self, create: Callable[[], SSL.Connection]) -> None:
+        self._create = create
+
+    def clientConnectionForTLS(self, tlsProtocol: object) -> SSL.Connection:
+        return self._create()
+
+    def serverConnectionForTLS(self, tlsProtocol: object) -> SSL.Connection:
+        return self._create()

@@ -1,0 +1,112 @@
+"""Which certificates a secured agent accepts from other agents."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from cryptography import x509
+
+from txconsul.connect.agents_authority import fingerprint
+from txconsul.connect.certificate_parsing import BadCertificate, extension
+from txconsul.errors import TxconsulError
+from txconsul.records.secure.setup import Credentials
+
+
+class NotTrusted(TxconsulError):
+    """The certificate of another agent is refused; the text says why."""
+
+
+class VerifiedPeer(NamedTuple):
+    """
+    Another agent, as its certificate shows it.
+
+    @ivar key: the fingerprint of its public key.
+    """
+
+    datacenter: str
+    is_server: bool
+    key: str
+
+
+class Trust:
+    """
+    The present roots and removed keys. Certificates are PEM, and keys are fingerprints.
+
+    @ivar roots: those of the agent's datacenter. The last one is active.
+    @ivar other_roots: by datacenter. Only servers have them.
+    @ivar version: of the agent's own authority.
+    """
+
+    def __init__(self, credentials: Credentials, now_utc: Callable[[], float]) -> None:
+        self.datacenter = credentials.authority.datacenter
+        self.version = 0
+        self.roots: tuple[str, ...] = ()
+        self.other_roots: Mapping[str, tuple[str, ...]] = {}
+        self.removed_keys: frozenset[str] = frozenset()
+        self._domain = credentials.domain.lower()
+        self._now_utc = now_utc
+        self._listeners: list[Callable[[], object]] = []
+        self._datacenter_of_root: dict[str, str] = {}
+        self._removed_servers: frozenset[str] = frozenset()
+        self._removed_in_state: frozenset[str] = frozenset()
+        self.update(credentials)
+
+    def listen(self, callback: Callable[[], object]) -> None:
+        """Call a function after each change."""
+        self._listeners.append(callback)
+
+    def update(self, credentials: Credentials) -> None:
+        """Use the roots and the removed keys of new credentials."""
+        own, others = credentials.authority, [known.authority for known in credentials.datacenters]
+        other_roots = {other.datacenter: other.roots for other in others if other.datacenter != self.datacenter}
+        removed = frozenset(key for authority in (own, *others) for key in authority.removed_keys)
+        new = (own.version, own.roots, other_roots, removed)
+        if new == (self.version, self.roots, self.other_roots, self._removed_servers):
+            return
+        self.version, self.roots, self.other_roots, self._removed_servers = new
+        # The own roots come last, so that no other datacenter can claim them.
+        by_datacenter = (*other_roots.items(), (self.datacenter, own.roots))
+        self._datacenter_of_root = {fingerprint(root): name for name, roots in by_datacenter for root in roots}
+        self._on_change()
+
+    def refuse(self, keys: Collection[str]) -> None:
+        """On a server: refuse all removed keys of its state, which has those of client agents too."""
+        if self._removed_in_state != (removed := frozenset(keys)):
+            self._removed_in_state = removed
+            self._on_change()
+
+    def _on_change(self) -> None:
+        self.removed_keys = self._removed_servers | self._removed_in_state
+        for listener in self._listeners:
+            listener()
+
+    def verify(self, chain: Sequence[x509.Certificate]) -> VerifiedPeer:
+        """
+        Check the root, the dates, the key and the role of another agent. Of other datacenters, only servers pass.
+
+        @param chain: its certificate first, and a root last. OpenSSL has verified the signatures.
+        @raise NotTrusted: it is refused.
+        """
+        datacenter = self._datacenter_of_root.get(fingerprint(chain[-1]))
+        if datacenter is None or len(chain) < 2:
+            raise NotTrusted("certificate signed by unknown authority")
+        now = self._now_utc()
+        if not all(one.not_valid_before_utc.timestamp() <= now <= one.not_valid_after_utc.timestamp() for one in chain):
+            raise NotTrusted("certificate has expired or is not yet valid")
+        key = fingerprint(chain[0])
+        if key in self.removed_keys:
+            raise NotTrusted("certificate is that of an agent that was removed")
+        names, suffix = _host_names(chain[0]), f"{datacenter}.{self._domain}"
+        is_server = f"server.{suffix}" in names
+        if not is_server and (datacenter != self.datacenter or f"client.{suffix}" not in names):
+            raise NotTrusted(f"certificate is not valid for server.{suffix}")
+        return VerifiedPeer(datacenter, is_server, key)
+
+
+def _host_names(certificate: x509.Certificate) -> list[str]:
+    try:
+        names = extension(certificate, x509.SubjectAlternativeName)
+    except BadCertificate as error:
+        raise NotTrusted(f"certificate is invalid: {error}") from None
+    return [name.lower() for name in names.get_values_for_type(x509.DNSName)] if names else []

@@ -1,0 +1,58 @@
+"""Small files of the data directory by their relative names, on disk or in memory. All methods may block."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import MutableMapping
+from pathlib import Path
+from typing import Protocol
+
+from txconsul.storage.file_system import DiskErrors, Files, replace_file
+
+
+class NamedFiles(Protocol):
+    """Both methods may raise L{DiskFailed<txconsul.errors.DiskFailed>} or L{DiskFull<txconsul.errors.DiskFull>}."""
+
+    def read(self, name: str) -> bytes | None:
+        """The content of a file; None if it does not exist."""
+
+    def write(self, name: str, data: bytes, *, is_public: bool = False) -> None:
+        """Replace a file durably and atomically. Unless it is public, only its owner can read it."""
+
+
+class FilesInDirectory:
+    """L{NamedFiles} on disk. A name has at most one directory."""
+
+    def __init__(self, directory: str) -> None:
+        self._directory = directory
+
+    def read(self, name: str) -> bytes | None:
+        path = Path(self._directory, name)
+        with DiskErrors(str(path)):
+            try:
+                return path.read_bytes()
+            except FileNotFoundError:
+                return None
+
+    def write(self, name: str, data: bytes, *, is_public: bool = False) -> None:
+        path, files = Path(self._directory, name), Files()
+        with DiskErrors(str(path)):
+            if not path.parent.exists():
+                path.parent.mkdir(mode=0o755)
+                files.sync_directory(self._directory)
+            replace_file(files, str(path), data)
+            if is_public:
+                os.chmod(path, 0o644)
+
+
+class FilesInMemory:
+    """L{NamedFiles} in a mapping, which may outlive an agent."""
+
+    def __init__(self, contents: MutableMapping[str, bytes]) -> None:
+        self._contents = contents
+
+    def read(self, name: str) -> bytes | None:
+        return self._contents.get(name)
+
+    def write(self, name: str, data: bytes, *, is_public: bool = False) -> None:
+        self._contents[name] = data
