@@ -19,10 +19,11 @@ from typing import Any, cast
 import msgspec
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration import AgentConfiguration, load
+from txconsul.agent.configuration import AgentConfiguration, HostInfo, load
 from txconsul.agent.configuration.flags import AgentFlags
 from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.sections.transports import DEFAULT_TRANSPORT
+from txconsul.agent.configuration.secured import is_set_up
 from txconsul.agent.configuration.start_validation import validate_tls
 from txconsul.agent.links import TransportFileError, has_wan_link, make_links
 from txconsul.agent.listeners.dns import dns_settings
@@ -213,6 +214,16 @@ def _check_auto_config_authorizer(configuration: AgentConfiguration, network: IN
         StaticAuthorizer(configuration.auto_config_authorization, network, lambda: 0.0, {})
 
 
+def _check_invitation(configuration: AgentConfiguration, *_: object) -> None:
+    if configuration.is_secured and not is_set_up(configuration.data_dir, HostInfo()):
+        from txconsul.agent.secure.given_invitation import check_invitation, read_invitation
+
+        # A pipe can be read only once, by the start.
+        path = configuration.invitation_file
+        if (os.path.isfile(path) or not os.path.exists(path)) and (given := read_invitation(configuration, os.environ)):
+            check_invitation(given, configuration)
+
+
 _RULES: Rules = (
     (("auto_config.authorization.enabled",), _check_auto_config_authorizer),
     (("domain", "alt_domain"), _check_domains),
@@ -225,6 +236,7 @@ _RULES: Rules = (
 #: Rules that depend on files and users of the machine.
 _MACHINE_RULES: Rules = (
     ((), lambda configuration, *_: validate_tls(configuration)),
+    ((), _check_invitation),
     (("log_file",), _check_log_file),
     (("pid_file",), _check_pid_file),
     (("unix_sockets.user", "unix_sockets.group"), _check_socket_owner),

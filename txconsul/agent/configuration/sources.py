@@ -32,7 +32,7 @@ FILE_BYTES_MAX = 16 * 1024 * 1024
 #: The name of a program's settings in messages.
 _PROGRAM = "the configuration of make_agent"
 #: The name of the servers' settings in messages.
-_RECEIVED = "the response of auto_config"
+_RECEIVED = "the response of the servers"
 
 #: Keys of Consul Enterprise, which have no effect, and the names in their warnings.
 _ENTERPRISE = (

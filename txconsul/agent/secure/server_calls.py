@@ -52,7 +52,7 @@ class SetupCalls:
         """
         Ask the servers in their order, until one responds.
 
-        @param trusts_refusals: whether a final refusal ends the round. Otherwise a server with a newer state may accept.
+        @param trusts_refusals: whether a final refusal ends the round. Otherwise one with a newer state may accept.
         @raise SetupRefused: a final refusal, if no server has responded.
         @raise Unavailable: with the errors of the servers, if there is none of that either.
         """

@@ -95,8 +95,8 @@ class SecuredStart:
         configuration, credentials = self._configuration, file.credentials
         assert credentials is not None
         anew = (
-            f"For another, use 'txconsul operator remove-agent {file.node_name}', and start with a new invitation and an"
-            " empty data directory"
+            f"For another, use 'txconsul operator remove-agent {file.node_name}', and start with a new invitation and"
+            " an empty data directory"
         )
         for what, stored, now, advice in (
             ("node name", file.node_name, configuration.node_name, f"with -node {file.node_name}"),

@@ -1,8 +1,8 @@
 """
 TLS between the agents of a secured cluster.
 
-OpenSSL verifies the signatures of a chain, and L{Trust.verify} everything else, within the handshake. Sessions are never
-resumed, so no connection avoids that check.
+OpenSSL verifies the signatures of a chain, and L{Trust.verify} everything else, within the handshake. Sessions are
+never resumed, so no connection avoids that check.
 """
 
 from __future__ import annotations
