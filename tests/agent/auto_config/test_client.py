@@ -177,7 +177,7 @@ class StartTests(DatacenterTestCase):
         self.start()
         assert self.client.failure is not None
         self.assertIsInstance(self.client.failure.value, ConfigurationError)
-        self.assertIn("in the response of auto_config", str(self.client.failure.value))
+        self.assertIn("in the response of the servers", str(self.client.failure.value))
         del self.client.configuration["tls"]["defaults"]
         self.start_client()
         self.assert_registers()
