@@ -89,7 +89,7 @@ OWNERS = {
     "state.schema.tables": "state.schema.gateways",
     "state.store": "state.mesh state.txn",
     "swim.node": "swim.moves swim.probing",
-    "testing.memory_cluster": "testing.memory_agent",
+    "testing.memory_cluster": "testing.memory_agent testing.secured_cluster",
 }
 #: The most modules in one folder.
 MODULES_MAX = 25

@@ -126,12 +126,14 @@ class DeclaredTests(Files):
 
     #: Read from the new configuration, though a reload does not change what follows from them elsewhere.
     BESIDES = frozenset(("alt_domain", "datacenter", "domain", "node_name", "server", "translate_wan_addrs"))
+    BESIDES |= {"is_secured"}
     #: Computed from settings that a reload changes.
     COMPUTED = frozenset(("acl.tokens", "telemetry.allowed_prefixes", "telemetry.blocked_prefixes"))
     COMPUTED |= {"cache.grows_with_catalog"}
     #: Read from the new configuration only when they are needed.
     LATER = frozenset(("audit.sinks", "enable_debug", "tls.https.verify_incoming", "tls.internal_rpc.verify_outgoing"))
     LATER |= {"auto_config.intro_token", "auto_config.intro_token_file", "auto_config.server_addresses"}
+    LATER |= {"disable_dns_token"}
 
     def test_read(self) -> None:
         """A reload reads exactly the settings that are declared so."""

@@ -130,7 +130,7 @@ def agent_service(
 
         preparation = SecuredStart(configuration, stores, network, environment)
     elif configuration.auto_config.enabled:
-        from txconsul.agent.auto_config.start import AutoConfigStart
+        from txconsul.agent.auto_config_start import AutoConfigStart
 
         preparation = AutoConfigStart(configuration, stores, network, environment)
     else:
