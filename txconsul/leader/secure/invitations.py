@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from base64 import urlsafe_b64encode
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from ipaddress import ip_address
 
@@ -181,6 +182,8 @@ def _validate(request: InvitationRequest, datacenter: str) -> None:
 
 def _with_port(address: str, default_port: int) -> str:
     """@raise BadInvitationRequest: this is not C{HOST[:PORT]}."""
+    with suppress(ValueError):
+        return join_address(ip_address(address), default_port)
     try:
         host, port = split_address(address, default_port)
         if not _HOST.fullmatch(host):
