@@ -320,6 +320,7 @@ SAMPLES = [
     Sample("POST", f"operator/raft/transfer-leader?id={_UNKNOWN}", status=500, scope=Scope.DATACENTER),
     Sample("DELETE", "operator/raft/peer?address=10.0.0.9:8300", status=500),
     Sample("PUT", "invitation", {"Role": "server"}, 400),
+    Sample("DELETE", "operator/datacenter/none", status=400),
     Sample("GET", "invitations", status=400),
     Sample("DELETE", "invitation/none", status=400),
     Sample("PUT", "txconsul/datacenter/confirm-primary?dry-run&source=none", status=500),

@@ -10,7 +10,7 @@ from txconsul.api.kv import browsing, extensions, keys, sessions
 from txconsul.api.kv import events as kv_events
 from txconsul.api.mesh import ca, config_entries, config_validation, discovery_chain, federation, intentions
 from txconsul.api.operator import cluster, diagnosis, keyring, replication_sources, snapshot
-from txconsul.api.secure import invitations
+from txconsul.api.secure import datacenters, invitations
 
 _ALWAYS = [
     *keys.ROUTES,
@@ -30,6 +30,7 @@ _ALWAYS = [
     *federation.ROUTES,
     *intentions.ROUTES,
     *invitations.ROUTES,
+    *datacenters.ROUTES,
     *control.ROUTES,
     *pools.ROUTES,
     *services.ROUTES,

@@ -142,12 +142,15 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
     ("operator", "autopilot", "state"): CommandRow(
         "Show the health of each server", ".commands.operator.autopilot:state"
     ),
-    ("operator", "datacenter"): CommandRow("Replace the primary datacenter"),
+    ("operator", "datacenter"): CommandRow("Replace the primary datacenter, or forget a lost one"),
     ("operator", "datacenter", "check-promotion"): CommandRow(
         "Show what a promotion would lose, and its steps", ".commands.operator.check_promotion:run"
     ),
     ("operator", "datacenter", "confirm-primary"): CommandRow(
         "Accept a primary that is another cluster than before", ".commands.operator.confirm_primary:run"
+    ),
+    ("operator", "datacenter", "forget"): CommandRow(
+        "Distrust a secured datacenter that is gone", ".commands.operator.forget_datacenter:run"
     ),
     ("operator", "doctor"): CommandRow("Find the cause of trouble in a datacenter", ".commands.operator.doctor:run"),
     ("operator", "raft"): CommandRow("Show and change the Raft configuration"),

@@ -73,12 +73,13 @@ def with_report(cluster: SecureCluster, report: DatacenterReport, primary: str) 
         return cluster  # from a server that lags behind
     if report.authority != known.authority:
         check_authority(cluster, report.authority)
+    earlier = {server.name: server for server in known.servers}
     stored = [other.authority for other in report.datacenters if other.authority.cluster_id == own.cluster_id]
     known = replace(
         known,
         authority=report.authority,
         founder_key="",
-        servers=report.servers,
+        servers=tuple(server if server.rpc else earlier.get(server.name, server) for server in report.servers),
         confirmed=max([known.confirmed if is_same_cluster else 0, *(authority.version for authority in stored)]),
     )
     is_from_primary = report.is_primary and name == primary
@@ -116,10 +117,10 @@ def without_datacenter(cluster: SecureCluster, name: str, now: float) -> SecureC
     return _with_version(cluster, _without(cluster, forgotten))
 
 
-def as_secondary(founding: Founding, report: DatacenterReport, domain: str) -> Founding:
+def as_secondary(founding: Founding, report: DatacenterReport) -> Founding:
     """Turn the founding of a cluster into that of a further datacenter, by the primary's response to its invitation."""
     own = founding.cluster.authority.datacenter
-    cluster = _with_shared_secrets(replace(founding.cluster, domain=domain, forgotten=report.forgotten), report)
+    cluster = _with_shared_secrets(replace(founding.cluster, forgotten=report.forgotten), report)
     cluster = replace(cluster, lan_rotation=RingRotation(number=report.wan_rotation.number))  # its key is new
     for known in (KnownDatacenter(authority=report.authority, servers=report.servers), *report.datacenters):
         if known.name != own:

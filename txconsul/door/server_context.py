@@ -261,10 +261,18 @@ class InvitationAccess(Protocol):
         """Delete an invitation."""
 
 
+class DatacenterAccess(Protocol):
+    """The other datacenters of a secured cluster, at the leader of the primary one."""
+
+    async def forget(self, name: str) -> None:
+        """End the trust in a datacenter. The others learn that by the exchange."""
+
+
 class SecureAccess(Protocol):
     """Writes the state of a secured cluster; see L{txconsul.leader.secure.writer.SecureWriter}."""
 
     invitations: InvitationAccess
+    datacenters: DatacenterAccess
     now: Callable[[], float]
     entropy: Callable[[int], bytes]
 

@@ -164,6 +164,14 @@ KINDS = {
         "Give all voters the same primary_datacenter, and restart them. Remove a lost one with txconsul force-leave.",
         failures_max=3,
     ),
+    "datacenter_exchange": JobKind(
+        CLUSTER,
+        "Exchange of roots with another datacenter",
+        "Check that it has a leader, and that its ports for servers and WAN gossip can be reached. If all its servers"
+        " have new addresses, name one in retry_join_wan. If it is gone for good: txconsul operator datacenter forget"
+        " NAME.",
+        overdue="the datacenter has not connected since its invitation was accepted",
+    ),
     "retry_join": JobKind(
         CLUSTER,
         "Joining the gossip pool",

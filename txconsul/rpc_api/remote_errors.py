@@ -11,7 +11,13 @@ from txconsul import errors
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound
 from txconsul.endpoints.mesh.ca import SigningTooOften, StateReadOnly
 from txconsul.endpoints.mesh.intentions import IntentionNotFound
-from txconsul.endpoints.secure.errors import BadInvitationRequest, InvitationNotFound, NotSecured, TooManyInvitations
+from txconsul.endpoints.secure.errors import (
+    BadInvitationRequest,
+    CannotForgetDatacenter,
+    InvitationNotFound,
+    NotSecured,
+    TooManyInvitations,
+)
 
 #: The prefix that every forwarding server adds.
 HOP = "rpc error making call: "
@@ -39,6 +45,7 @@ _ERROR_CLASSES: tuple[tuple[str, type[errors.TxconsulError]], ...] = (
     ("Invalid key name", errors.BadRequest),
     (errors.EventsGone.text, errors.EventsGone),
     *((kind.text, kind) for kind in (NotSecured, BadInvitationRequest, InvitationNotFound, TooManyInvitations)),
+    (CannotForgetDatacenter.text, CannotForgetDatacenter),
 )
 
 

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from txconsul.agent.configuration.own_files import MANAGEMENT_TOKEN_FILE
+from txconsul.door.token_resolver import has_replicated_tokens
 
 if TYPE_CHECKING:
     from txconsul.testing.memory_agent import MemoryAgent
@@ -47,13 +48,26 @@ def start_agents(cluster: MemoryCluster) -> None:
         if not agent.is_secured:
             _start_invited(cluster, agent)
     _wait(cluster, lambda: all(map(_has_joined, stopped)))
+    datacenters = {str(agent.configuration["datacenter"]) for agent in stopped}
+    _wait(cluster, lambda: all(_can_invite(cluster, datacenter) for datacenter in datacenters))
 
 
 def _start_invited(cluster: MemoryCluster, agent: MemoryAgent) -> None:
-    datacenter = agent.configuration["datacenter"]
-    _wait(cluster, lambda: cluster.leader(datacenter) is not None)
-    agent.invitation = cluster.invite("server" if agent.is_server else "client", cluster.leader(datacenter))
+    datacenter = str(agent.configuration["datacenter"])
+    others = [other for other in cluster.agents.values() if other.is_secured or other.is_up]
+    if any(other.configuration["datacenter"] == datacenter for other in others):
+        _wait(cluster, lambda: _can_invite(cluster, datacenter))
+        agent.invitation = cluster.invite("server" if agent.is_server else "client", cluster.leader(datacenter))
+    else:
+        leader = next((other for other in others if other.leads), None)
+        agent.invitation = cluster.invite("datacenter", leader, Datacenter=datacenter)
     agent.start()
+
+
+def _can_invite(cluster: MemoryCluster, datacenter: str) -> bool:
+    """Whether a datacenter has a leader, and the management token."""
+    leader = cluster.leader(datacenter)
+    return leader is not None and leader.agent is not None and has_replicated_tokens(leader.agent.server.store)
 
 
 def _has_joined(agent: MemoryAgent) -> bool:

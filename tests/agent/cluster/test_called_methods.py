@@ -147,6 +147,7 @@ DIFFERENCES = [
     ("operator/keyring/rotation", "", "Operator.GossipKeyRotation Operator.RotateGossipKeys", "only txconsul has it"),
     ("invitation", "", "Invitation.Create", "Consul has no invitations"),
     ("invitation/", "", "Invitation.Delete", "Consul has no invitations"),
+    ("operator/datacenter/", "", "Operator.ForgetDatacenter", "Consul has no invitations"),
     ("invitations", "", "Invitation.List", "Consul has no invitations"),
     ("snapshot", "", "Snapshot.Save Snapshot.Restore", "These are the names of Consul's protocol for snapshots"),
     ("config/", "", "ConfigEntry.ListAll", "Only its reply can have several kinds. It has the permissions of List"),

@@ -431,7 +431,7 @@ class RightsTests(SynchronousTestCase):
 _WITHOUT_WORDS = (
     "ACL.",
     *("Agent.ConnectAuthorize", "Agent.D", "Agent.E", "Agent.F", "Agent.H", "Agent.J", "Agent.L", "Agent.Ma"),
-    *("Agent.AuthorizeLarge", "Invitation.", "Peering.Establish", "Peering.GenerateToken"),
+    *("Agent.AuthorizeLarge", "Invitation.", "Operator.ForgetDatacenter", "Peering.Establish", "Peering.GenerateToken"),
     *("Agent.Metrics", "Agent.Mo", "Agent.P", "Agent.R", "Agent.Self", "Agent.T", "Agent.U", "Catalog.GatewayServices"),
     *(
         "Catalog.NameWithSuffix",

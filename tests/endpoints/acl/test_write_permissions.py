@@ -49,6 +49,7 @@ NOT_SAMPLED = {
         *("Operator.TransferLeader", "Snapshot.Restore"),
     ),
     "it lets replication continue, with permissions that test_replication_sources checks": ("Operator.ConfirmSource",),
+    "it needs acl:write; see tests/agent/secure/test_datacenters": ("Operator.ForgetDatacenter",),
     "they change only invitations, with acl:write; see tests/leader/secure": ("Invitation.Create", "Invitation.Delete"),
     "they change only gossip keys, with keyring:write; see tests/leader/secure": (
         *("Operator.ChangeGossipKeys", "Operator.RotateGossipKeys"),

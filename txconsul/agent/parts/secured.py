@@ -16,9 +16,11 @@ from txconsul.agent.reloading import Part, Reloading
 from txconsul.agent.secure.agent_file import LISTENERS_FILE
 from txconsul.agent.secure.renewal import VERSION_TAG, CredentialsRenewal
 from txconsul.agent.secure.secured_agent import SecuredAgent
+from txconsul.agent.secure.server_calls import SetupCalls
 from txconsul.connect.agents_authority import server_name
 from txconsul.errors import DiskFailed, DiskFull
 from txconsul.language.host_port import join_address
+from txconsul.records.secure.setup import EXCHANGE
 
 _log = Logger("txconsul.agent")
 
@@ -60,6 +62,7 @@ class SecuredParts:
             self._add_server_parts(requests)
 
     def _add_server_parts(self, requests: RequestParts) -> None:
+        from txconsul.agent.secure.exchange import DatacenterExchange
         from txconsul.agent.secure.setup_service import SetupService
         from txconsul.agent.secure.state_copy import StateCopy
         from txconsul.agent.server.delegate import ServerDelegate
@@ -72,6 +75,13 @@ class SecuredParts:
         )
         self.setup.setServiceParent(basic.parent)
         StateCopy(server.context, secured).setServiceParent(basic.parent)
+        exchange = DatacenterExchange(self.setup.writer, self.setup.wan, self._calls_to_datacenters)
+        self.setup.handlers[EXCHANGE] = exchange.serve
+        self.setup.add_duty(exchange)
+
+    def _calls_to_datacenters(self) -> SetupCalls:
+        basic, (chain, key) = self._basic, self._secured.setup_identity
+        return SetupCalls(self._cluster.links.wan_calls, key, basic.configuration, basic.environment, chain)
 
     def _on_change(self) -> None:
         secured, pools = self._secured, self._cluster.pools

@@ -50,6 +50,14 @@ def check_invitation(invitation: Invitation, configuration: AgentConfiguration) 
     is_founder = invitation.role == DATACENTER
     if is_founder and configuration.read_replica:
         raise CannotSetUp("the invitation is for the first server of a datacenter, which cannot be a read_replica")
+    if is_founder and configuration.serf_wan_bind is None:
+        raise CannotSetUp("the invitation is for a new datacenter, but ports.serf_wan = -1 disables the WAN")
+    primary = configuration.primary_datacenter
+    if is_founder and "primary_datacenter" in configuration.origins and primary != invitation.datacenter:
+        raise CannotSetUp(
+            f"the invitation is from the primary datacenter {invitation.datacenter}, but primary_datacenter is set to"
+            f" {primary} ({configuration.origins['primary_datacenter']}). Remove that setting"
+        )
     datacenter = invitation.new_datacenter if is_founder else invitation.datacenter
     check_names(configuration, datacenter, invitation.domain, "the invitation")
 

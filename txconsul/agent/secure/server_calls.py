@@ -33,13 +33,19 @@ class SetupCalls:
     """Sends requests with one agent's key."""
 
     def __init__(
-        self, network: INetwork, private_key: str, configuration: AgentConfiguration, environment: Environment
+        self,
+        network: INetwork,
+        private_key: str,
+        configuration: AgentConfiguration,
+        environment: Environment,
+        chain: tuple[str, ...] = (),
     ) -> None:
+        """@param chain: the certificates of a server that calls another datacenter. Others only prove their key."""
         self._network = network
         self._source = configuration.rpc_source_address
         self._now_utc = environment.now_utc
-        certificate = self_signed(private_key, environment.now_utc(), environment.random.randbytes)
-        self._identity = SetupIdentity((certificate,), private_key)
+        chain = chain or (self_signed(private_key, environment.now_utc(), environment.random.randbytes),)
+        self._identity = SetupIdentity(chain, private_key)
 
     async def first_response(
         self,

@@ -11,14 +11,17 @@ from typing import TYPE_CHECKING, Protocol
 from msgspec.structs import replace
 from twisted.application.service import Service
 
+from txconsul.agent.secure.wan_members import WANMembers
 from txconsul.connect.agents_authority import chain_problem, fingerprint, server_name
 from txconsul.errors import NoLeader, Unavailable
 from txconsul.language.host_port import join_address
+from txconsul.leader.secure.datacenters import DatacenterAdmission
 from txconsul.leader.secure.founding import FoundingDuty
 from txconsul.leader.secure.gossip_keys import GossipKeys
 from txconsul.leader.secure.invitations import InvitationExpiry, Invitations
 from txconsul.leader.secure.redemption import Redemption
 from txconsul.leader.secure.renewal import CredentialsIssuer
+from txconsul.leader.secure.replication_token import ReplicationTokenDuty
 from txconsul.leader.secure.writer import SecureWriter
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.secure.cluster import SERVER, Founding, ServerAddresses, ServerCopy
@@ -86,10 +89,12 @@ class SetupService(Service):
         self._network, self._own = network, own
         self._relays = 0
         self.writer = writer = SecureWriter(server.context, environment.now_utc, environment.random.randbytes)
-        writer.invitations = Invitations(writer, self.addresses)
+        self.wan = WANMembers(pools, configuration, network, writer)
+        writer.datacenters = datacenters = DatacenterAdmission(writer, self.wan.own_servers)
+        writer.invitations = Invitations(writer, self.addresses, datacenters)
         server.context.secure = writer
         self.issuer = CredentialsIssuer(writer, lambda: own.server_copy, self.addresses)
-        self.redemption = Redemption(writer, self.issuer, self._members)
+        self.redemption = Redemption(writer, self.issuer, self._members, datacenters)
         self.setup = SetupServer(port.port, lambda: own.setup_identity)
         self.setup.may_send_more = self._is_of_other_datacenter
         self.handlers = self.setup.handlers
@@ -98,6 +103,8 @@ class SetupService(Service):
         self.add_duty(InvitationExpiry(writer))
         server.context.gossip_keys = gossip_keys = GossipKeys(writer, pools.lan, pools.wan)
         self.add_duty(gossip_keys)
+        if not server.context.primary:
+            self.add_duty(ReplicationTokenDuty(writer))
 
     def add_duty(self, duty: Service) -> None:
         """Run a service while this server leads."""

@@ -26,10 +26,11 @@ from txconsul.agent.secure.server_calls import SetupCalls, configured_servers
 from txconsul.agent.server.stores import Stores
 from txconsul.backoff import Backoff
 from txconsul.connect.agents_authority import credentials_for, new_founding, new_private_key
+from txconsul.connect.known_datacenters import as_secondary
 from txconsul.errors import DiskFailed, DiskFull, TxconsulError
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
-from txconsul.records.secure.cluster import CLIENT, SERVER, Founding, ServerCopy, encode
+from txconsul.records.secure.cluster import CLIENT, DATACENTER, SERVER, Founding, ServerCopy, encode
 from txconsul.records.secure.invitation import Invitation, node_name_problem
 from txconsul.records.secure.setup import REDEEM, SetupRefused, SetupRequest, SetupResponse
 from txconsul.rpc.setup.client import ExpectedServer
@@ -134,8 +135,10 @@ class SecuredStart:
         named = replace(file, node_name=configuration.node_name, node_id=stores.node_id)
         if invitation is None:
             return self._found(named)
+        if invitation.role == DATACENTER:
+            return await self._found_secondary(named, invitation)
         await self._store(file)
-        return await self._join(replace(named, invitation_addresses=invitation.addresses), invitation)
+        return await self._join(replace(named, founding=None, invitation_addresses=invitation.addresses), invitation)
 
     async def _store(self, file: AgentFile) -> None:
         await self._stores.files.run(self._stores.named_files.write, SECURED_AGENT_FILE, encode(file))
@@ -150,19 +153,39 @@ class SecuredStart:
                 " -secure and without an invitation"
             )
 
+    def _new_founding(self, file: AgentFile, datacenter: str, domain: str) -> Founding:
+        now, entropy = self._environment.now_utc(), self._environment.random.randbytes
+        return new_founding(datacenter, domain, file.node_name, file.node_id, file.private_key, now, entropy)
+
     def _found(self, file: AgentFile) -> AgentFile:
-        configuration, environment = self._configuration, self._environment
-        founding = new_founding(
-            configuration.datacenter,
-            configuration.domain.lower(),
-            file.node_name,
-            file.node_id,
-            file.private_key,
-            environment.now_utc(),
-            environment.random.randbytes,
-        )
+        configuration = self._configuration
+        founding = self._new_founding(file, configuration.datacenter, configuration.domain.lower())
         _log.info("Making a secured cluster: datacenter={datacenter}", datacenter=configuration.datacenter)
         return replace(with_founding(file, founding, configuration.datacenter), is_founder=True)
+
+    async def _found_secondary(self, file: AgentFile, invitation: Invitation) -> AgentFile:
+        """Make the authority of a new datacenter, and store it. Then the primary learns it with the redemption."""
+        name = invitation.new_datacenter
+        founding = self._new_founding(file, name, invitation.domain)
+        if file.founding is not None and file.founding.cluster.authority.datacenter == name:
+            founding = replace(founding, cluster=file.founding.cluster)  # the primary may have it already
+        await self._store(AgentFile(private_key=file.private_key, founding=founding))
+        authority = founding.cluster.authority
+        request = SetupRequest(
+            kind=REDEEM, role=DATACENTER, datacenter=name, secret=invitation.secret, authority=authority
+        )
+        report = (await self._redeem(file, invitation, request)).report
+        if report is None:
+            raise CannotSetUp("the server's response to the invitation has no report of its datacenter")
+        file = with_founding(file, as_secondary(founding, report), invitation.datacenter)
+        await self._store(file)
+        _log.info(
+            "The invitation was accepted. It is not needed again. Making a secondary datacenter: datacenter={name}"
+            " primary={primary}",
+            name=name,
+            primary=invitation.datacenter,
+        )
+        return file
 
     async def _join(self, file: AgentFile, invitation: Invitation) -> AgentFile:
         request = SetupRequest(

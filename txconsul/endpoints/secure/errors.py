@@ -34,6 +34,12 @@ class TooManyInvitations(TooManyRequests):
     text = "Too many invitations"
 
 
+class CannotForgetDatacenter(BadRequest):
+    """The cause follows the text."""
+
+    text = "Cannot forget the datacenter"
+
+
 def require_secured(secure: SecureAccess | None) -> SecureAccess:
     """@raise NotSecured: the server's C{secure} is None."""
     if secure is None:

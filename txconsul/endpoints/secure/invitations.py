@@ -5,18 +5,29 @@ from __future__ import annotations
 from types import NoneType
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rows, Rule, server
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.secure.errors import require_secured
 from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.secure.cluster import DATACENTER
 from txconsul.records.secure.invitation import InvitationDeleteRequest, InvitationInfo, InvitationRequest
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
 
 
-@server("Invitation.Create", InvitationRequest, Rule.WRITE, reply=InvitationInfo)
+def _datacenters_to_primary(request: InvitationRequest, server: ServerContext) -> InvitationRequest:
+    """Only the primary datacenter admits others, so that a name is given once."""
+    is_for_datacenter = request.role == DATACENTER or (not request.role and request.new_datacenter)
+    if is_for_datacenter and server.secure and server.primary and request.datacenter in ("", server.status.datacenter):
+        return replace(request, datacenter=server.primary)
+    return request
+
+
+@server("Invitation.Create", InvitationRequest, Rule.WRITE, redirect=_datacenters_to_primary, reply=InvitationInfo)
 async def create(server: ServerContext, request: InvitationRequest, authorizer: Authorizer) -> InvitationInfo:
     """Create an invitation. It leads to tokens, so it needs C{acl:write}."""
     authorizer.require("write", "acl")

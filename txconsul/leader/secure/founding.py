@@ -68,8 +68,8 @@ class FoundingDuty(StateWatcher):
                 wall=lambda: pack_time(int(writer.now() * SECOND)),
                 clock=server.clock,
             ).write_missing()
-            await write_policies(writer)
             await write_replication_token(writer, founding.cluster.replication_token)
+        await write_policies(writer)  # in a secondary, DNS then works before the first replication
         await write_agent_tokens(writer, founding.agent, founding.agent_token, founding.dns_token)
         await writer.put(founding.agent)
         await writer.put(founding.cluster)

@@ -17,6 +17,7 @@ from txconsul.endpoints.secure.errors import BadInvitationRequest, InvitationNot
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.language.host_port import join_address, split_address
+from txconsul.leader.secure.datacenters import DatacenterAdmission
 from txconsul.leader.secure.tokens import new_id
 from txconsul.leader.secure.writer import SecureWriter
 from txconsul.leader.state_watcher import StateWatcher
@@ -57,10 +58,13 @@ class Invitations:
 
     _log = Logger("txconsul.leader")
 
-    def __init__(self, writer: SecureWriter, servers: Callable[[], Sequence[ServerAddresses]]) -> None:
+    def __init__(
+        self, writer: SecureWriter, servers: Callable[[], Sequence[ServerAddresses]], datacenters: DatacenterAdmission
+    ) -> None:
         """@param servers: those of this datacenter; this one is the first."""
         self._writer = writer
         self._servers = servers
+        self._datacenters = datacenters
 
     async def create(self, request: InvitationRequest, creator: str) -> InvitationInfo:
         request = replace(
@@ -72,6 +76,8 @@ class Invitations:
         )
         _validate(request, self._writer.server.status.datacenter)
         own = [server.rpc for server in self._servers()]
+        if request.role == DATACENTER:
+            own = [server.rpc for server in self._datacenters.wan_servers() if server.rpc] or own
         port = split_address(own[0])[1]
         addresses = [_with_port(address, port) for address in request.addresses or ()] or own[:ADDRESSES_MAX]
         return await self._writer.exclusively(partial(self._create, request, creator, tuple(addresses)))
@@ -79,8 +85,10 @@ class Invitations:
     async def _create(self, request: InvitationRequest, creator: str, addresses: tuple[str, ...]) -> InvitationInfo:
         writer = self._writer
         cluster = writer.cluster
-        if request.role == DATACENTER:
-            self._check_new_datacenter(request)
+        if request.role == DATACENTER and (
+            problem := self._datacenters.problem(request.new_datacenter, request.replace)
+        ):
+            raise invalid_request(problem)
         await self._make_room()
         secret = urlsafe_b64encode(writer.entropy(32)).decode().rstrip("=")
         stored = StoredInvitation(
@@ -112,12 +120,6 @@ class Invitations:
             secret=secret,
         )
         return replace(self._info(stored), invitation=invitation.line())
-
-    def _check_new_datacenter(self, request: InvitationRequest) -> None:
-        name = request.new_datacenter
-        known = [other.authority.datacenter for other in self._writer.cluster.datacenters]
-        if name in known and not request.replace:
-            raise invalid_request(f"the datacenter {name} exists already: if it is lost for good, use -replace")
 
     async def _make_room(self) -> None:
         """@raise TooManyInvitations: there are L{OPEN_MAX} open invitations."""

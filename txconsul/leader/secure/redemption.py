@@ -14,6 +14,7 @@ from functools import partial
 from msgspec.structs import replace
 from twisted.logger import Logger
 
+from txconsul.leader.secure.datacenters import DatacenterAdmission
 from txconsul.leader.secure.failure_limit import FailureLimit
 from txconsul.leader.secure.invitations import has_expired
 from txconsul.leader.secure.renewal import CredentialsIssuer, refuse_removed
@@ -38,12 +39,17 @@ class Redemption:
     _log = Logger("txconsul.leader")
 
     def __init__(
-        self, writer: SecureWriter, issuer: CredentialsIssuer, members: Callable[[], Iterable[Member]]
+        self,
+        writer: SecureWriter,
+        issuer: CredentialsIssuer,
+        members: Callable[[], Iterable[Member]],
+        datacenters: DatacenterAdmission,
     ) -> None:
         """@param members: those of the LAN pool."""
         self._writer = writer
         self._issuer = issuer
         self._members = members
+        self._datacenters = datacenters
         self.failures = FailureLimit(writer.server.clock.seconds)
 
     def check_rate(self, request: SetupRequest, caller: SetupCaller) -> None:
@@ -63,6 +69,9 @@ class Redemption:
     async def _redeem(self, request: SetupRequest, caller: SetupCaller) -> SetupResponse:
         writer = self._writer
         refuse_removed(writer.state, caller.key)
+        if (known := self._datacenters.admitted(request, caller.key)) is not None:
+            _check_role(DATACENTER, known.name, request)
+            return await self._datacenters.respond(known, request)
         agent = self._claim_of(request, caller)
         if agent is None:
             invitation = self._find(request, caller)
@@ -100,9 +109,10 @@ class Redemption:
         self, invitation: StoredInvitation, request: SetupRequest, caller: SetupCaller
     ) -> SetupResponse:
         """Admit the first server of a new datacenter."""
-        self.check_open(invitation)
+        self.check_open(self._datacenters.with_uses(invitation))
         _check_role(invitation.role, invitation.datacenter, request)
-        raise SetupRefused("this server cannot admit datacenters")
+        known = await self._datacenters.admit(invitation, request, caller.key, caller.host)
+        return await self._datacenters.respond(known, request)
 
     async def _claim(self, invitation: StoredInvitation, request: SetupRequest, caller: SetupCaller) -> AgentRecord:
         writer = self._writer

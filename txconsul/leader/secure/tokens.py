@@ -53,7 +53,7 @@ def secret_of(store: Store, accessor: str) -> str:
 
 
 async def write_policies(writer: SecureWriter) -> None:
-    """Create the policies that are missing. Only the primary datacenter may."""
+    """Create the policies that are missing. In a secondary datacenter, replication overwrites them."""
     stored = writer.server.store.acl_policies
     missing = [policy for policy in (DNS_POLICY, REPLICATION_POLICY) if stored.policy(policy.id)[1] is None]
     if missing:

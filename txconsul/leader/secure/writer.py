@@ -24,7 +24,7 @@ from txconsul.state import secure
 from txconsul.state.secure import Row, SecureState, secure_state
 
 if TYPE_CHECKING:
-    from txconsul.door.server_context import InvitationAccess, ServerContext
+    from txconsul.door.server_context import DatacenterAccess, InvitationAccess, ServerContext
 
 T = TypeVar("T")
 
@@ -44,6 +44,7 @@ class SecureWriter:
     """
 
     invitations: InvitationAccess
+    datacenters: DatacenterAccess
 
     def __init__(self, server: ServerContext, now: Callable[[], float], entropy: Callable[[int], bytes]) -> None:
         self.server = server

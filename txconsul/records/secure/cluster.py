@@ -91,7 +91,7 @@ class SecureCluster(RecordWithSecrets, frozen=True):
 
     @ivar private_key: of the active root.
     @ivar lan_keys: gossip keys in base64, like C{wan_keys}. The first one encrypts.
-    @ivar replication_token: its secret.
+    @ivar replication_token: its secret. C{replaced_after} are the removals that it was replaced after.
     """
 
     authority: PublicAuthority = PublicAuthority()
@@ -101,6 +101,7 @@ class SecureCluster(RecordWithSecrets, frozen=True):
     lan_keys: tuple[str, ...] = ()
     lan_rotation: RingRotation = RingRotation()
     private_key: str = ""
+    replaced_after: tuple[str, ...] = ()
     replication_token: str = ""
     wan_keys: tuple[str, ...] = ()
     wan_rotation: RingRotation = RingRotation()

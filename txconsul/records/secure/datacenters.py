@@ -19,8 +19,8 @@ class DatacenterReport(RecordWithSecrets, frozen=True):
 
     @ivar servers: all of them, with their addresses in the WAN as far as these are known.
     @ivar datacenters: the others that it knows.
-    @ivar is_leader: only a leader stores the caller's report. Other servers name it in C{leader}, if there is one.
     @ivar is_primary: only then it has C{wan_keys}, C{wan_rotation} and C{replication_token}.
+    @ivar is_leader: only a leader stores the caller's report. C{leader} is its node name; empty without one.
     """
 
     authority: PublicAuthority = PublicAuthority()

@@ -1,0 +1,118 @@
+"""The WAN pool of a secured server, as the exchange between datacenters needs it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from txconsul.agent.checks.programs import program_starter
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.joining.retry_join_setup import resolve_entries
+from txconsul.agent.pools.pools import Pools
+from txconsul.agent.pools.tags import wan_name_of
+from txconsul.errors import TxconsulError, Unavailable
+from txconsul.gossip.pool import GossipPool
+from txconsul.interfaces import INetwork
+from txconsul.language.host_port import join_address, split_address
+from txconsul.leader.secure.writer import SecureWriter
+from txconsul.records.secure.cluster import KnownDatacenter, ServerAddresses
+from txconsul.records.secure.datacenters import DatacenterReport
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
+from txconsul.serf.server_members import ServerParts, server_of
+
+
+class WANMembers:
+    """Finds the servers of datacenters, and joins them."""
+
+    def __init__(
+        self, pools: Pools, configuration: AgentConfiguration, network: INetwork, writer: SecureWriter
+    ) -> None:
+        """@param network: resolves names."""
+        self._pools = pools
+        self._configuration = configuration
+        self._network = network
+        self._writer = writer
+
+    def listen(self, callback: Callable[[str], object]) -> None:
+        """Call a function with the name of a datacenter, when one of its servers has joined, failed or left."""
+
+        def on_event(pool: GossipPool, event: Event) -> None:
+            if pool is not self._pools.wan or not isinstance(event, MemberEvent | MembersChanged):
+                return
+            if event.kind in (EventKind.JOIN, EventKind.FAILED, EventKind.LEAVE):
+                for member in (event.member,) if isinstance(event, MemberEvent) else event.members:
+                    callback(member.tags.get("dc", ""))
+
+        self._pools.listen(on_event)
+
+    def _members(self, datacenter: str) -> list[ServerParts]:
+        wan = self._pools.wan
+        servers = () if wan is None or wan.node is None else map(server_of, wan.node.members)
+        return [server for server in servers if server is not None and server.datacenter == datacenter]
+
+    def _alive(self, datacenter: str) -> list[ServerParts]:
+        return [server for server in self._members(datacenter) if server.status is MemberStatus.ALIVE]
+
+    def own_servers(self) -> tuple[ServerAddresses, ...]:
+        """The recorded servers of this datacenter, sorted by name; none if this server is not in the WAN pool."""
+        if self._pools.wan is None:
+            return ()
+        found = {server.short_name: server for server in self._members(self._configuration.datacenter)}
+        names = sorted({self._configuration.node_name, *(one.name for one in self._writer.state.servers.values())})
+        return tuple(
+            ServerAddresses(name=name, rpc=found[name].address, wan=_gossip_address(found[name]))
+            if name in found
+            else ServerAddresses(name=name)
+            for name in names
+        )
+
+    def addresses_of(self, known: KnownDatacenter, leader: str) -> list[str]:
+        """The addresses of another datacenter's server ports, the most promising first."""
+        alive = sorted(server.address for server in self._alive(known.name))
+        stored = [server.rpc for server in known.servers if server.rpc]
+        return sorted(dict.fromkeys([*alive, *stored]), key=lambda address: (address not in alive, address != leader))
+
+    async def configured_addresses(self, known: KnownDatacenter) -> list[str]:
+        """The hosts of C{retry_join_wan}, with the ports that the servers of a datacenter have had."""
+        configuration, network = self._configuration, self._network
+        start = program_starter(network.clock)
+        joins = await resolve_entries(configuration.retry_join_wan, configuration, network, start, keep_ports=False)
+        ports = {split_address(server.rpc)[1] for server in known.servers if server.rpc} | {configuration.ports.server}
+        own = {server.rpc for server in self.own_servers()}
+        addresses = [join_address(split_address(join)[0], port) for join in joins for port in sorted(ports)]
+        return [address for address in addresses if address not in own]
+
+    async def join(self, report: DatacenterReport) -> None:
+        """
+        Join the servers of a datacenter, unless one of them is alive in the pool.
+
+        @raise Unavailable: none is afterwards.
+        """
+        name, addresses = report.authority.datacenter, [server.wan for server in report.servers if server.wan]
+
+        def is_joined() -> bool:
+            return any(_gossip_address(server) in addresses for server in self._alive(name))
+
+        if is_joined():
+            return
+        problem = f"the servers of {name} respond, but are not in the WAN pool"
+        if not addresses:
+            raise Unavailable(f"{problem}: set their ports.serf_wan")
+        try:
+            await self._pools.join(addresses, wan=True)
+        except TxconsulError as error:
+            raise Unavailable(f"{problem}: {error}") from None
+        if not is_joined():
+            raise Unavailable(problem)
+
+    def prune(self, datacenter: str, kept: Collection[str]) -> None:
+        """Remove the failed members of a datacenter, except those with these node names."""
+        wan = self._pools.wan
+        for server in self._members(datacenter):
+            if wan is not None and server.status is MemberStatus.FAILED and server.short_name not in kept:
+                leaving = wan.force_leave(wan_name_of(server.short_name, datacenter), prune=True)
+                leaving.addErrback(lambda reason: reason.trap(TxconsulError))  # the other servers reap it later
+
+
+def _gossip_address(server: ServerParts) -> str:
+    return join_address(server.host, server.lan_join_port)

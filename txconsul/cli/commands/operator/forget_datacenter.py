@@ -1,0 +1,32 @@
+"""C{txconsul operator datacenter forget}."""
+
+from __future__ import annotations
+
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
+from txconsul.codec.apipath import api_path
+
+
+@command(*CLIENT_FLAGS, *SERVER_WRITE_FLAGS)
+def run(call: Call) -> None:
+    """
+    Usage: txconsul operator datacenter forget [options] NAME
+
+      Ends the trust in a datacenter of a secured cluster that is gone for good.
+      All other datacenters refuse its servers from then on. Only a new invitation
+      brings that name back.
+
+      The primary datacenter decides, so it must be reachable. The token needs
+      acl:write.
+    """
+    call.limit_arguments(1)
+    if not call.rest or not call.rest[0]:
+        raise Failed("Give the name of the datacenter")
+    name = call.rest[0]
+    path = api_path("/v1/operator/datacenter", name)
+    call.client().call("DELETE", path, error_prefix=f"Error forgetting {name}")
+    call.print(
+        f"Datacenter {name} is no longer trusted. The others learn that within seconds, or when they return.\n"
+        "If its disks may be in other hands, they have every global token and the WAN's gossip key.\n"
+        "Then replace those tokens, and run: txconsul operator rotate-gossip-key"
+    )

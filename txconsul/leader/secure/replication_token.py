@@ -1,0 +1,73 @@
+"""Keeps a replication token in a secured primary datacenter. The exchange takes it to the others."""
+
+from __future__ import annotations
+
+from twisted.logger import Logger
+
+from txconsul.connect.agents_authority import fingerprint
+from txconsul.leader.secure.tokens import new_id, write_policies, write_replication_token
+from txconsul.leader.secure.writer import SecureWriter
+from txconsul.leader.state_watcher import RETRY_SECONDS, StateWatcher
+from txconsul.metrics.jobs import Job
+from txconsul.records.secure.cluster import SecureCluster
+from txconsul.state.db.watches import table
+from txconsul.state.secure import CLUSTER_WATCH
+
+
+class ReplicationTokenDuty(StateWatcher):
+    """While leading: make a new token if it was deleted, or if a removed server or a forgotten datacenter knows it."""
+
+    name = "replication-token"
+    _log = Logger("txconsul.leader")
+
+    def __init__(self, writer: SecureWriter) -> None:
+        super().__init__(writer.server.store, writer.server.clock)
+        self._writer = writer
+        self._job = Job("initialization", self._clock.seconds, "replication token")
+        self.jobs = [self._job]
+        #: The last record that has no new loss.
+        self._checked: SecureCluster | None = None
+
+    def _check(self) -> None:
+        self._unwatch()
+        if self._writer.server.changes_role():
+            self._check_in(RETRY_SECONDS)
+        elif self._is_due():
+            self._job.track(self._writer.exclusively(self._replace)).addCallbacks(
+                lambda _: self._check_in(0), self._try_again, errbackArgs=("Cannot replace the replication token",)
+            )
+        else:
+            self._job.idle()
+            self._watch_keys(CLUSTER_WATCH, table("acl-tokens"))
+
+    def _is_due(self) -> bool:
+        cluster = self._writer.state.cluster
+        if cluster is None:
+            return False
+        if cluster is not self._checked and not set(_losses(cluster)) <= set(cluster.replaced_after):
+            return True
+        self._checked = cluster
+        return self._store.acl_tokens.with_secret(cluster.replication_token)[1] is None
+
+    async def _replace(self) -> None:
+        """The old token goes first, since it may read the new one. After a crash, the missing token is noticed."""
+        if not self._is_due():
+            return
+        writer = self._writer
+        old = self._store.acl_tokens.with_secret(writer.cluster.replication_token)[1]
+        if old is not None:
+            await writer.delete_tokens([old.accessor_id])
+        secret = new_id(writer)
+        await write_policies(writer)
+        await writer.change_cluster(replication_token=secret, replaced_after=_losses(writer.cluster))
+        await write_replication_token(writer, secret)
+        self._log.info("Replaced the replication token")
+
+
+def _losses(cluster: SecureCluster) -> tuple[str, ...]:
+    """A removed server counts again when the roots whose keys it has are distrusted: it could pose as another."""
+    authorities = [cluster.authority, *(known.authority for known in cluster.datacenters)]
+    return (
+        *(f"{key[:16]} {fingerprint(one.roots[0])[:16]}" for one in authorities for key in one.removed_keys),
+        *(f"{forgotten.name} {forgotten.generation}" for forgotten in cluster.forgotten),
+    )
