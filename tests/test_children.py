@@ -32,6 +32,10 @@ class ProgramTests(SynchronousTestCase):
         self.assertEqual(self.said("sh", "-c", 'ulimit -S -n; echo "$@"', "x", "a b", "$HOME"), "77\na b $HOME")
         self.assertEqual(self.said("printenv", "a.b", "c", **{"a.b": "1 2", "c": "3"}), "1 2\n3")
 
+    def test_invitation(self) -> None:
+        """Programs do not get the agent's invitation."""
+        self.assertEqual(self.said("sh", "-c", 'echo "$TXCONSUL_INVITATION$b"', TXCONSUL_INVITATION="a", b="b"), "b")
+
     def test_missing(self) -> None:
         """Why a program cannot be run, whether or not a shell comes first."""
         plain = Path(self.mktemp())

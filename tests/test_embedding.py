@@ -80,6 +80,12 @@ class ValidationTests(SynchronousTestCase):
             ("invalid config key colour", {"colour": 1}, {}),
             ("Invalid log level", {"log_level": "loud"}, {}),
             ("VerifyIncoming", {"verify_incoming": True}, {}),  # an old key is not ignored
+            ("-dev is not possible", {"secure": True}, {}),
+            (
+                "No such file",
+                {"invitation_file": "none", "data_dir": self.mktemp(), "bind_addr": "127.0.0.1"},
+                {"flags": []},
+            ),
             ("type set", {"retry_join": {"a"}}, {}),
             ("must be a dict", "agent.hcl", {}),
             ("-colour", {}, {"flags": ["-colour"]}),

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import cached_property, partial
 from random import Random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from twisted.internet.defer import Deferred, DeferredList
@@ -169,7 +169,13 @@ class Agent(ReportingMultiService):
     @cached_property
     def ready(self) -> Deferred[object]:
         """Fires when all ports are open, and a server knows a leader or a client has found a server."""
-        return DeferredList([self.listening, self.delegate.ready])  # type: ignore[return-value]
+        return DeferredList([self.listening, self._has_servers])  # type: ignore[return-value]
+
+    @cached_property
+    def _has_servers(self) -> Deferred[Any]:
+        """The first server of a secured cluster must also have completed the founding, which makes its tokens."""
+        ready = self.delegate.ready
+        return ready if self.secured is None else DeferredList([ready, self.secured.has_cluster])
 
     # ---- reloading ----
 
@@ -259,8 +265,8 @@ class Agent(ReportingMultiService):
             data=configuration.data_dir or "in memory",
         )
         super().startService()
-        self.delegate.ready.addCallback(self._servers_ready)
-        DeferredList([self.delegate.ready, self._loaded]).addCallback(self._write_to_catalog)
+        self._has_servers.addCallback(self._servers_ready)
+        DeferredList([self._has_servers, self._loaded]).addCallback(self._write_to_catalog)
         Deferred.fromCoroutine(self._open()).addErrback(self._basic.failed)
 
     async def _open(self) -> None:

@@ -165,7 +165,11 @@ class Reloading:
     def renew(self, parts: Callable[[], Iterable[Part]]) -> None:
         """Apply the current configuration to some parts again, as after a new certificate. Errors are logged."""
         renewal = self._lock.run(lambda: Deferred.fromCoroutine(self._apply(self.current, parts)))
-        renewal.addErrback(lambda reason: self._log.failure("Cannot use the renewed certificate", reason))
+        renewal.addErrback(self._on_renewal_failed)
+
+    def _on_renewal_failed(self, reason: Failure) -> None:
+        if not self._stopped:
+            self._log.failure("Cannot use the renewed certificate", reason)
 
 
 def at_once(change: Callable[[AgentConfiguration], object]) -> Part:

@@ -218,9 +218,7 @@ def _check_invitation(configuration: AgentConfiguration, *_: object) -> None:
     if configuration.is_secured and not is_set_up(configuration.data_dir, HostInfo()):
         from txconsul.agent.secure.given_invitation import check_invitation, read_invitation
 
-        # A pipe can be read only once, by the start.
-        path = configuration.invitation_file
-        if (os.path.isfile(path) or not os.path.exists(path)) and (given := read_invitation(configuration, os.environ)):
+        if (given := read_invitation(configuration, os.environ)) is not None:
             check_invitation(given, configuration)
 
 

@@ -2,26 +2,31 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.secure.agent_file import CannotSetUp
 from txconsul.children import INVITATION_VARIABLE
 from txconsul.records.secure.cluster import CLIENT, DATACENTER
-from txconsul.records.secure.invitation import BadInvitation, Invitation, parse_invitation
+from txconsul.records.secure.invitation import Invitation, parse_invitation
 
 _BYTES_MAX = 64 * 1024
 
 
-def read_invitation(configuration: AgentConfiguration, variables: Mapping[str, str]) -> Invitation | None:
+def read_invitation(
+    configuration: AgentConfiguration, variables: Mapping[str, str], *, may_be_pipe: bool = False
+) -> Invitation | None:
     """
     Read C{invitation_file}, or else the environment variable; None if there is neither. This blocks.
 
+    @param may_be_pipe: otherwise the result for a pipe is None, since it can be read only once.
     @raise CannotSetUp: it cannot be read, or is no invitation.
     """
     path = configuration.invitation_file
     text: str | bytes = variables.get(INVITATION_VARIABLE, "").strip()
-    if not path and not text:
+    is_pipe = os.path.exists(path) and not (os.path.isfile(path) or os.path.isdir(path))
+    if not (path or text) or (is_pipe and not may_be_pipe):
         return None
     source = f"invitation_file {path}" if path else INVITATION_VARIABLE
     try:
@@ -31,7 +36,7 @@ def read_invitation(configuration: AgentConfiguration, variables: Mapping[str, s
         return parse_invitation(text)
     except OSError as error:
         raise CannotSetUp(f"{source}: {error.strerror}") from None
-    except (BadInvitation, ValueError) as error:
+    except ValueError as error:
         raise CannotSetUp(f"{source}: {error}") from None
 
 

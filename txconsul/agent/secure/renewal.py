@@ -41,6 +41,8 @@ CHECK_SECONDS = 5.0
 RETRY = Backoff(1.0, 20.0, jitter=0.3)
 #: Seconds after a final refusal.
 REFUSED_SECONDS = 300.0
+#: Seconds after which the same error is logged again.
+REMIND_SECONDS = 3600.0
 
 _log = Logger("txconsul.agent")
 
@@ -81,7 +83,7 @@ class CredentialsRenewal(Service):
         self._is_starting = not secured.is_new
         self._attempts = 0
         self._next_attempt: float | None = None
-        self._last_error = ""
+        self._last_error, self._logged_at = "", 0.0
         self._work: Deferred[None] | None = None
         self._joining: Deferred[None] | None = None
         pools.listen(self._on_event)
@@ -94,7 +96,7 @@ class CredentialsRenewal(Service):
     def _on_open(self, _: None) -> None:
         if self.running:
             self._join()
-            self._next_attempt = self._clock.seconds()
+            self._next_attempt = self._clock.seconds() + (CHECK_SECONDS if self._secured.is_new else 0)
             self._check()
 
     def stopService(self) -> None:
@@ -193,6 +195,7 @@ class CredentialsRenewal(Service):
     async def _renew(self, asks: bool) -> None:
         secured, version = self._secured, self._secured.trust.version
         pause = RETRY.pause(self._attempts + 1, self._rng) + self._spread()
+        self._job.started()
         try:
             try:
                 await secured.remember_servers(self._moved_servers())
@@ -215,9 +218,16 @@ class CredentialsRenewal(Service):
         is_final = isinstance(error, SetupRefused) and error.is_final
         if is_final or self._is_outdated or not self._secured.is_stored:  # an outage alone has its own findings
             self._job.failed(error, lasting=is_final)
-        if str(error) != self._last_error:
-            self._last_error = str(error)
-            (_log.error if is_final else _log.warn)("Cannot renew the agent's credentials: {error}", error=error)
+        else:
+            self._job.idle()
+        now = self._clock.seconds()
+        if str(error) != self._last_error or now >= self._logged_at + REMIND_SECONDS:
+            self._last_error, self._logged_at = str(error), now
+            (_log.error if is_final else _log.warn)(
+                "Cannot renew the agent's credentials: certificate_ends={end}: {error}",
+                end=self._secured.certificate.not_valid_after_utc.strftime("%Y-%m-%dT%H:%M:%SZ"),
+                error=error,
+            )
         if isinstance(error, SetupRefused) and error.is_removed:
             self.is_removed = True
             self._joining = in_background(self._pools.leave(), _log, "Leaving the gossip pools failed")

@@ -9,7 +9,7 @@ from ipaddress import ip_address
 
 from cryptography import x509
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, DeferredLock
+from twisted.internet.defer import Deferred, DeferredLock, succeed
 from twisted.logger import Logger
 
 from txconsul.agent.configuration.addresses import is_wildcard
@@ -49,6 +49,7 @@ class SecuredAgent:
     @ivar certificate: the parsed one of L{credentials}.
     @ivar is_stored: whether the disk has that content.
     @ivar is_new: whether the credentials were issued during this start.
+    @ivar has_cluster: fires when the founding is complete; at once in all other agents.
     """
 
     certificate: x509.Certificate
@@ -69,6 +70,7 @@ class SecuredAgent:
         self._lock = DeferredLock()
         self._listeners: list[Callable[[], object]] = []
         self.is_new = is_new
+        self.has_cluster: Deferred[None] = succeed(None) if file.founding is None else Deferred()
         self._set(self._with_own_certificate(file))
         self.is_stored = False
         self.trust = Trust(self.credentials, environment.now_utc)
@@ -135,6 +137,9 @@ class SecuredAgent:
                 return file
             if _is_older(authority, old.authority):
                 return replace(file, server_copy=copy)
+            earlier = file.server_copy.servers if file.server_copy is not None else ()
+            removed = {server.name for server in earlier} - {server.name for server in copy.servers}
+            old = replace(old, servers=tuple(server for server in old.servers if server.name not in removed))
             new = credentials_for(
                 copy.cluster,
                 SERVER,
@@ -162,12 +167,14 @@ class SecuredAgent:
         founding, files = self.file.founding, self._stores.named_files
         if founding is not None and founding.management_token:
             await self._stores.files.run(files.write, MANAGEMENT_TOKEN_FILE, f"{founding.management_token}\n".encode())
-        await self.change(lambda file: replace(file, founding=None))
-        if founding is not None:
-            self.log_next_steps()
+        try:
+            await self.change(lambda file: replace(file, founding=None))
+        finally:
+            if self.file.founding is None and not self.has_cluster.called:
+                self._log_next_steps()
+                self.has_cluster.callback(None)
 
-    def log_next_steps(self) -> None:
-        """Log the commands that follow the start of a datacenter's first server."""
+    def _log_next_steps(self) -> None:
         directory = self._configuration.data_dir
         if self.file.is_founder:
             _log.info(

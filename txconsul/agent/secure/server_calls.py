@@ -95,7 +95,7 @@ class SetupCalls:
         for error in filter(_is_final, errors.values()):
             raise error
         texts = [str(error) if address in str(error) else f"{address}: {error}" for address, error in errors.items()]
-        raise Unavailable("; ".join(texts[:_ERRORS_MAX]) or "no address of a server is known")
+        raise Unavailable("; ".join(sorted(texts)[:_ERRORS_MAX]) or "no address of a server is known")
 
 
 def _is_final(error: BaseException) -> bool:

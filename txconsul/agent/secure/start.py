@@ -119,7 +119,9 @@ class SecuredStart:
     async def _set_up(self, file: AgentFile | None) -> AgentFile:
         """Return a file with credentials. @param file: with the key of an earlier attempt."""
         configuration, stores, environment = self._configuration, self._stores, self._environment
-        invitation = await stores.configuration.run(read_invitation, configuration, environment.environment)
+        invitation = await stores.configuration.run(
+            lambda: read_invitation(configuration, environment.environment, may_be_pipe=True)
+        )
         if problem := node_name_problem(configuration.node_name):
             raise CannotSetUp(f"{problem}. Set another with -node")
         if invitation is not None:
@@ -148,9 +150,9 @@ class SecuredStart:
         has_files = await stores.files.run(lambda: any(map(stores.named_files.read, _OTHER_CLUSTER_FILES)))
         if has_files or stores.log.last or stores.snapshots.list():
             raise CannotSetUp(
-                f"the data directory {self._configuration.data_dir} has the data of a cluster that was not made with"
-                " -secure, and such a cluster cannot be secured in place. Use an empty data directory, or start without"
-                " -secure and without an invitation"
+                f"the data directory {self._configuration.data_dir} has the data of a cluster that was made otherwise:"
+                f" there is no {SECURED_AGENT_FILE} in it. A cluster cannot be secured in place. Use an empty data"
+                " directory, or start without -secure and without an invitation"
             )
 
     def _new_founding(self, file: AgentFile, datacenter: str, domain: str) -> Founding:

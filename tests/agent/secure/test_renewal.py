@@ -1,0 +1,95 @@
+"""The certificates of secured agents over time."""
+
+from __future__ import annotations
+
+from tests.agent.secure.invited import DAY, InvitedTestCase
+from txconsul.errors import DiskFull
+
+
+class FullDisk(dict):
+    is_full = True
+
+    def __setitem__(self, name, data):
+        if self.is_full:
+            raise DiskFull("no space")
+        super().__setitem__(name, data)
+
+
+class RenewalTests(InvitedTestCase):
+    def step_clocks(self, days):
+        for agent in self.cluster.agents.values():
+            agent.wall_offset += days * DAY
+
+    def days_left(self, agent):
+        """By the agent's metric."""
+        gauges = self.ask(agent, "GET", "agent/metrics?format=prometheus").body.decode().splitlines()
+        (line,) = [line for line in gauges if line.startswith("consul_agent_tls_cert_expiry")]
+        return round(float(line.split()[-1]) / DAY)
+
+    def test_running(self) -> None:
+        """Certificates are renewed after a third of their life, and after jumps of the clock in both directions."""
+        telemetry = {"prometheus_retention_time": "1m", "disable_hostname": True}
+        cluster = self.create(clients=1, configuration={"telemetry": telemetry}).start()
+        for days, left in ((9, 21), (2, 30), (400, 30), (-200, 30)):
+            self.step_clocks(days)
+            cluster.advance(12)
+            self.assertEqual([self.days_left(agent) for agent in cluster.agents.values()], [left, left], days)
+        self.server.agent.delegate.port.port.stop()
+        self.assert_works(cluster["client1"])
+        self.assertEqual(self.lines("certificate expires"), [])
+
+    def test_wholeCluster(self) -> None:
+        """A cluster that was off for longer than its certificates last comes back, and the doctor finds nothing."""
+        cluster = self.create(3, 1).start()
+        for agent in cluster.agents.values():
+            agent.kill(silent=True)
+            agent.invitation = ""
+        self.step_clocks(100)
+        for agent in reversed(cluster.agents.values()):
+            agent.start()
+        self.assert_works(*cluster.agents.values())
+        cluster.advance(15)
+        self.assertEqual(self.findings(cluster["client1"]), "")
+
+    def test_movedServers(self) -> None:
+        """After expiry, an agent finds moved servers by retry_join, or by the name in its first or a new invitation."""
+        cluster = self.create(clients=3)
+        self.server.start()
+        cluster.until(lambda: bool(cluster.management_token))
+        by_join, by_name, by_invitation = cluster.clients
+        by_name.invitation = cluster.invite(Addresses=["server1:8300"])
+        cluster.start()
+        for agent in cluster.agents.values():
+            agent.kill()
+            agent.invitation = ""
+        self.step_clocks(40)
+        self.server.start("10.0.0.99")
+        self.assert_works(self.server)
+        by_join.configuration["retry_join"] = ["server1"]
+        by_invitation.invitation = cluster.invite()
+        for number, client in enumerate(cluster.clients):
+            client.start(f"10.0.1.{50 + number}")
+        self.assert_works(*cluster.clients, seconds=60)
+        self.assertEqual([server.rpc for server in by_join.agent.secured.credentials.servers], ["10.0.0.99:8300"])
+
+    def test_failing(self) -> None:
+        """With a full disk the new certificate is used. The doctor reports that, and a refusal too."""
+        cluster = self.create(clients=1)
+        client = cluster["client1"]
+        client.files = FullDisk()
+        client.files.is_full = False
+        cluster.start()
+        client.files.is_full = True
+        self.step_clocks(11)
+        cluster.advance(25)
+        self.assertFalse(client.agent.secured.is_due)
+        self.assertRegex(self.findings(client), "Renewal of the agent's certificate.*no space")
+        client.files.is_full = False
+        cluster.advance(6)
+        self.assertNotIn("Renewal of the agent's", self.findings(client))
+        accessor = self.server.agent.server.context.secure.state.agent("client1").token_accessor
+        self.assertEqual(self.ask(client, "DELETE", f"acl/token/{accessor}").status, 200)
+        self.step_clocks(11)
+        cluster.advance(25)
+        self.assertRegex(self.findings(client), "Renewal of the agent's certificate.*was deleted")
+        self.assertEqual(len(self.lines("was deleted: run")), 2)  # once at each end
