@@ -132,6 +132,24 @@ class RunningTests(TestCase):
         self.addCleanup(agent.stopService)
         return agent
 
+    async def test_secured(self) -> None:
+        """When a secured server is ready, it can invite. A refused invitation stops the agent with its cause."""
+        directory = Path(self.mktemp())
+        server = await self.start({"server": True, "secure": True, "data_dir": directory})
+        token = directory / "management.token"
+        self.assertEqual(
+            (token.stat().st_mode & 0o777, (directory / "secure/agent.json").stat().st_mode & 0o777), (0o600, 0o600)
+        )
+        address, headers = f"tcp:{server.addresses['http'][0]}", {"X-Consul-Token": token.read_text().strip()}
+        response = await request(DirectNetwork(reactor), address, "PUT", "/v1/invitation", {"Role": "client"}, headers)
+        invitation = directory / "invitation"
+        invitation.write_text(f"\ufeff{response.json()['Invitation']}\r\n")
+        await self.start({"invitation_file": invitation})
+        late = self.make({"invitation_file": invitation})
+        late.startService()
+        error = await self.assertFailure(late.when_stopped(), TxconsulError)
+        self.assertIn("the invitation is refused", str(error))
+
     async def start(self, keys: dict[str, Any], **arguments: Any) -> AgentService:
         agent = self.make(keys, **arguments)
         agent.startService()

@@ -2,8 +2,21 @@
 
 from __future__ import annotations
 
+from functools import partial
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred
+from twisted.internet.error import ConnectionRefusedError
+
 from tests.agent.secure.invited import DAY, InvitedTestCase
+from txconsul.connect.agents_authority import new_gossip_key, with_new_root
 from txconsul.errors import DiskFull
+from txconsul.net.dialing import factory_for
+from txconsul.net.tls.certificates import Identity, certificates
+from txconsul.net.tls.client import ClientTLS
+from txconsul.net.tls.transport import TLSTransport
+from txconsul.testing.contracts.streams import Collector
+from txconsul.testing.memory_agent import BEGAN_UTC
 
 
 class FullDisk(dict):
@@ -71,6 +84,47 @@ class RenewalTests(InvitedTestCase):
             client.start(f"10.0.1.{50 + number}")
         self.assert_works(*cluster.clients, seconds=60)
         self.assertEqual([server.rpc for server in by_join.agent.secured.credentials.servers], ["10.0.0.99:8300"])
+
+    def test_missedChanges(self) -> None:
+        """A server and a client agent come back after expiry, two new roots without the old, and new gossip keys."""
+        cluster = self.create(3, 1, configuration={"transports": {"lan": "tls"}}).start()
+        absent = [cluster["server3"], cluster["client1"]]
+        for agent in absent:
+            agent.kill()
+        self.step_clocks(40)
+        cluster.advance(6)
+        writer = cluster.leader().agent.server.context.secure
+        changed = writer.cluster
+        for _ in range(2):
+            changed = with_new_root(changed, writer.now(), writer.entropy)
+        authority = replace(changed.authority, roots=changed.authority.roots[-1:])
+        changed = replace(changed, authority=authority, lan_keys=(new_gossip_key(writer.entropy),))
+        cluster.result(Deferred.fromCoroutine(writer.exclusively(partial(writer.put, changed))))
+        cluster.advance(1)
+        for agent in absent:
+            agent.start()
+        self.assert_works(*absent)
+        for agent in absent:
+            self.assertEqual(agent.files["secure/ca.pem"].decode(), authority.roots[0])
+        cluster.until(lambda: absent[0].agent.secured.can_sign, 10)
+
+    def test_https(self) -> None:
+        """Other machines get the API and the UI only by HTTPS, with the newest certificate and without their own."""
+        cluster = self.create(clients=1, configuration={"ui_config": {"enabled": True}}).start()
+        self.step_clocks(40)
+        cluster.advance(6)
+        for agent in cluster.agents.values():
+            for port in (8500, 8502):
+                plain = cluster.client.connect(f"tcp:{agent.address}:{port}", factory_for(Collector))
+                self.assertRaises(ConnectionRefusedError, cluster.result, plain)
+            trusted = Identity(trusted=certificates(agent.files["secure/ca.pem"]))
+            tls = ClientTLS(trusted, now=BEGAN_UTC + cluster.clock.now + agent.wall_offset).creator(agent.address)
+            browser = Collector()
+            factory = factory_for(partial(TLSTransport, tls, browser, is_client=True))
+            cluster.result(cluster.client.connect(f"tcp:{agent.address}:8501", factory))
+            browser.transport.write(b"GET /ui/ HTTP/1.1\r\nHost: agent\r\n\r\n")
+            cluster.advance(0.1)
+            self.assertEqual(bytes(browser.data[:12]), b"HTTP/1.1 200")
 
     def test_failing(self) -> None:
         """With a full disk the new certificate is used. The doctor reports that, and a refusal too."""

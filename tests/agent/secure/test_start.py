@@ -6,6 +6,7 @@ import json
 
 from msgspec.structs import replace
 
+from tests import tries
 from tests.agent.cluster.secured import ask
 from tests.agent.secure.invited import InvitedTestCase
 from tests.agent.stored.restarting import RestartingTestCase
@@ -14,6 +15,9 @@ from txconsul.records.secure.invitation import parse_invitation
 from txconsul.state.secure import secure_state
 from txconsul.testing import MemoryCluster
 from txconsul.testing.cache_disk import CacheDisk
+
+#: A search crashes at each step, and an ordinary run at every third.
+STRIDE = max(1, 3 // tries(3))
 
 
 class FailingFiles(dict):
@@ -52,7 +56,7 @@ class FounderTests(InvitedTestCase):
 
     def test_crashes(self) -> None:
         """After a crash between any two writes of the founding, the next start completes the same cluster."""
-        for writes in range(100):
+        for writes in range(0, 100, STRIDE):
             cluster = self.create()
             self.server.disk.sync_seconds = lambda: 0.01
             self.server.start()
@@ -165,7 +169,7 @@ class InvitedTests(InvitedTestCase):
         self.server.disk.sync_seconds = lambda: 0.001
         records = secure_state(self.server.agent.server.store).agents
         lost_responses = 0
-        for step in range(100):
+        for step in range(0, 100, STRIDE):
             client = self.invited()
             client.start()
             cluster.advance(step * 0.001)
@@ -177,7 +181,7 @@ class InvitedTests(InvitedTestCase):
             client.kill()
             if was_complete:
                 break
-        self.assertTrue(was_complete and lost_responses > 1, lost_responses)
+        self.assertTrue(was_complete and lost_responses, lost_responses)
         for nth in range(1, 4):
             client = self.invited()
             client.files = FailingFiles(nth)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+import contextlib
 from random import Random
 from types import SimpleNamespace
 
@@ -61,7 +61,7 @@ class HandshakeTests(ConfigurationTestCase):
                 pass
             except SSL.Error:
                 return untrusted_reason(one) or "refused", server
-            with suppress(SSL.WantReadError):
+            with contextlib.suppress(SSL.WantReadError):
                 other.bio_write(one.bio_read(65536))
         return "", server
 
