@@ -10,7 +10,8 @@ from twisted.python.failure import Failure
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rule, call_method, server
-from txconsul.errors import BadRequest, InvalidRequest, TxconsulError
+from txconsul.endpoints.secure.errors import NotSecured
+from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.language.go.base64 import BadBase64, decode_base64
 from txconsul.records.query import Context
 from txconsul.records.secure.gossip import (
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 
 def _stored_keys(server: ServerContext) -> StoredGossipKeys:
     if server.gossip_keys is None:
-        raise BadRequest("This cluster was not made with -secure. Change its gossip key with txconsul keyring")
+        raise NotSecured(f"{NotSecured.text}. Otherwise change the gossip key with txconsul keyring")
     return server.gossip_keys
 
 
