@@ -110,6 +110,7 @@ nav:
           - docs/internals/caching.md
           - docs/internals/acl.md
           - docs/internals/secure.md
+          - docs/internals/secured-agents.md
           - docs/internals/mesh.md
           - docs/internals/client.md
           - docs/internals/simulation.md

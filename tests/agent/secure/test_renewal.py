@@ -5,7 +5,6 @@ from __future__ import annotations
 from functools import partial
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionRefusedError
 
 from tests.agent.secure.invited import DAY, InvitedTestCase
@@ -99,7 +98,7 @@ class RenewalTests(InvitedTestCase):
             changed = with_new_root(changed, writer.now(), writer.entropy)
         authority = replace(changed.authority, roots=changed.authority.roots[-1:])
         changed = replace(changed, authority=authority, lan_keys=(new_gossip_key(writer.entropy),))
-        cluster.result(Deferred.fromCoroutine(writer.exclusively(partial(writer.put, changed))))
+        cluster.result(writer.exclusively(partial(writer.put, changed)))
         cluster.advance(1)
         for agent in absent:
             agent.start()

@@ -53,6 +53,7 @@ class FounderTests(InvitedTestCase):
         self.assertNotIn(cluster.management_token.encode(), self.server.files["secure/agent.json"])
         listeners = json.loads(self.server.files["secure/env.json"])
         self.assertEqual((listeners["http"], listeners["https"]), (["127.0.0.1:8500"], ["10.0.0.1:8501"]))
+        self.assertEqual(listeners["grpc_tls"], [])
 
     def test_crashes(self) -> None:
         """After a crash between any two writes of the founding, the next start completes the same cluster."""

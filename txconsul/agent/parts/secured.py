@@ -9,6 +9,7 @@ from twisted.logger import Logger
 
 from txconsul.agent.configuration.addresses import ListenAddress, is_wildcard
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.listeners.https import serves_envoys
 from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.parts.cluster import ClusterParts
 from txconsul.agent.parts.requests import RequestParts
@@ -108,8 +109,11 @@ class SecuredParts:
         listeners = {
             **{
                 name: _reachable(getattr(configuration, f"{name}_addresses"), configuration)
-                for name in ("http", "https", "grpc", "grpc_tls")
+                for name in ("http", "https", "grpc")
             },
+            "grpc_tls": _reachable(
+                configuration.grpc_tls_addresses if serves_envoys(configuration) else (), configuration
+            ),
             "datacenter": configuration.datacenter,
             "server_name": server_name(configuration.datacenter, configuration.domain),
             "own_https_certificate": bool(configuration.tls.https.cert_file),

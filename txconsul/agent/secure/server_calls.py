@@ -67,6 +67,10 @@ class SetupCalls:
         outcomes: DeferredQueue[_Outcome | None] = DeferredQueue()
         errors: dict[str, BaseException] = {}
         timer = None
+
+        def on_outcome(result: SetupResponse | Failure, address: str) -> None:
+            outcomes.put((address, result))
+
         try:
             while waiting or calls:
                 cancel(timer)
@@ -75,7 +79,7 @@ class SetupCalls:
                     call = setup_call(
                         self._network, address, request, self._identity, expected, self._now_utc, self._source
                     )
-                    calls[address] = call.addBoth(lambda result, at=address: outcomes.put((at, result)))
+                    calls[address] = call.addBoth(on_outcome, address)
                     timer = clock.callLater(NEXT_SECONDS, outcomes.put, None)
                 if (outcome := await outcomes.get()) is None:
                     continue

@@ -10,6 +10,7 @@ Source: docs/internals/wire/rpc.md, section 11.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import cast
 
 from cryptography import x509
 from OpenSSL import SSL
@@ -25,7 +26,7 @@ from txconsul.gossip.pool import GossipPool
 from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.tls.errors import tls_connection, tls_error
-from txconsul.net.tls.transport import TLSTransport
+from txconsul.net.tls.transport import Creator, TLSTransport
 from txconsul.rpc.server_port_protocols import ALPN_NAMES, ServerPort, ServerPortConnection
 from txconsul.transports.mesh_gateway.packets import PACKETS, STREAM, PacketReceiver
 
@@ -65,7 +66,8 @@ class NativeTLS:
         if not tls.is_ready:
             self.report_refusal(connection.transport.getPeer(), "this server has no certificate or no CA")
             return None
-        return TLSTransport(tls, _Handshake(self, connection), is_client=False, handshakes=self.port.handshakes)
+        creator = cast(Creator, tls)
+        return TLSTransport(creator, _Handshake(self, connection), is_client=False, handshakes=self.port.handshakes)
 
     def protocol_for(self, connection: ServerPortConnection, tls: SSL.Connection) -> IProtocol | None:
         """Return the protocol of a connection whose handshake is done; None if it is refused."""

@@ -1,0 +1,1 @@
+Tests can make a secured cluster with `MemoryCluster(secure=True)`.
