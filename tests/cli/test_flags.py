@@ -34,7 +34,14 @@ from txconsul.testing import MemoryCluster
 FLAGS = {name: command_function(row).flags for name, row in COMMANDS.items() if row.target and name != ("agent",)}
 WITHOUT_EFFECT = re.compile("[Ww]ithout effect|no effect|which is the default|Not available")
 #: These need a process or a data directory, so their own modules test the effects. Here they must only read each flag.
-NOT_RUN = {("connect", "proxy"), ("env",), ("lock",), ("operator", "raft", "recover")}
+NOT_RUN = {
+    ("connect", "proxy"),
+    ("env",),
+    ("lock",),
+    ("operator", "export-for-consul"),
+    ("operator", "raft", "recover"),
+}
+AUTHORITY = {"Datacenter": "dc1", "Roots": [{"Fingerprint": "0f"}]}
 VALUES = {"stale": "true", "token-file": "../token"}
 FILES = {
     "agent.conf": '{"data_dir": "data", "bind_addr": "127.0.0.1"}',
@@ -97,9 +104,13 @@ class FlagTests(SynchronousTestCase):
         self.responses, self.effects = {}, []
         # Only a secondary datacenter has this response.
         self.responses["/v1/txconsul/promotion"] = SimpleNamespace(status=200, headers={}, body=b'{"Ready": true}')
-        # Only a secured cluster has this one.
-        for target in ("/v1/invitations", "/v1/invitations?stale="):
-            self.responses[target] = SimpleNamespace(status=200, headers={}, body=b"[]")
+        # Only a secured cluster has these.
+        for target in ("/v1/invitations", "/v1/operator/agents"):
+            for query in ("", "?stale="):
+                self.responses[target + query] = SimpleNamespace(status=200, headers={}, body=b"[]")
+        for query in ("", "?", "?dc=dc1"):
+            status = SimpleNamespace(status=200, headers={}, body=json.dumps(AUTHORITY).encode())
+            self.responses[f"/v1/operator/authority{query}"] = status
         self.write_files()
         self.ids = self.write_state()
         self.patch(remote_exec, "time", SimpleNamespace(sleep=self.effects.append, monotonic=time.monotonic))
@@ -173,6 +184,8 @@ class FlagTests(SynchronousTestCase):
                 self.responses[target] = self.ask(request.method, target, body)
             found = self.responses[target]
             return APIResponse(found.status, found.headers, BytesIO(found.body))
+        if request.target.startswith(("/v1/operator/agent/", "/v1/operator/authority/")):
+            return answer(json.dumps(AUTHORITY))
         has_fields = re.match(
             "/v1/(invitation|(acl|peering|session|event|operator/raft|txconsul/datacenter)/)", request.target
         )

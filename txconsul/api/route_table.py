@@ -10,6 +10,7 @@ from txconsul.api.kv import browsing, extensions, keys, sessions
 from txconsul.api.kv import events as kv_events
 from txconsul.api.mesh import ca, config_entries, config_validation, discovery_chain, federation, intentions
 from txconsul.api.operator import cluster, diagnosis, keyring, replication_sources, snapshot
+from txconsul.api.secure import agents as secured_agents
 from txconsul.api.secure import datacenters, invitations
 
 _ALWAYS = [
@@ -31,6 +32,7 @@ _ALWAYS = [
     *intentions.ROUTES,
     *invitations.ROUTES,
     *datacenters.ROUTES,
+    *secured_agents.ROUTES,
     *control.ROUTES,
     *pools.ROUTES,
     *services.ROUTES,

@@ -153,6 +153,12 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
         "Distrust a secured datacenter that is gone", ".commands.operator.forget_datacenter:run"
     ),
     ("operator", "doctor"): CommandRow("Find the cause of trouble in a datacenter", ".commands.operator.doctor:run"),
+    ("operator", "export-for-consul"): CommandRow(
+        "Write a secured agent's files for Consul", ".commands.operator.export_for_consul:run", on_windows=False
+    ),
+    ("operator", "list-agents"): CommandRow(
+        "List the agents of a secured datacenter", ".commands.operator.agents:list_agents"
+    ),
     ("operator", "raft"): CommandRow("Show and change the Raft configuration"),
     ("operator", "raft", "list-peers"): CommandRow("List the servers", ".commands.operator.raft:list_peers"),
     ("operator", "raft", "recover"): CommandRow(
@@ -161,6 +167,12 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
     ("operator", "raft", "remove-peer"): CommandRow("Remove a server", ".commands.operator.raft:remove_peer"),
     ("operator", "raft", "transfer-leader"): CommandRow(
         "Transfer the leadership", ".commands.operator.raft:transfer_leader"
+    ),
+    ("operator", "remove-agent"): CommandRow(
+        "Shut an agent out of a secured cluster", ".commands.operator.agents:remove_agent"
+    ),
+    ("operator", "rotate-authority"): CommandRow(
+        "Replace the root of the agents' certificates", ".commands.operator.agents:rotate_authority"
     ),
     ("operator", "rotate-gossip-key"): CommandRow(
         "Replace the gossip keys of a secured cluster", ".commands.operator.rotate_gossip_key:run"

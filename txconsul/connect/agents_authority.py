@@ -156,6 +156,7 @@ def sign_agent(
     addresses: Iterable[str],
     now: float,
     entropy: Entropy,
+    lifetime: float = CERTIFICATE_SECONDS,
 ) -> str:
     """
     Sign an agent's certificate with the active root. A client agent's has nothing that the agent has chosen.
@@ -173,7 +174,7 @@ def sign_agent(
     issuer, key = read_certificate(cluster.authority.roots[-1]).subject, read_key(cluster.private_key)
     usages = [ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH]
     builder = (
-        _begin(_common_name(name), _public_key(public_key), issuer, key, now, CERTIFICATE_SECONDS, entropy)
+        _begin(_common_name(name), _public_key(public_key), issuer, key, now, lifetime, entropy)
         .add_extension(key_usage(digital_signature=True), critical=True)
         .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)

@@ -32,15 +32,18 @@ from txconsul.records.peer_stream import ExchangeSecretRequest
 from txconsul.records.peering import Peering, PeeringEstablishRequest, PeeringGenerateTokenRequest
 from txconsul.records.query import ReadRequest
 from txconsul.records.raft.log import Configuration
+from txconsul.records.raft.status import ServerIdentity
 from txconsul.records.secure.gossip import PoolRotation
 from txconsul.state.catalog.overview import Overview
 from txconsul.state.commands import encode_command
 from txconsul.state.db.watches import Key
 from txconsul.state.kv_events.publisher import Feed
 from txconsul.state.store import Store
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.records.secure.invitation import InvitationInfo, InvitationRequest
+    from txconsul.records.secure.operator import AuthorityStatus, ListedAgent, RemovedAgent
     from txconsul.state.secure import Row
 
 
@@ -268,11 +271,33 @@ class DatacenterAccess(Protocol):
         """End the trust in a datacenter. The others learn that by the exchange."""
 
 
+class RemovalAccess(Protocol):
+    """The admitted agents; L{txconsul.leader.secure.removal.AgentRemoval} implements it."""
+
+    def listed(self) -> Steps[list[ListedAgent]]:
+        """All of them, by name."""
+
+    async def remove(self, name: str) -> RemovedAgent:
+        """At the leader: store the first phase of an agent's removal."""
+
+
+class RotationAccess(Protocol):
+    """The roots of the agents; L{txconsul.leader.secure.root_rotation.RootRotation} implements it."""
+
+    def status(self) -> AuthorityStatus:
+        """The trusted roots, and the work that is not finished."""
+
+    async def rotate(self, distrust: bool) -> AuthorityStatus:
+        """At the leader: store a new root. With C{distrust}, the earlier ones leave the trust within seconds."""
+
+
 class SecureAccess(Protocol):
     """Writes the state of a secured cluster; see L{txconsul.leader.secure.writer.SecureWriter}."""
 
     invitations: InvitationAccess
     datacenters: DatacenterAccess
+    removal: RemovalAccess
+    rotation: RotationAccess
     now: Callable[[], float]
     entropy: Callable[[int], bytes]
 
@@ -315,6 +340,7 @@ class ServerContext(DoorContext):
         what all datacenters share could be lost.
     @ivar changes_role: whether this server's C{primary_datacenter} gives its datacenter another role than the state.
     @ivar risks_promotion: whether this is a read replica, and its leader would promote it.
+    @ivar identity: returns which server this is.
     @ivar after_primary: by method: delays the result of a write that was sent to the primary datacenter. It is called
         with that result, the request and its token.
     @ivar selections: the cached results of prepared queries.
@@ -339,6 +365,7 @@ class ServerContext(DoorContext):
     check_shared_write: Callable[[], None] = lambda: None
     changes_role: Callable[[], bool] = lambda: False
     risks_promotion: Callable[[], bool] = lambda: False
+    identity: Callable[[], ServerIdentity] = ServerIdentity
     after_primary: Mapping[str, Callable[[Any, Any, str], Deferred[Any]]] = field(default_factory=dict)
     read_state: Callable[[str, ReadRequest, Authorizer], ReadResult | Deferred[ReadResult]] = field(init=False)
     mesh_authority: InitVar[MeshAuthority | None] = None

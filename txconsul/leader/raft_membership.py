@@ -8,7 +8,7 @@ Source: Consul's documentation of Autopilot.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, DeferredLock
@@ -17,6 +17,7 @@ from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
 from txconsul.consensus import Consensus
+from txconsul.errors import Unavailable
 from txconsul.leader.autopilot import Autopilot, ServerPool
 from txconsul.metrics.jobs import Job
 from txconsul.raft.autopilot import ChangeKind, ServerChange, demotions, promotions, removals
@@ -26,7 +27,11 @@ ACT_SECONDS = 10.0
 
 
 class RaftMembership(Service):
-    """While leading: change the group, one server at a time."""
+    """
+    While leading: change the group, one server at a time.
+
+    @ivar refusal: in a secured cluster: returns why a change that gossip suggests must not be made, or an empty string.
+    """
 
     name = "raft-membership"
     _log = Logger("txconsul.leader")
@@ -41,6 +46,7 @@ class RaftMembership(Service):
         self._changing = DeferredLock()
         self._job = Job("autopilot", clock.seconds)
         self.jobs = [self._job]
+        self.refusal: Callable[[ServerChange], Awaitable[str]] | None = None
 
     def startService(self) -> None:
         """Leadership was gained."""
@@ -66,21 +72,28 @@ class RaftMembership(Service):
         """The changes that remove dead servers now."""
         return removals(self._consensus.configuration, self._group.servers(), self._autopilot.settings)
 
-    def carry_out(self, decide: Callable[[], Iterable[ServerChange]]) -> Deferred[None]:
+    def carry_out(self, decide: Callable[[], Iterable[ServerChange]], *, needs_all: bool = False) -> Deferred[None]:
         """
         Carry out changes of the group, one after the other.
 
         @param decide: returns the changes. It is called when earlier changes are done, so that it sees their result.
+        @param needs_all: a refused change is an error. Otherwise it is left out.
         @return: a Deferred firing when all are done, or failing with the first error. The remaining changes are then
             left to the next round.
         """
-        return self._changing.run(lambda: Deferred.fromCoroutine(self._carry_out(decide)))
+        return self._changing.run(lambda: Deferred.fromCoroutine(self._carry_out(decide, needs_all)))
 
-    async def _carry_out(self, decide: Callable[[], Iterable[ServerChange]]) -> None:
+    async def _carry_out(self, decide: Callable[[], Iterable[ServerChange]], needs_all: bool) -> None:
         consensus = self._consensus
         for change in decide():
+            problem = "" if self.refusal is None else await self.refusal(change)
             if not self.running:
                 return
+            if problem and needs_all:
+                raise Unavailable(problem)
+            if problem:
+                self._log.warn("autopilot: will not {what}: {problem}", what=change.kind.value, problem=problem)
+                continue
             self._log.info(
                 "autopilot: {what}: {name} id={id} address={address}",
                 what=change.kind.value,

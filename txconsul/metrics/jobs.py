@@ -132,6 +132,7 @@ KINDS = {
         "Check that the agent reaches a server's port, that their clocks are right, and that its disk has space. If it"
         " is refused, use txconsul operator remove-agent, and start it with a new invitation and data directory.",
     ),
+    "authority_rotation": JobKind(CERTIFICATES, "Rotation of the agents' authority", _WRITES),
     "server_certificate": JobKind(CERTIFICATES, "Renewal of the server's HTTPS certificate", _AUTHORITY),
     "mesh_roots": JobKind(CERTIFICATES, "Trusting the root certificates of the mesh", _AUTHORITY, time_limit=900),
     "anti_entropy": JobKind(
@@ -154,6 +155,7 @@ KINDS = {
         time_limit=900,
     ),
     "api_gateways": JobKind(CATALOG, "Binding routes to API gateways", _WRITES),
+    "agent_removal": JobKind(CLUSTER, "Removing an agent", _WRITES),
     "autopilot": JobKind(CLUSTER, "Promoting and removing servers", "Check txconsul operator autopilot state."),
     "initialization": JobKind(
         CLUSTER, "Initial writes of the leader", "Correct the servers' configuration, or write what is missing."

@@ -60,7 +60,11 @@ def no_tls(datacenter: str) -> None:
 
 
 class Dialer:
-    """Opens connections to server ports."""
+    """
+    Opens connections to server ports.
+
+    @ivar on_tls_error: called with the server when TLS with it fails, on either side.
+    """
 
     def __init__(
         self,
@@ -81,6 +85,7 @@ class Dialer:
         self._warnings = ThrottledLog(network.clock)
         self._secure = secure
         self._bind_address = bind_address
+        self.on_tls_error: Callable[[Peer], object] = lambda peer: None
 
     def dial(
         self,
@@ -117,7 +122,7 @@ class Dialer:
             first = _Announcing(bytes([kind]), protocol)
         else:
             outer, inner = (kind, b"") if kind in _OUTSIDE_TLS else (FirstByte.TLS, bytes([kind]))
-            secured = _Secured(inner, protocol, self._network.clock, self._warnings, peer)
+            secured = _Secured(inner, protocol, self._network.clock, self._warnings, peer, self.on_tls_error)
             first = _Announcing(bytes([outer]), TLSTransport(creator, secured, is_client=True))
         description = f"tcp:host={escape_argument(host)}:port={port}:timeout={DIAL_TIMEOUT:g}"
         if self._bind_address:
@@ -160,11 +165,18 @@ class _Secured(TimeoutMixin, _Announcing):
     """
 
     def __init__(
-        self, first_byte: bytes, protocol: IProtocol, clock: IReactorTime, warnings: ThrottledLog, peer: Peer
+        self,
+        first_byte: bytes,
+        protocol: IProtocol,
+        clock: IReactorTime,
+        warnings: ThrottledLog,
+        peer: Peer,
+        on_tls_error: Callable[[Peer], object],
     ) -> None:
         super().__init__(first_byte, protocol)
         self._warnings = warnings
         self._peer = peer
+        self._on_tls_error = on_tls_error
         self.ready: Deferred[None] = Deferred(self._on_cancelled)
         self.callLater = clock.callLater  # type: ignore[assignment, method-assign]
 
@@ -186,6 +198,8 @@ class _Secured(TimeoutMixin, _Announcing):
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self.setTimeout(None)
         why = tls_error(reason, self.transport)
+        if why is not None:
+            self._on_tls_error(self._peer)
         if not self.ready.called:
             self.ready.errback(reason if why is None else Failure(PeerMisbehaved(why)))
         elif why is not None:

@@ -12,10 +12,13 @@ from txconsul.endpoints.catalog.prepared_queries import QueryNotFound
 from txconsul.endpoints.mesh.ca import SigningTooOften, StateReadOnly
 from txconsul.endpoints.mesh.intentions import IntentionNotFound
 from txconsul.endpoints.secure.errors import (
+    AgentNotFound,
     BadInvitationRequest,
     CannotForgetDatacenter,
     InvitationNotFound,
     NotSecured,
+    RemovalRefused,
+    RotationRefused,
     TooManyInvitations,
 )
 
@@ -46,6 +49,7 @@ _ERROR_CLASSES: tuple[tuple[str, type[errors.TxconsulError]], ...] = (
     (errors.EventsGone.text, errors.EventsGone),
     *((kind.text, kind) for kind in (NotSecured, BadInvitationRequest, InvitationNotFound, TooManyInvitations)),
     (CannotForgetDatacenter.text, CannotForgetDatacenter),
+    *((kind.text, kind) for kind in (AgentNotFound, RemovalRefused, RotationRefused)),
 )
 
 

@@ -107,7 +107,7 @@ class HandshakeTests(ConfigurationTestCase):
         """A removed key is refused, also when an open connection is checked again."""
         client, changes = self.agent(self.dc1, CLIENT), []
         _, connection = self.calls(client)
-        self.server.trust_object.listen(lambda: changes.append(self.server.problem_of(connection)))
+        self.server.trust_object.listen(lambda: changes.append(self.server.server_problem(connection)))
         self.server.trust_object.refuse([client.key])
         self.assertEqual(changes, ["certificate is that of an agent that was removed"])
         self.assertIn("removed", self.calls(client)[0])

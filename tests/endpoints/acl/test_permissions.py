@@ -262,6 +262,7 @@ FREE = {
     "Operator.Diagnose": "it checks the token itself, without waiting for a failed server; see test_doctor_outages",
     "Operator.Usage": "it asks Operator.UsageHere with the asker's token",
     "Peering.ExchangeSecret": "the secret of a token is all the right that it takes",
+    "Status.Identity": "servers ask each other for their node IDs, which gossip has too",
     "Status.Leader": "clients have to find servers before they have a token",
     "Status.Peers": "the same",
     "Status.Ping": "it says nothing",

@@ -54,6 +54,9 @@ NOT_SAMPLED = {
     "they change only gossip keys, with keyring:write; see tests/leader/secure": (
         *("Operator.ChangeGossipKeys", "Operator.RotateGossipKeys"),
     ),
+    "they change agents and their authority, with acl:write; see tests/agent/secure": (
+        *("Operator.RemoveAgent", "Operator.RotateAuthority"),
+    ),
     "they issue certificates, and only count serial numbers": (
         *("AutoEncrypt.Sign", "ConnectCA.Leaf", "ConnectCA.Sign", "ConnectCA.SignIntermediate"),
     ),

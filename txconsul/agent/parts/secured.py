@@ -15,9 +15,11 @@ from txconsul.agent.parts.cluster import ClusterParts
 from txconsul.agent.parts.requests import RequestParts
 from txconsul.agent.reloading import Part, Reloading
 from txconsul.agent.secure.agent_file import LISTENERS_FILE
+from txconsul.agent.secure.open_connections import OpenConnections
 from txconsul.agent.secure.renewal import VERSION_TAG, CredentialsRenewal
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.secure.server_calls import SetupCalls
+from txconsul.agent.secure.tls import SecuredTLS
 from txconsul.connect.agents_authority import server_name
 from txconsul.errors import DiskFailed, DiskFull
 from txconsul.language.host_port import join_address
@@ -58,12 +60,17 @@ class SecuredParts:
             basic.stores.configuration,
         )
         self.renewal.setServiceParent(basic.parent)
+        cluster.dialer.on_tls_error = self.renewal.on_tls_error
+        assert isinstance(cluster.tls, SecuredTLS)
+        self._connections = OpenConnections(secured, cluster.tls, basic.clock)
+        self._connections.setServiceParent(basic.parent)
         cluster.join_sources.append(self.renewal.gossip_addresses)
         if basic.configuration.server:
             self._add_server_parts(requests)
 
     def _add_server_parts(self, requests: RequestParts) -> None:
         from txconsul.agent.secure.exchange import DatacenterExchange
+        from txconsul.agent.secure.operator_parts import add_operator_parts
         from txconsul.agent.secure.setup_service import SetupService
         from txconsul.agent.secure.state_copy import StateCopy
         from txconsul.agent.server.delegate import ServerDelegate
@@ -75,6 +82,7 @@ class SecuredParts:
             server, delegate.port, cluster.pools, basic.configuration, basic.environment, cluster.links.rpc, secured
         )
         self.setup.setServiceParent(basic.parent)
+        add_operator_parts(delegate, self.setup, cluster.pools, cluster.dialer, self._connections)
         StateCopy(server.context, secured).setServiceParent(basic.parent)
         exchange = DatacenterExchange(self.setup.writer, self.setup.wan, self._calls_to_datacenters)
         self.setup.handlers[EXCHANGE] = exchange.serve

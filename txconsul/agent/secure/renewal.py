@@ -27,6 +27,7 @@ from txconsul.language.host_port import join_address
 from txconsul.metrics.jobs import Job
 from txconsul.records.secure.cluster import ServerAddresses
 from txconsul.records.secure.setup import RENEW, SetupRefused, SetupRequest
+from txconsul.rpc.dialer import Peer
 from txconsul.rpc.setup.client import ExpectedServer
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, MemberEvent
@@ -43,6 +44,8 @@ RETRY = Backoff(1.0, 20.0, jitter=0.3)
 REFUSED_SECONDS = 300.0
 #: Seconds after which the same error is logged again.
 REMIND_SECONDS = 3600.0
+#: The least seconds between two renewals after errors of TLS. Their cause may be at the other side.
+TLS_ERROR_SECONDS = 10.0
 
 _log = Logger("txconsul.agent")
 
@@ -50,8 +53,8 @@ _log = Logger("txconsul.agent")
 class CredentialsRenewal(Service):
     """
     Asks the servers for new credentials: at the start, when the certificate is due, when a server's tag has a higher
-    version, and while no other server is alive, since the gossip key may have changed. A server signs its own
-    certificate instead, if it can.
+    version, when TLS with a server fails, and while no other server is alive, since the gossip key may have changed. A
+    server signs its own certificate instead, if it can.
 
     @ivar is_removed: whether a server has said that this agent was removed.
     """
@@ -81,6 +84,8 @@ class CredentialsRenewal(Service):
         #: The other servers that are alive, with the versions in their tags.
         self._alive: dict[str, tuple[ServerAddresses, int]] = {}
         self._is_starting = not secured.is_new
+        self._has_tls_error = False
+        self._ignores_tls_errors_until = 0.0
         self._attempts = 0
         self._next_attempt: float | None = None
         self._last_error, self._logged_at = "", 0.0
@@ -105,6 +110,14 @@ class CredentialsRenewal(Service):
         self._alarm.close()
         cancel(self._work)
         cancel(self._joining)
+
+    def on_tls_error(self, server: Peer) -> None:
+        """TLS with a server has failed. This agent may have missed a distrust, or may have been removed."""
+        now = self._clock.seconds()
+        is_own = server.datacenter in ("", self._configuration.datacenter)
+        if self.running and is_own and now >= self._ignores_tls_errors_until:
+            self._has_tls_error, self._ignores_tls_errors_until = True, now + TLS_ERROR_SECONDS
+            self._alarm.start(0)
 
     # ---- gossip ----
 
@@ -156,7 +169,7 @@ class CredentialsRenewal(Service):
     @property
     def _needs_server(self) -> bool:
         is_only_server = self._secured.can_sign and not self._stored_servers()
-        is_lost = self._is_starting or not (self._alive or self._pools.lan.core.is_leaving)
+        is_lost = self._is_starting or self._has_tls_error or not (self._alive or self._pools.lan.core.is_leaving)
         return not self.is_removed and (self._is_outdated or (is_lost and not is_only_server))
 
     def _moved_servers(self) -> list[ServerAddresses]:
@@ -239,6 +252,7 @@ class CredentialsRenewal(Service):
         request = SetupRequest(kind=RENEW, node_name=secured.file.node_name, token=credentials.agent_token)
         name = server_name(authority.datacenter, credentials.domain)
         expected = ExpectedServer(name, set(map(fingerprint, authority.roots)), secured.trust.removed_keys)
+        self._has_tls_error = False
         response = await self._calls.first_response(await self._addresses(), request, expected)
         self._is_starting = False
         if response.credentials is not None:

@@ -7,14 +7,14 @@ never resumed, so no connection avoids that check.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 from cryptography import x509
 from OpenSSL import SSL, crypto
-from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IOpenSSLServerConnectionCreator
+from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IOpenSSLServerConnectionCreator, ITCPTransport
 from zope.interface import implementer
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
@@ -58,6 +58,7 @@ class SecuredTLS(InternalTLS):
         self._secured, self._trust = secured, secured.trust
         self._contexts: dict[tuple[bytes, ...], SSL.Context] = {}
         self._presented: WeakKeyDictionary[SSL.Connection, _Presented] = WeakKeyDictionary()
+        self._accepted: WeakKeyDictionary[SSL.Connection, VerifiedPeer] = WeakKeyDictionary()
         super().__init__(configuration)
         self.incoming, self.insecure = self._connections(_Expected()), None
         secured.listen(self._update_options)
@@ -84,10 +85,11 @@ class SecuredTLS(InternalTLS):
     def _connections(self, expected: _Expected, protocols: tuple[bytes, ...] = ()) -> _Connections:
         return _Connections(partial(self._new_connection, expected, protocols))
 
-    def _new_connection(self, expected: _Expected, protocols: tuple[bytes, ...]) -> SSL.Connection:
+    def _new_connection(self, expected: _Expected, protocols: tuple[bytes, ...], transport: object) -> SSL.Connection:
         if protocols not in self._contexts:
             self._contexts[protocols] = self._new_context(protocols)
         connection = SSL.Connection(self._contexts[protocols], None)
+        connection.set_app_data(transport)  # which takes itself out when it is closed
         self._presented[connection] = _Presented(expected, [])
         return connection
 
@@ -116,12 +118,20 @@ class SecuredTLS(InternalTLS):
             return verify_callback(connection, certificate, error, depth, good)
         try:
             self._presented[connection].chain.insert(0, certificate.to_cryptography())
-            problem = "" if depth else self.problem_of(connection)
+            if not depth:
+                self._accepted[connection] = self.peer_of(connection)
+            return True
+        except NotTrusted as refusal:
+            set_untrusted(connection, str(refusal))
         except (ValueError, x509.InvalidVersion) as invalid:
-            problem = f"certificate is invalid: {invalid}"
-        if problem:
-            set_untrusted(connection, problem)
-        return not problem
+            set_untrusted(connection, f"certificate is invalid: {invalid}")
+        return False
+
+    def open_connections(self) -> Iterator[tuple[ITCPTransport, VerifiedPeer]]:
+        """All open connections with other agents, in either direction, with the result of their handshake's check."""
+        for connection, peer in list(self._accepted.items()):
+            if (transport := connection.get_app_data()) is not None:
+                yield transport, peer
 
     def peer_of(self, connection: SSL.Connection) -> VerifiedPeer:
         """
@@ -139,14 +149,6 @@ class SecuredTLS(InternalTLS):
             raise NotTrusted(f"certificate is not that of an agent of {expected.datacenter}")
         return peer
 
-    def problem_of(self, connection: SSL.Connection) -> str:
-        """Return why L{peer_of} refuses a connection; empty if it does not."""
-        try:
-            self.peer_of(connection)
-        except NotTrusted as error:
-            return str(error)
-        return ""
-
     def server_problem(self, connection: SSL.Connection) -> str:
         try:
             peer = self.peer_of(connection)
@@ -162,11 +164,11 @@ class _Connections:
 
     is_ready = True
 
-    def __init__(self, create: Callable[[], SSL.Connection]) -> None:
+    def __init__(self, create: Callable[[object], SSL.Connection]) -> None:
         self._create = create
 
     def clientConnectionForTLS(self, tlsProtocol: object) -> SSL.Connection:
-        return self._create()
+        return self._create(tlsProtocol)
 
     def serverConnectionForTLS(self, tlsProtocol: object) -> SSL.Connection:
-        return self._create()
+        return self._create(tlsProtocol)

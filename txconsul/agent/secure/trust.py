@@ -22,11 +22,13 @@ class VerifiedPeer(NamedTuple):
     Another agent, as its certificate shows it.
 
     @ivar key: the fingerprint of its public key.
+    @ivar root: that of the root to which its chain leads.
     """
 
     datacenter: str
     is_server: bool
     key: str
+    root: str
 
 
 class Trust:
@@ -81,6 +83,10 @@ class Trust:
         for listener in self._listeners:
             listener()
 
+    def has_root(self, datacenter: str, root: str) -> bool:
+        """Whether the root with this fingerprint is trusted for a datacenter."""
+        return self._datacenter_of_root.get(root) == datacenter
+
     def verify(self, chain: Sequence[x509.Certificate]) -> VerifiedPeer:
         """
         Check the root, the dates, the key and the role of another agent. Of other datacenters, only servers pass.
@@ -88,7 +94,8 @@ class Trust:
         @param chain: its certificate first, and a root last. OpenSSL has verified the signatures.
         @raise NotTrusted: it is refused.
         """
-        datacenter = self._datacenter_of_root.get(fingerprint(chain[-1]))
+        root = fingerprint(chain[-1])
+        datacenter = self._datacenter_of_root.get(root)
         if datacenter is None or len(chain) < 2:
             raise NotTrusted("certificate signed by unknown authority")
         now = self._now_utc()
@@ -101,7 +108,7 @@ class Trust:
         is_server = f"server.{suffix}" in names
         if not is_server and (datacenter != self.datacenter or f"client.{suffix}" not in names):
             raise NotTrusted(f"certificate is not valid for server.{suffix}")
-        return VerifiedPeer(datacenter, is_server, key)
+        return VerifiedPeer(datacenter, is_server, key, root)
 
 
 def _host_names(certificate: x509.Certificate) -> list[str]:

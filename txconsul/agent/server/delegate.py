@@ -49,6 +49,7 @@ from txconsul.providers.auth_methods import AuthMethods
 from txconsul.providers.ca_providers import CAPlugins
 from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.raft.status import ServerIdentity
 from txconsul.rpc.dialer import Dialer
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.sized_cache import Budget
@@ -127,6 +128,7 @@ class ServerDelegate(ReportingMultiService):
             dial_peer=partial(call_peer, network, environment.now_utc, GRPCClientMetrics(metrics, "external")),
         )
         self.departing = ServerLeave(stores.node_id, self.server.consensus, network.clock)
+        self.server.context.identity = lambda: ServerIdentity(id=stores.node_id, is_leaving=self.departing.has_started)
         self.rate_limiters = RateLimiters(configuration, self.server.door, network.clock.seconds, metrics)
         self.port.serve(self.server, self.rate_limiters.others, pools)
         if configuration.auto_config_authorization.enabled:

@@ -56,6 +56,7 @@ class LeaderDuties(ReportingMultiService):
 
     @ivar timers: the session timers.
     @ivar sources: the datacenters from which this one replicates.
+    @ivar membership: changes the Raft group.
     @ivar reconcile: keeps the catalog equal to the gossip pool.
     """
 
@@ -99,7 +100,7 @@ class LeaderDuties(ReportingMultiService):
             self.sources.add(replicator, row.token)
         if isinstance(mesh.authority, SecondaryAuthority):
             mesh.authority.source = self.sources.of(settings.primary)
-        membership = RaftMembership(autopilot, consensus, group, clock)
+        self.membership = membership = RaftMembership(autopilot, consensus, group, clock)
         self.reconcile = Reconcile(
             store,
             door,

@@ -61,6 +61,7 @@ class OwnPort(Service):
     @ivar port: the listener, which chooses a protocol by the first byte.
     @ivar raft: the Raft transport over this port.
     @ivar listening: the listening port, once it is open.
+    @ivar check_address: C{(server ID, its address in gossip) -> the address for Raft}; empty for the configured one.
     @ivar auto_config: serves C{AutoConfig.InitialConfiguration}: C{(body, source) -> body}; None if that is disabled.
     """
 
@@ -92,6 +93,7 @@ class OwnPort(Service):
         self._addresses: dict[str, str] = {}
         self._calls: list[CallServer] = []
         self.listening: IListeningPort | None = None
+        self.check_address: Callable[[str, str], str] = lambda id, gossiped: gossiped
         self.auto_config: Callable[[bytes, str], Deferred[Body]] | None = None
         self.port = ServerPort(
             network.clock,
@@ -109,7 +111,7 @@ class OwnPort(Service):
             dial=self._dial,
             clock=network.clock,
             heartbeat_timeout=min(heartbeat, TIMEOUT_SECONDS),
-            locate=lambda id: self._addresses.get(id, ""),
+            locate=lambda id: self.check_address(id, self._addresses.get(id, "")),
             metrics=metrics,
         )
         self._raft_connections = metrics.counter("rpc.raft_handoff")

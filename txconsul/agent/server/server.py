@@ -222,6 +222,7 @@ class ServerService(ReportingMultiService, Observer):
         if settings.follower_reads and leaders is not None:
             read_indexes = ReadIndexes(self.consensus, leaders, clock, settings.hold_timeout, metrics)
             read_indexes.setServiceParent(self)
+        self.archives = SnapshotArchives(self.consensus, slices, self._on_restore)
         self.context = ServerContext(
             status=AgentStatus(settings.datacenter, True, False, False, False, settings.read_replica),
             ask=self._ask,
@@ -234,7 +235,7 @@ class ServerService(ReportingMultiService, Observer):
             max_query_time=settings.max_query_time,
             hold_timeout=settings.hold_timeout,
             node_name=group.name_of,
-            snapshots=SnapshotArchives(self.consensus, slices, self._on_restore),
+            snapshots=self.archives,
             metrics=metrics,
             budget=self._budget,
             own_name=settings.name,

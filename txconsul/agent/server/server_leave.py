@@ -27,7 +27,11 @@ _CHECK_SECONDS = 0.05
 
 
 class ServerLeave:
-    """The leave of one server."""
+    """
+    The leave of one server.
+
+    @ivar has_started: whether this server wants to be removed from the group.
+    """
 
     _log = Logger("txconsul.agent")
 
@@ -37,6 +41,7 @@ class ServerLeave:
         self._consensus = consensus
         self._clock = clock
         self._leads = False
+        self.has_started = False
 
     async def before_stop(self) -> None:
         """
@@ -55,6 +60,7 @@ class ServerLeave:
         A leader transfers leadership; if no other server can take it, it removes itself from the group. This never
         fails: the server leaves in any case.
         """
+        self.has_started = True
         consensus = self._consensus
         self._leads = consensus.is_leader
         if not self._leads or not self._has_other_voters():

@@ -7,9 +7,11 @@ from __future__ import annotations
 import io
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from functools import partial
 from typing import BinaryIO
 
+from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
@@ -25,16 +27,23 @@ from txconsul.storage.snapshot_archive import ArchiveReader, write_archive
 _CUT_BYTES = 1 << 20
 #: Bytes of an archive that are unpacked in one turn of the reactor, at least.
 _PIECE_BYTES = 1 << 16
+#: C{(source, target, install)}: writes a changed copy of a snapshot's stream, and awaits C{install} with its length.
+Rewriter = Callable[[BinaryIO, BinaryIO, Callable[[int], Awaitable[None]]], Awaitable[None]]
 
 
 class SnapshotArchives:
-    """Saves and restores archives; see L{txconsul.door.server_context.ArchiveAccess}."""
+    """
+    Saves and restores archives; see L{txconsul.door.server_context.ArchiveAccess}.
+
+    @ivar rewriter: changes each snapshot before it is restored; None for no change.
+    """
 
     def __init__(self, consensus: Consensus, slices: TimeSlicer, restored: Callable[[], object]) -> None:
         """@param restored: called when the state was replaced."""
         self._consensus = consensus
         self._slices = slices
         self._restored = restored
+        self.rewriter: Rewriter | None = None
 
     def save(self) -> Deferred[SnapshotDownload]:
         """Take a snapshot now, and return it as an archive."""
@@ -46,6 +55,9 @@ class SnapshotArchives:
 
     def restore(self, archive: BinaryIO) -> Deferred[None]:
         """Replace the whole state by that of an archive."""
+        return self._with_state_file(partial(self._restore, archive))
+
+    def _with_state_file(self, use: Callable[[BinaryIO], Coroutine[Deferred[None], object, None]]) -> Deferred[None]:
         state = tempfile.TemporaryFile()  # noqa: SIM115
 
         def discard_state_file(result: Failure | None) -> Deferred[None]:
@@ -56,7 +68,7 @@ class SnapshotArchives:
             )
 
         # Not by a "finally" of the coroutine: that also runs when the coroutine is collected unfinished.
-        return Deferred.fromCoroutine(self._restore(archive, state)).addBoth(discard_state_file)
+        return Deferred.fromCoroutine(use(state)).addBoth(discard_state_file)
 
     async def _restore(self, archive: BinaryIO, state: BinaryIO) -> None:
         reader = ArchiveReader(state)
@@ -64,11 +76,20 @@ class SnapshotArchives:
             await self._slices.run(_feed_in_steps(reader, archive))
             meta = reader.finish()
             await self._slices.run(_truncate_in_steps(archive))
-            state.seek(0)
-            await self._consensus.restore(meta, state)
-            self._restored()
+            if self.rewriter is None:
+                await self._install(meta, state, meta.size)
+            else:
+                await self._with_state_file(partial(self._rewrite, self.rewriter, meta, state))
         except Corrupt as error:
             raise InvalidRequest(str(error)) from None
+
+    async def _rewrite(self, rewriter: Rewriter, meta: SnapshotMeta, source: BinaryIO, target: BinaryIO) -> None:
+        await rewriter(source, target, partial(self._install, meta, target))
+
+    async def _install(self, meta: SnapshotMeta, state: BinaryIO, size: int) -> None:
+        state.seek(0)
+        await self._consensus.restore(replace(meta, size=size), state)
+        self._restored()
 
 
 def _feed_in_steps(reader: ArchiveReader, archive: BinaryIO) -> Steps[None]:

@@ -41,7 +41,7 @@ def run(call: Call) -> None:
     line = {"sh": "export {}={}", "fish": "set -gx {} {}"}.get(call.flags["shell"])
     if line is None:
         raise Failed(f"Unknown shell: {call.flags['shell']}. Use sh or fish.")
-    directory = _secured_directory(call.flags["data-dir"])
+    directory = secured_directory(call.flags["data-dir"])
     ports = _read_ports(directory)
     variables = _variables(ports, os.path.join(directory, "secure", "ca.pem"))
     if call.flags["management"]:
@@ -68,11 +68,12 @@ def _exists(path: str) -> bool:
     except (FileNotFoundError, NotADirectoryError):
         return False
     except OSError as error:
-        raise _unreadable(path, error) from None
+        raise unreadable(path, error) from None
     return True
 
 
-def _unreadable(path: str, error: OSError) -> Failed:
+def unreadable(path: str, error: OSError) -> Failed:
+    """The error for a file of the agent that cannot be read."""
     advice = " Run this command as the agent's user." if isinstance(error, PermissionError) else ""
     return Failed(f"Cannot read {path}: {system_error(error)}.{advice}")
 
@@ -86,7 +87,7 @@ def _appears(path: str) -> bool:
     return False
 
 
-def _secured_directory(given: str) -> str:
+def secured_directory(given: str) -> str:
     """
     The absolute path of the data directory.
 
@@ -116,7 +117,7 @@ def _read_ports(directory: str) -> dict[str, Any]:
         with open(path, "rb") as file:
             ports = json.load(file)
     except OSError as error:
-        raise _unreadable(path, error) from None
+        raise unreadable(path, error) from None
     except ValueError:
         ports = None
     if not isinstance(ports, dict):
@@ -168,5 +169,5 @@ def _token_file(directory: str, is_founder: bool) -> str:
     try:
         open(path, "rb").close()
     except OSError as error:
-        raise _unreadable(path, error) from None
+        raise unreadable(path, error) from None
     return path

@@ -14,7 +14,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import server
 from txconsul.errors import NotReadyForConsistentReads
 from txconsul.records.catalog.requests import DCSpecificRequest
-from txconsul.records.raft.status import RaftStats, ReadIndex, ReadIndexRequest
+from txconsul.records.raft.status import RaftStats, ReadIndex, ReadIndexRequest, ServerIdentity
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -35,6 +35,12 @@ def peers(server: ServerContext, request: DCSpecificRequest, authorizer: Authori
 @server("Status.Ping", DCSpecificRequest, checks_token=False)
 def ping(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> None:
     """Do nothing: other agents call this to check that the server responds."""
+
+
+@server("Status.Identity", DCSpecificRequest, checks_token=False, reply=ServerIdentity)
+def identity(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> ServerIdentity:
+    """Which server this is. The servers of a secured cluster ask for that, since any member can forge gossip."""
+    return server.identity()
 
 
 @server("Status.RaftStats", DCSpecificRequest, checks_token=False)

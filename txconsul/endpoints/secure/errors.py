@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from txconsul.errors import BadRequest, NotFound, TooManyRequests
+from txconsul.errors import BadRequest, Conflict, NotFound, TooManyRequests
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import SecureAccess
@@ -38,6 +38,24 @@ class CannotForgetDatacenter(BadRequest):
     """The cause follows the text."""
 
     text = "Cannot forget the datacenter"
+
+
+class AgentNotFound(NotFound):
+    """The datacenter and the name follow the text."""
+
+    text = "There is no such agent"
+
+
+class RemovalRefused(Conflict):
+    """The cause follows the text."""
+
+    text = "The server cannot be removed"
+
+
+class RotationRefused(Conflict):
+    """The cause follows the text."""
+
+    text = "The authority cannot be rotated"
 
 
 def require_secured(secure: SecureAccess | None) -> SecureAccess:

@@ -54,6 +54,7 @@ class Reconcile(Service):
 
     @ivar may_add: whether a server that is not in the Raft group may be added now. If that changes, its owner calls
         L{member_changed}.
+    @ivar is_admitted: whether a member belongs to the cluster. In a secured one, the gossip key is not enough for that.
     """
 
     name = "reconcile"
@@ -86,6 +87,7 @@ class Reconcile(Service):
         self._clock = clock
         self._acls_enabled = acls_enabled
         self.may_add: Callable[[ServerParts], bool] = lambda server: True
+        self.is_admitted: Callable[[Member], bool] = lambda member: True
         self._timer: IDelayedCall | None = None
         self._turn: IDelayedCall | None = None
         #: The pending checks, by node name. A newer one replaces an older one.
@@ -138,6 +140,9 @@ class Reconcile(Service):
         """
         if not self.running:
             return
+        if not self._belongs(member):
+            self._members.remove(member.name)
+            return
         if reaped:
             self._members.remove(member.name)
             self._enqueue(member.name, partial(self._reconcile_reaped, replace(member, status=MemberStatus.LEFT)))
@@ -152,7 +157,7 @@ class Reconcile(Service):
         self._started_at = self._clock.seconds()
         self._job.started()
         # The own node first: a leader with a new address must not be removed because another server has its old one.
-        members = sorted(self._group.members(), key=lambda member: not self._is_own(member))
+        members = sorted(filter(self._belongs, self._group.members()), key=lambda member: not self._is_own(member))
         self._members = MemberIndex(members)
         self._waiting.update({member.name: partial(self._reconcile_member, member) for member in members})
         self._schedule_batch()
@@ -237,6 +242,9 @@ class Reconcile(Service):
     def _is_own(self, member: Member) -> bool:
         return member.name == self._own.node
 
+    def _belongs(self, member: Member) -> bool:
+        return self._is_own(member) or self.is_admitted(member)
+
     def _reconcile_own(self) -> Deferred[None] | None:
         own = member_registration.gossiped_part(self._own) if self._acls_enabled else self._own
         return self._write(member_registration.writes_for_alive(self._store, self._members, own))
@@ -248,6 +256,8 @@ class Reconcile(Service):
 
     def _is_ours(self, member: Member, server: ServerParts | None) -> bool:
         """Whether this is an agent of this datacenter. The pool may have others, which are not in the catalog."""
+        if not self._belongs(member):
+            return False
         if server is not None:
             return server.datacenter == self._own.datacenter
         return member.tags.get("role") == "node" and member.tags.get("dc") == self._own.datacenter
@@ -284,7 +294,7 @@ class Reconcile(Service):
 
         carry_out = self._membership.carry_out
         done = carry_out(lambda: moves(self._consensus.configuration, self._group.servers()))
-        return done.addCallback(lambda _: carry_out(join)).addCallback(
+        return done.addCallback(lambda _: carry_out(join, needs_all=True)).addCallback(
             lambda _: carry_out(self._membership.dead_server_removals)
         )
 

@@ -24,7 +24,13 @@ from txconsul.state import secure
 from txconsul.state.secure import Row, SecureState, secure_state
 
 if TYPE_CHECKING:
-    from txconsul.door.server_context import DatacenterAccess, InvitationAccess, ServerContext
+    from txconsul.door.server_context import (
+        DatacenterAccess,
+        InvitationAccess,
+        RemovalAccess,
+        RotationAccess,
+        ServerContext,
+    )
 
 T = TypeVar("T")
 
@@ -45,6 +51,8 @@ class SecureWriter:
 
     invitations: InvitationAccess
     datacenters: DatacenterAccess
+    removal: RemovalAccess
+    rotation: RotationAccess
 
     def __init__(self, server: ServerContext, now: Callable[[], float], entropy: Callable[[int], bytes]) -> None:
         self.server = server

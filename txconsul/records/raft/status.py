@@ -44,6 +44,17 @@ class ReadIndex(Record, frozen=True):
     term: Uint = 0
 
 
+class ServerIdentity(Record, frozen=True):
+    """
+    What a server says about itself. Only txconsul has this.
+
+    @ivar is_leaving: it waits to be removed from the group.
+    """
+
+    id: str = ""
+    is_leaving: bool = False
+
+
 class RaftStats(Record, frozen=True):
     """
     The progress of a server.

@@ -18,6 +18,8 @@ R = TypeVar("R", bound=Record)
 
 #: The roles of invitations. An agent has one of the first two.
 CLIENT, SERVER, DATACENTER = "client", "server", "datacenter"
+#: Seconds between the refusal of a key and the closing of its connections. The removal may have been requested on one.
+CLOSE_SECONDS = 0.2
 
 
 class RecordWithSecrets(Record, frozen=True):
@@ -35,6 +37,7 @@ class PublicAuthority(Record, frozen=True):
     @ivar roots: the trusted root certificates. The last one is active.
     @ivar links: the first root, and each later one signed by the one before it.
     @ivar removed_keys: the keys of removed servers.
+    @ivar server_keys: those of the servers when a root last left the trust. Their open connections stay.
     """
 
     cluster_id: str = ""
@@ -42,6 +45,7 @@ class PublicAuthority(Record, frozen=True):
     links: tuple[str, ...] = ()
     removed_keys: tuple[str, ...] = ()
     roots: tuple[str, ...] = ()
+    server_keys: tuple[str, ...] = ()
     version: int = 0
 
 
@@ -92,14 +96,18 @@ class SecureCluster(RecordWithSecrets, frozen=True):
     @ivar private_key: of the active root.
     @ivar lan_keys: gossip keys in base64, like C{wan_keys}. The first one encrypts.
     @ivar replication_token: its secret. C{replaced_after} are the removals that it was replaced after.
+    @ivar leaving: the key of the server that is being removed, until there is a new root.
+    @ivar distrusts: whether the earlier roots leave the trust as soon as the agents have new certificates.
     """
 
     authority: PublicAuthority = PublicAuthority()
     datacenters: tuple[KnownDatacenter, ...] = ()
+    distrusts: bool = False
     domain: str = ""
     forgotten: tuple[ForgottenDatacenter, ...] = ()
     lan_keys: tuple[str, ...] = ()
     lan_rotation: RingRotation = RingRotation()
+    leaving: str = ""
     private_key: str = ""
     replaced_after: tuple[str, ...] = ()
     replication_token: str = ""

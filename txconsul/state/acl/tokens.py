@@ -29,7 +29,7 @@ from txconsul.state.schema.acl_tables import expires
 from txconsul.state.schema.tables import Tables
 
 #: The entry of the index table with the index of the ACL bootstrap.
-_BOOTSTRAP = "acl-token-bootstrap"
+BOOTSTRAP_INDEX = "acl-token-bootstrap"
 
 
 class ACLTokens:
@@ -49,7 +49,7 @@ class ACLTokens:
     @property
     def bootstrap_index(self) -> int:
         """The index of the ACL bootstrap; 0 before it."""
-        return self._tables.index(_BOOTSTRAP)
+        return self._tables.index(BOOTSTRAP_INDEX)
 
     def of(self, accessor: str) -> tuple[int, ACLToken | None]:
         """
@@ -119,7 +119,7 @@ class ACLTokens:
                 raise InvalidRequest("Invalid ACL bootstrap reset index")
         with invalid_as("failed inserting bootstrap token"):
             (token,) = self.set(index, ACLTokenBatchSetRequest(tokens=(request.token,)))
-        self._tables.indexes.put(_BOOTSTRAP, index)
+        self._tables.indexes.put(BOOTSTRAP_INDEX, index)
         return token
 
     def set(self, index: int, request: ACLTokenBatchSetRequest) -> tuple[ACLToken, ...]:

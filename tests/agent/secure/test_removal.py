@@ -1,0 +1,167 @@
+"""C{txconsul operator remove-agent} and C{list-agents}."""
+
+import json
+
+from tests.agent.secure.operated import DAY, OperatedTestCase, SteadyLoad, secured
+from txconsul.agent.secure.renewal import CredentialsRenewal
+
+NEW_ID = "11111111-1111-4111-8111-111111111111"
+
+
+class ClientRemovalTests(OperatedTestCase):
+    def test_client(self):
+        """A client agent is shut out and says so. No other request fails, and its name is free."""
+        cluster = self.start(3, 2)
+        lost, other = cluster.clients
+        credentials = secured(lost).credentials
+        self.assertTrue(self.works(lost))
+        self.assertRegex(self.command(other, "list-agents"), r"client1 +client +alive +" + lost.node_id)
+        load = SteadyLoad(cluster, [other, *self.followers()])
+        output = self.command(other, "remove-agent", "CLIENT1")
+        self.assertIn("Removed the client agent client1 from datacenter dc1", output)
+        self.assertIn("rotate-gossip-key -local-only -datacenter=dc1", output)
+        for server in cluster.servers:
+            for token in (credentials.agent_token, credentials.dns_token):
+                self.assertEqual(self.ask(server, "GET", "/v1/acl/token/self?stale", token=token).status, 403)
+        self.assertNotIn("client1", self.nodes(other))
+        self.assertNotIn("client1", self.command(other, "list-agents"))
+        self.assertFalse(self.works(lost))
+        cluster.advance(5)
+        self.assertEqual(load.finish(), [])
+        self.assertIn("the agent client1 was removed from the cluster", "\n".join(self.logged))
+        members = self.get(other, "/v1/agent/members")
+        self.assertEqual([one for one in members if one["Name"] == "client1" and one["Status"] == 1], [])
+        self.assertIn("Removed the client agent", self.command(other, "remove-agent", "client1"))
+
+        lost.kill()
+        lost.rebuild(NEW_ID)
+        lost.invitation = ""
+        cluster.start()
+        self.wait(lambda: "client1" in self.nodes(other), 30)
+        self.assertTrue(self.works(lost))
+
+    def test_stays_in_gossip(self):
+        """An agent that goes on with gossip does not return to the catalog. Its key is forgotten after 30 days."""
+        self.patch(CredentialsRenewal, "_on_error", lambda self, error: True)
+        cluster = self.start(1, 2)
+        server, lost = cluster["server1"], cluster["client1"]
+        output = self.command(lost, "remove-agent", "client1")
+        self.assertIn("Began to remove the client agent client1", output)
+        self.assertIn("rotate-gossip-key", output)
+        cluster.advance(5)
+        self.assertIn(("client1", 1), [(one["Name"], one["Status"]) for one in self.get(server, "/v1/agent/members")])
+        self.assertEqual(self.nodes(server), ["client2", "server1"])
+        self.assertFalse(self.works(lost))
+        self.step_clocks(29 * DAY)
+        cluster.advance(61)
+        self.assertEqual(len(self.state().removed), 1)
+        self.step_clocks(2 * DAY)
+        cluster.advance(61)
+        self.assertEqual(self.state().removed, {})
+        self.assertEqual(self.nodes(server), ["client2", "server1"])
+        self.assertFalse(self.works(lost))
+
+    def test_refusals(self):
+        """Each refusal has its status and its cause, also through a client agent."""
+        client = self.start(1, 1)["client1"]
+        for name, error in (("x", "404 .*no such agent in datacenter dc1"), ("server1", "409 .*is the only server")):
+            self.assertRegex(self.command(client, "remove-agent", name, status=1), error)
+        self.assertIn("Must specify the name", self.command(client, "remove-agent", status=1))
+        rules = 'acl = "read"\noperator = "write"\nnode_prefix "" { policy = "write" }'
+        self.ask(client, "PUT", "/v1/acl/policy", {"Name": "all-but-acl", "Rules": rules})
+        token = json.loads(self.ask(client, "PUT", "/v1/acl/token", {"Policies": [{"Name": "all-but-acl"}]}).body)
+        for method, target, status in (
+            ("DELETE", "agent/client1", 403),
+            ("PUT", "authority/rotate", 403),
+            ("GET", "agents", 200),
+            ("GET", "authority", 200),
+        ):
+            self.assertEqual(self.ask(client, method, f"/v1/operator/{target}", token=token["SecretID"]).status, status)
+            self.assertEqual(self.ask(client, method, f"/v1/operator/{target}", token="").status, 403)
+
+
+class ServerRemovalTests(OperatedTestCase):
+    def assert_removed(self, lost, old_root):
+        """The server is out of Raft and the catalog, and all others trust only a new root."""
+        others = [agent for agent in self.cluster.agents.values() if agent is not lost and agent.is_up]
+        self.cluster.until(lambda: all(old_root not in secured(agent).trust.roots for agent in others), 60)
+        self.assertNotIn(lost.node_id, self.raft_addresses())
+        self.assertIsNone(self.state().agent(lost.name))
+        for agent in others:
+            self.assertEqual(agent.files["secure/ca.pem"].decode(), self.state().cluster.authority.roots[-1])
+            self.assertNotIn(lost.name, self.nodes(agent))
+            self.assertTrue(self.works(agent))
+
+    def test_follower(self):
+        """No request fails. The server never gets the new root's key, and invitations are deleted."""
+        cluster = self.start()
+        (lost, other), client = self.followers(), cluster["client1"]
+        old_root = secured(lost).trust.roots[-1]
+        cluster.invite("server")
+        load = SteadyLoad(cluster, [other, self.leader()])
+        output = self.command(client, "remove-agent", lost.name)
+        self.assertIn(f"Removed the server {lost.name}", output)
+        self.assertIn("txconsul operator rotate-gossip-key\n", output)
+        self.assertEqual(len(self.state().cluster.authority.roots), 1)
+        self.assert_removed(lost, old_root)
+        self.assertEqual(load.finish(), [])
+        self.assertEqual(self.get(client, "/v1/invitations"), [])
+        self.assertFalse(self.works(lost))
+        self.assertEqual(secured(lost).trust.roots, (old_root,))
+        self.assertIn(f"the agent {lost.name} was removed from the cluster", "\n".join(self.logged))
+
+    def test_leader_down_to_one(self):
+        """The leader can be removed through itself, also when the other one needs its vote."""
+        self.start(2, 0)
+        lost = self.leader()
+        old_root = secured(lost).trust.roots[-1]
+        self.assertIn(lost.name, self.command(lost, "remove-agent", lost.name))
+        self.assert_removed(lost, old_root)
+
+    def test_dead(self):
+        """A dead server must be removed first. Then its name is free, whatever min_quorum says."""
+        cluster = self.start(configuration={"autopilot": {"min_quorum": 3, "server_stabilization_time": "1s"}})
+        (lost, other), client = self.followers(), cluster["client1"]
+        old_root = secured(lost).trust.roots[-1]
+        lost.kill(silent=True)
+        refusal = self.command(other, "remove-agent", other.name, status=1)
+        self.assertIn(f"no quorum, since these do not respond: {lost.name}.", refusal)
+        self.assertIn("Removed the server", self.command(other, "remove-agent", lost.name))
+        self.assert_removed(lost, old_root)
+        lost.rebuild(NEW_ID)
+        lost.invitation, lost.address = "", "10.0.0.9"
+        cluster.start()
+        self.assertIn(NEW_ID, self.raft_addresses())
+        self.wait(lambda: lost.name in self.nodes(client), 30)
+
+    def test_new_leader_in_each_phase(self):
+        """Each leader goes on where the last one has stopped."""
+        cluster = self.start(4, 0)
+        lost = self.followers()[0]
+        old_root, key = secured(lost).trust.roots[-1], self.state().agent(lost.name).key
+        self.leader().request(
+            "DELETE", f"/v1/operator/agent/{lost.name}", b"", {"X-Consul-Token": self.token}
+        ).addErrback(lambda _: None)
+        for has_reached in (
+            lambda state: state.cluster.leaving,
+            lambda state: lost.node_id not in self.raft_addresses(),
+            lambda state: key in state.removed,
+            lambda state: state.agent(lost.name) is None,
+            lambda state: state.cluster.distrusts,
+        ):
+            cluster.until(lambda: cluster.leader() and has_reached(self.state()), 60)  # noqa: B023
+            leader = self.leader()
+            leader.kill()
+            leader.start()
+        self.assert_removed(lost, old_root)
+        self.assertEqual(len(self.state().cluster.authority.links), 2)
+
+    def test_agent_that_was_off(self):
+        """An agent that has missed the distrust comes back by itself."""
+        cluster = self.start(2, 1)
+        (lost,), client = self.followers(), cluster["client1"]
+        old_root = secured(lost).trust.roots[-1]
+        client.kill()
+        self.command(self.leader(), "remove-agent", lost.name)
+        client.start()
+        self.assert_removed(lost, old_root)

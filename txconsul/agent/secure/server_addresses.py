@@ -1,0 +1,73 @@
+"""Confirms the addresses of other servers over TLS, because any member of the pool can forge gossip about them."""
+
+from __future__ import annotations
+
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred
+from twisted.internet.interfaces import IReactorTime
+
+from txconsul.door.server_context import RaftAccess
+from txconsul.endpoints.operator import status
+from txconsul.leader.secure.admission import Identify, address_problem
+from txconsul.metrics.jobs import NoJob
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.raft.status import ServerIdentity
+from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.one_shot_call import one_shot_call
+from txconsul.rpc.server_port_protocols import FirstByte
+from txconsul.rpc_api.methods import CALLED
+
+#: Seconds within which a server must say who it is.
+RESPONSE_SECONDS = 4.0
+#: Seconds before an address that was not confirmed is tried again.
+RETRY_SECONDS = 1.0
+
+
+def identify(dialer: Dialer, clock: IReactorTime, datacenter: str, address: str) -> Deferred[ServerIdentity]:
+    """Ask the server at an address who it is, on a new connection. TLS verifies that it is one of this datacenter."""
+    row, request = CALLED[status.identity.name], DCSpecificRequest(datacenter=datacenter)
+    peer, body = Peer(address, address, datacenter), row.request.encode(request, "")
+    call = one_shot_call(dialer, clock, peer, row.wire_name, body, RESPONSE_SECONDS, FirstByte.RPC)
+    return call.addCallback(row.reply.decode, request)
+
+
+class ConfirmedAddresses(Service):
+    """
+    The addresses at which Raft reaches servers that have moved.
+
+    This needs no state and no leader: all servers may have moved at once.
+    """
+
+    jobs = NoJob("a server that cannot be reached is unhealthy, which the doctor reports")
+
+    def __init__(self, identify: Identify, consensus: RaftAccess, clock: IReactorTime) -> None:
+        self._identify = identify
+        self._consensus = consensus
+        self._clock = clock
+        self._warnings = ThrottledLog(clock)
+        self._confirmed: dict[str, str] = {}
+        #: By server ID: when the next question may be asked.
+        self._next_at: dict[str, float] = {}
+
+    def address_for_raft(self, id: str, gossiped: str) -> str:
+        """
+        Return the last confirmed address of a server; empty for the one in the Raft configuration.
+
+        @param gossiped: its address in gossip. If it is a new one, the server there is asked in the background.
+        """
+        servers = self._consensus.configuration.servers
+        if not gossiped or any(server.id == id and server.address == gossiped for server in servers):
+            self._confirmed.pop(id, None)
+        elif self._confirmed.get(id) != gossiped and self._clock.seconds() >= self._next_at.get(id, 0.0):
+            self._next_at[id] = self._clock.seconds() + RESPONSE_SECONDS + RETRY_SECONDS
+            Deferred.fromCoroutine(self._confirm(id, gossiped))
+        return self._confirmed.get(id, "")
+
+    async def _confirm(self, id: str, address: str) -> None:
+        problem = await address_problem(self._identify, id, address)
+        self._next_at[id] = self._clock.seconds() + RETRY_SECONDS
+        if not problem:
+            self._confirmed[id] = address
+        elif self.running:
+            self._warnings.warn(id, "Raft does not use the new address of server id={id}: {why}", id=id, why=problem)

@@ -1,0 +1,37 @@
+"""
+When the roots of the agents' authority are replaced, and when they leave the trust.
+
+These times follow from the certificates, so nothing else is stored. They are seconds since 1970.
+"""
+
+from __future__ import annotations
+
+from txconsul.connect.agents_authority import CERTIFICATE_SECONDS, EARLY_SECONDS, ROOT_SECONDS
+from txconsul.connect.certificate_parsing import read_certificate
+from txconsul.records.secure.cluster import PublicAuthority
+
+#: After this long, no certificate is valid that was signed before. The clocks of two servers may differ.
+LAST_CERTIFICATE_SECONDS = CERTIFICATE_SECONDS + 2 * EARLY_SECONDS
+#: The most trusted roots of a datacenter. Each one adds a link to every handshake.
+ROOTS_MAX = 16
+
+
+def _created(root: str) -> float:
+    return read_certificate(root).not_valid_before_utc.timestamp() + EARLY_SECONDS
+
+
+def trusted_until(authority: PublicAuthority) -> list[float]:
+    """For each root, the end of the trust: for a replaced one, when the last certificate that it has signed ends."""
+    ends = [_created(successor) + LAST_CERTIFICATE_SECONDS for successor in authority.roots[1:]]
+    return [*ends, _created(authority.roots[-1]) + ROOT_SECONDS]
+
+
+def needed_roots(authority: PublicAuthority, now: float) -> tuple[str, ...]:
+    """The active root, and the earlier ones whose certificates may still be valid."""
+    earlier = zip(authority.roots[:-1], trusted_until(authority), strict=False)
+    return (*(root for root, end in earlier if now < end), authority.roots[-1])
+
+
+def is_due_for_renewal(authority: PublicAuthority, now: float) -> bool:
+    """Whether half of the active root's life has passed."""
+    return now >= _created(authority.roots[-1]) + ROOT_SECONDS / 2

@@ -1,0 +1,54 @@
+"""The agents of a secured cluster, and their authority. Consul has no such methods."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.method_registry import Rows, Rule, server
+from txconsul.door.read_responses import ReadResponse
+from txconsul.endpoints.secure.errors import require_secured
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.secure.operator import (
+    AuthorityStatus,
+    ListedAgent,
+    RemoveAgentRequest,
+    RemovedAgent,
+    RotateAuthorityRequest,
+)
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
+
+
+@server("Operator.ListAgents", DCSpecificRequest, Rule.READ, reply=Rows("Agents", ListedAgent))
+async def list_agents(
+    server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer
+) -> ReadResponse[list[ListedAgent]]:
+    """The agents that were admitted. The list of tokens has their names too, so this needs C{acl:read}."""
+    authorizer.require("read", "acl")
+    index = server.consensus.applied_index
+    return server.read_response(index, await server.slices.run(require_secured(server.secure).removal.listed()))
+
+
+@server("Operator.RemoveAgent", RemoveAgentRequest, Rule.WRITE, reply=RemovedAgent)
+async def remove_agent(server: ServerContext, request: RemoveAgentRequest, authorizer: Authorizer) -> RemovedAgent:
+    """Begin the removal of an agent. Like an invitation, it needs C{acl:write}, which gives every other permission."""
+    authorizer.require("write", "acl")
+    return await require_secured(server.secure).removal.remove(request.name)
+
+
+@server("Operator.AuthorityStatus", DCSpecificRequest, Rule.READ, reply=AuthorityStatus)
+def authority_status(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> AuthorityStatus:
+    """The trusted roots, and the removals that are not finished."""
+    authorizer.require("read", "acl")
+    return require_secured(server.secure).rotation.status()
+
+
+@server("Operator.RotateAuthority", RotateAuthorityRequest, Rule.WRITE, reply=AuthorityStatus)
+async def rotate_authority(
+    server: ServerContext, request: RotateAuthorityRequest, authorizer: Authorizer
+) -> AuthorityStatus:
+    """Give the agents of one datacenter a new root."""
+    authorizer.require("write", "acl")
+    return await require_secured(server.secure).rotation.rotate(request.distrust)

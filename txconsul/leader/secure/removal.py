@@ -1,0 +1,233 @@
+"""
+Removes agents from a secured cluster.
+
+A request stores the first phase, and is answered while its own connection is still open. The leaders do the rest:
+
+  1. A server gives up its leadership, and leaves Raft. Until then the others may need its vote.
+  2. The agent's key is refused, and its tokens are deleted. Each server closes its connections.
+  3. It leaves gossip and the catalog. Its record is deleted, so that its name is free.
+  4. For a server, which knew the root's key, L{txconsul.leader.secure.root_rotation} replaces all roots.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, DeferredList, FirstError, gatherResults
+
+from txconsul.connect.root_lifetimes import LAST_CERTIFICATE_SECONDS
+from txconsul.endpoints.secure.errors import AgentNotFound, RemovalRefused
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import pack_time
+from txconsul.leader.secure.admission import Identify, address_problem, agents_being_removed, is_being_removed
+from txconsul.leader.secure.root_rotation import begin_distrust
+from txconsul.leader.secure.stored_phases import CHECK_SECONDS, PhaseStep, StoredPhases
+from txconsul.leader.secure.writer import SecureWriter
+from txconsul.metrics.jobs import Job
+from txconsul.records.catalog.nodes import DeregisterRequest
+from txconsul.records.command import Command
+from txconsul.records.health import PASSING, SERF_HEALTH
+from txconsul.records.raft.log import Server, Suffrage
+from txconsul.records.secure.cluster import CLOSE_SECONDS, SERVER, AgentRecord, RemovedKey, SecureCluster
+from txconsul.records.secure.operator import ListedAgent, RemovedAgent
+from txconsul.state.secure import CLUSTER_WATCH, REMOVED_WATCH
+from txconsul.steps import Steps
+
+#: Seconds between the refusal of a key and the deregistration: with an open connection, the agent could register again.
+DEREGISTER_SECONDS = CLOSE_SECONDS + 0.3
+
+
+def removed_key(agent: AgentRecord, now: float) -> RemovedKey:
+    """The record with which servers refuse an agent's key."""
+    until = now + LAST_CERTIFICATE_SECONDS
+    return RemovedKey(key=agent.key, name=agent.name, node_id=agent.node_id, role=agent.role, removed=now, until=until)
+
+
+class AgentRemoval(StoredPhases):
+    """While leading: begin and finish removals, and forget removed keys when their certificates have ended."""
+
+    name = "agent-removal"
+
+    def __init__(
+        self, writer: SecureWriter, own_id: str, identify: Identify, force_leave: Callable[[AgentRecord], None]
+    ) -> None:
+        """@param force_leave: takes an agent out of the gossip pools."""
+        job = Job("agent_removal", writer.server.clock.seconds)
+        super().__init__(writer, job, "Cannot go on with the removal of an agent", CLUSTER_WATCH, REMOVED_WATCH)
+        self._consensus = writer.server.consensus
+        self._own_id = own_id
+        self._identify = identify
+        self._force_leave = force_leave
+        #: By key: when this leader has deleted the tokens of an agent that still has a record.
+        self._shut_out_at: dict[str, float] = {}
+
+    def startService(self) -> None:
+        """Leadership was gained, or a snapshot was restored."""
+        self._shut_out_at.clear()
+        super().startService()
+
+    # ---- requests ----
+
+    def listed(self) -> Steps[list[ListedAgent]]:
+        """See L{txconsul.door.server_context.RemovalAccess}."""
+        state, listed = self._writer.state, []
+        for name, agent in sorted(state.agents.items()):
+            check = self._store.tables.checks.rows.get((name, SERF_HEALTH.lower()))
+            status = "left" if check is None else "alive" if check.status == PASSING else "failed"
+            listed.append(
+                ListedAgent(
+                    name=agent.name,
+                    role=agent.role,
+                    node_id=agent.node_id,
+                    status="removing" if is_being_removed(state, agent) else status,
+                    key=agent.key,
+                    invitation_id=agent.invitation_id,
+                    create_time=pack_time(int(agent.created) * SECOND),
+                )
+            )
+            yield
+        return listed
+
+    async def remove(self, name: str) -> RemovedAgent:
+        """See L{txconsul.door.server_context.RemovalAccess}."""
+        agent = await self._writer.exclusively(partial(self._begin, name))
+        return RemovedAgent(name=agent.name, role=agent.role, datacenter=self._writer.server.status.datacenter)
+
+    async def _begin(self, name: str) -> AgentRecord | RemovedKey:
+        writer, cluster = self._writer, self._writer.cluster
+        agent = writer.state.agent(name)
+        if agent is None:
+            return self._earlier_removal(name)
+        if is_being_removed(writer.state, agent):
+            return agent
+        if agent.role != SERVER:
+            await self._shut_out(agent)
+        elif cluster.leaving:
+            raise RemovalRefused(f"{RemovalRefused.text}: another server is still being removed. Try again after that")
+        elif problem := await self._quorum_problem(agent):
+            raise RemovalRefused(f"{RemovalRefused.text}: {problem}")
+        else:
+            await writer.put(replace(cluster, leaving=agent.key))
+        self._log.info("Removing an agent: node={node} role={role}", node=agent.name, role=agent.role)
+        return agent
+
+    def _earlier_removal(self, name: str) -> RemovedKey:
+        """The last removal of an agent with this name, so that a request can be repeated."""
+        rows = [row for row in self._writer.state.removed.values() if row.name.lower() == name.lower()]
+        if not rows:
+            here = self._writer.server.status.datacenter
+            raise AgentNotFound(
+                f'{AgentNotFound.text} in datacenter {here}: {name[:128]!a}. "txconsul operator list-agents" lists them'
+            )
+        return max(rows, key=lambda row: row.removed)
+
+    async def _quorum_problem(self, agent: AgentRecord) -> str:
+        """Return why the other servers could not go on without this one; empty if they can."""
+        others = [
+            server for server in self._consensus.configuration.servers if server.id.lower() != agent.node_id.lower()
+        ]
+        voters = [server for server in others if server.suffrage == Suffrage.VOTER]
+        if not others:
+            return f"{agent.name} is the only server of its datacenter. Invite another one first"
+        if not voters:
+            return f"{agent.name} is the only server with a vote. Wait until another one has become a voter"
+        silent = await self._silent_voters(voters)
+        if not silent:
+            return ""
+        return (
+            f"without {agent.name}, the other servers would have no quorum, since these do not respond:"
+            f" {', '.join(silent)}. Start them again, or remove them first"
+        )
+
+    async def _silent_voters(self, voters: list[Server]) -> list[str]:
+        """The names of the voters that do not respond now; none as soon as a majority has responded."""
+        silent = {server.id: server.address for server in voters if server.id != self._own_id}
+        tolerated = (len(voters) - 1) // 2
+        majority: Deferred[None] = Deferred()
+
+        async def ask(id: str, address: str) -> None:
+            if not await address_problem(self._identify, id, address):
+                del silent[id]
+                if len(silent) == tolerated:
+                    majority.callback(None)
+
+        if len(silent) > tolerated:
+            asked = DeferredList([Deferred.fromCoroutine(ask(*server)) for server in list(silent.items())])
+            await DeferredList([majority, asked], fireOnOneCallback=True)
+        if len(silent) <= tolerated:
+            return []
+        records = {id: self._writer.state.agent_with_id(id) for id in silent}
+        return sorted(record.name if record else silent[id] for id, record in records.items())
+
+    # ---- the phases ----
+
+    def _next_step(self, cluster: SecureCluster) -> PhaseStep | float:
+        state = self._writer.state
+        server = state.agent_with_key(cluster.leaving)
+        if server is not None and (step := self._raft_step(server)) is not None:
+            return step
+        if cluster.leaving and server is None:
+            return self._replace_roots
+        pause, now = CHECK_SECONDS, self._clock.seconds()
+        for agent in agents_being_removed(state):
+            if agent.key not in self._shut_out_at:
+                return partial(self._shut_out, agent)
+            if now >= (due := self._shut_out_at[agent.key] + DEREGISTER_SECONDS):
+                return partial(self._forget_agent, agent)
+            pause = min(pause, due - now)
+        time_of_day = self._writer.now()
+        for row in state.removed.values():
+            if row.until <= time_of_day and state.agent_with_key(row.key) is None:
+                return partial(self._forget_key, row)
+        return pause
+
+    def _raft_step(self, agent: AgentRecord) -> PhaseStep | None:
+        if agent.node_id.lower() == self._own_id.lower():
+            return self._consensus.transfer_leadership
+        for server in self._consensus.configuration.servers:
+            if server.id.lower() == agent.node_id.lower():
+                return partial(self._leave_raft, server.id)
+        return None
+
+    async def _leave_raft(self, id: str) -> None:
+        await self._consensus.remove(id)
+
+    async def _shut_out(self, agent: AgentRecord) -> None:
+        """Refuse the key, and delete the tokens. Both writes are proposed together, in this order."""
+        writer = self._writer
+        row = removed_key(agent, writer.now())
+        writes = [writer.put(row), writer.delete_tokens((agent.token_accessor, agent.dns_accessor))]
+        try:
+            await gatherResults([*map(Deferred.fromCoroutine, writes)], consumeErrors=True)
+        except FirstError as error:
+            error.subFailure.raiseException()
+        self._shut_out_at[agent.key] = self._clock.seconds()
+
+    async def _forget_agent(self, agent: AgentRecord) -> None:
+        writer = self._writer
+        self._force_leave(agent)
+        node = self._store.tables.nodes.rows.get(agent.name.lower())
+        if node is not None:
+            request = DeregisterRequest(datacenter=writer.server.status.datacenter, node=node.node)
+            await writer.propose(Command.DEREGISTER, request)
+        invitation = writer.state.invitations.get(agent.invitation_id)
+        if invitation is not None and invitation.used < (used := writer.state.used(invitation)):
+            await writer.put(replace(invitation, used=used))  # so far only the record has counted this use
+        await writer.delete(agent)
+        self._shut_out_at.pop(agent.key, None)
+        self._log.info("Removed an agent: node={node} role={role}", node=agent.name, role=agent.role)
+
+    async def _replace_roots(self) -> None:
+        cluster = self._writer.cluster
+        authority = replace(cluster.authority, removed_keys=(*cluster.authority.removed_keys, cluster.leaving))
+        await begin_distrust(self._writer, replace(cluster, authority=authority, leaving=""))
+        self._log.info("The agents' authority has a new root, since the removed server knew the key of the last one")
+
+    async def _forget_key(self, row: RemovedKey) -> None:
+        authority = self._writer.cluster.authority
+        if row.key in authority.removed_keys:
+            keys = tuple(key for key in authority.removed_keys if key != row.key)
+            await self._writer.change_cluster(authority=replace(authority, removed_keys=keys))
+        await self._writer.delete(row)

@@ -1,0 +1,209 @@
+"""
+Rewrites a snapshot before a secured cluster restores it.
+
+The snapshot's own records would shut out the running agents, and admit removed ones again. So the running cluster keeps
+its roots, keys, agents and invitations. It takes over another secured cluster from that one's snapshot: its client
+agents and its other datacenters come back by a renewal. Its servers do not, since their logs are of another Raft group.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from dataclasses import dataclass, field
+from typing import BinaryIO
+
+from msgspec.structs import replace
+from twisted.logger import Logger
+
+from txconsul.codec.gomsgpack import from_wire, to_wire
+from txconsul.connect.agents_authority import LINKS_MAX, fingerprint, link
+from txconsul.leader.secure.removal import removed_key
+from txconsul.leader.secure.writer import SecureWriter
+from txconsul.records.acl.builtin_policies import MANAGEMENT
+from txconsul.records.acl.objects import ACLPolicy, ACLToken
+from txconsul.records.base import Record
+from txconsul.records.command import Command
+from txconsul.records.operator.autopilot import SystemMetadataEntry
+from txconsul.records.secure.cluster import SERVER, AgentRecord, RemovedKey, SecureCluster
+from txconsul.state.acl.tokens import BOOTSTRAP_INDEX
+from txconsul.state.db.uuid_keys import uuid_key
+from txconsul.state.secure import PREFIX, Row, SecureState, entry_of
+from txconsul.state.snapshot_editing import copy_edited, find_records
+from txconsul.steps import Steps
+
+_Span = tuple[int, int]
+_READ = frozenset({Command.SYSTEM_METADATA, Command.ACL_TOKEN_SET, Command.ACL_POLICY_SET, Command.INDEX})
+
+_log = Logger("txconsul.leader")
+
+
+@dataclass
+class _Contents:
+    """
+    What a snapshot has of a secured cluster.
+
+    @ivar rows: where the rows of C{state} are in the stream.
+    @ivar tokens: where each token is, by its accessor ID and by its secret.
+    """
+
+    state: SecureState = field(default_factory=SecureState)
+    rows: list[_Span] = field(default_factory=list)
+    tokens: dict[str, _Span] = field(default_factory=dict)
+    policies: set[str] = field(default_factory=set)
+    has_bootstrap_index: bool = False
+
+
+def _read_contents(source: BinaryIO) -> Steps[_Contents]:
+    contents = _Contents()
+    for record in find_records(source, _READ):
+        yield
+        if record is None:
+            continue
+        if record.type == Command.SYSTEM_METADATA:
+            entry = from_wire(SystemMetadataEntry)(record.value)
+            if entry.key.startswith(PREFIX):
+                contents.state.move(entry.key, None, entry)
+                contents.rows.append(record.span)
+        elif record.type == Command.ACL_TOKEN_SET:
+            token = from_wire(ACLToken)(record.value)
+            contents.tokens[token.accessor_id] = contents.tokens[token.secret_id] = record.span
+        elif record.type == Command.ACL_POLICY_SET:
+            contents.policies.add(from_wire(ACLPolicy)(record.value).id)
+        elif isinstance(record.value, dict) and record.value.get(b"Key") == BOOTSTRAP_INDEX.encode():
+            contents.has_bootstrap_index = bool(record.value.get(b"Value"))
+    return contents
+
+
+class SecuredRestore:
+    """See L{txconsul.agent.server.snapshot_archives.SnapshotArchives.rewriter}."""
+
+    def __init__(self, writer: SecureWriter) -> None:
+        self._writer = writer
+
+    async def __call__(self, source: BinaryIO, target: BinaryIO, install: Callable[[int], Awaitable[None]]) -> None:
+        """No agent is admitted or removed between the rewriting and the installation."""
+        slices = self._writer.server.slices
+
+        async def rewrite_and_install() -> None:
+            merge = _Merge(self._writer, contents)
+            await install(await slices.run(merge.write(source, target)))
+            merge.log()
+
+        contents = await slices.run(_read_contents(source))
+        await self._writer.exclusively(rewrite_and_install)
+
+
+class _Merge:
+    """The records that replace those of a snapshot."""
+
+    def __init__(self, writer: SecureWriter, contents: _Contents) -> None:
+        self._writer, self._contents = writer, contents
+        self._store = writer.server.store
+        self._running, self._saved = writer.state, contents.state
+        own, saved = writer.cluster, contents.state.cluster
+        self._is_same = saved is not None and saved.authority.cluster_id == own.authority.cluster_id
+        is_same_place = saved is not None and _place(saved) == _place(own)
+        #: The snapshot's cluster, if this one replaces it.
+        self._predecessor = saved if is_same_place and not self._is_same else None
+        self._cluster = own if self._predecessor is None else self._take_over(own, self._predecessor)
+        self._adopted: list[AgentRecord] = []
+
+    def write(self, source: BinaryIO, target: BinaryIO) -> Steps[int]:
+        """Write the new stream, and return its length."""
+        contents, running = self._contents, self._running
+        rows: list[Row] = [self._cluster, *running.agents.values(), *running.invitations.values()]
+        removed = {key: row for key, row in self._saved.removed.items() if running.agent_with_key(key) is None}
+        dropped: list[str] = []
+        for agent in self._saved.agents.values():
+            yield
+            if self._can_adopt(agent):
+                self._adopted.append(agent)
+            elif running.agent_with_key(agent.key) is None:
+                dropped += (agent.token_accessor, agent.dns_accessor)
+                removed.setdefault(agent.key, self._removal_of(agent))
+        rows += [*self._adopted, *(removed | running.removed).values()]
+        tokens: dict[str, ACLToken] = {}
+        for token in self._running_tokens():
+            yield
+            if token is not None:
+                tokens[token.accessor_id] = token
+                dropped += (token.accessor_id, token.secret_id)
+        saved = self._saved.cluster
+        if saved is not None and saved.replication_token != self._cluster.replication_token:
+            dropped.append(saved.replication_token)
+        spans = [*contents.rows, *(contents.tokens[name] for name in dropped if name in contents.tokens)]
+        return (yield from copy_edited(source, target, spans, self._added(rows, tokens.values())))
+
+    def log(self) -> None:
+        """Log what an operator must know after the restore."""
+        if not self._is_same:
+            _log.info(
+                "The restored snapshot is of another cluster. Its tokens work now, and so do the management tokens"
+                " from before. This cluster has kept its agents, and taken over these: client_agents={count}",
+                count=len(self._adopted),
+            )
+
+    def _take_over(self, own: SecureCluster, saved: SecureCluster) -> SecureCluster:
+        """Sign the running root with the snapshot's, which agents know. That one stays untrusted."""
+        writer, old, new = self._writer, saved.authority, own.authority
+        links = new.links
+        if fingerprint(old.roots[-1]) not in map(fingerprint, links):
+            bridge = link(new.roots[-1], old.roots[-1], saved.private_key, writer.now(), writer.entropy)
+            links = (*old.links, bridge, *links)[-LINKS_MAX:]
+        known = {other.name for other in (*own.datacenters, *own.forgotten)}
+        return replace(
+            own,
+            authority=replace(new, links=links, version=max(old.version, new.version) + 1),
+            datacenters=(
+                *own.datacenters,
+                *(replace(other, confirmed=0) for other in saved.datacenters if other.name not in known),
+            ),
+            forgotten=(*own.forgotten, *(other for other in saved.forgotten if other.name not in known)),
+        )
+
+    def _can_adopt(self, agent: AgentRecord) -> bool:
+        running = self._running
+        return (
+            self._predecessor is not None
+            and agent.role != SERVER
+            and agent.key not in self._saved.removed
+            and agent.key not in running.removed
+            and not (running.agent(agent.name) or running.agent_with_id(agent.node_id))
+            and running.agent_with_key(agent.key) is None
+        )
+
+    def _removal_of(self, agent: AgentRecord) -> RemovedKey:
+        """With this record, the agent's name is free although the snapshot's catalog has its node."""
+        return removed_key(agent, self._writer.now())
+
+    def _running_tokens(self) -> Iterator[ACLToken | None]:
+        """The tokens that stay. With another cluster's snapshot, the operator may have no other management token."""
+        tokens = self._store.acl_tokens
+        for agent in list(self._running.agents.values()):
+            yield tokens.of(agent.token_accessor)[1]
+            yield tokens.of(agent.dns_accessor)[1]
+        yield tokens.with_secret(self._cluster.replication_token)[1]
+        if not self._is_same:
+            for secret in list(self._store.tables.acl.tokens_by_policy.keys(uuid_key(MANAGEMENT))):
+                yield tokens.with_secret(secret)[1]
+
+    def _added(self, rows: Iterable[Row], tokens: Iterable[ACLToken]) -> Iterator[tuple[int, object]]:
+        for row in rows:
+            yield _record(Command.SYSTEM_METADATA, entry_of(row))
+        policies = set(self._contents.policies)
+        for token in tokens:
+            yield _record(Command.ACL_TOKEN_SET, token)
+            for id in [one.id for one in token.policies or () if one.id not in policies]:
+                policies.add(id)
+                if (policy := self._store.acl_policies.policy(id)[1]) is not None:
+                    yield _record(Command.ACL_POLICY_SET, policy)
+        if not self._contents.has_bootstrap_index and (index := self._store.acl_tokens.bootstrap_index):
+            yield Command.INDEX, {"Key": BOOTSTRAP_INDEX, "Value": index}  # or else any caller could bootstrap
+
+
+def _place(cluster: SecureCluster) -> tuple[str, str]:
+    return cluster.authority.datacenter, cluster.domain
+
+
+def _record(type_: Command, record: Record) -> tuple[int, object]:
+    return type_, to_wire(type(record))(record)

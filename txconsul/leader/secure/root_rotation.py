@@ -1,0 +1,146 @@
+"""
+Replaces the root of a datacenter's agents, and takes earlier roots out of the trust.
+
+A rotation is one write. The earlier root signs the new one, so each agent accepts certificates of both at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import partial
+
+from msgspec.structs import replace
+
+from txconsul.connect.agents_authority import fingerprint, with_new_root
+from txconsul.connect.root_lifetimes import ROOTS_MAX, is_due_for_renewal, needed_roots, trusted_until
+from txconsul.endpoints.secure.errors import RotationRefused
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import pack_time
+from txconsul.leader.secure.admission import agents_being_removed
+from txconsul.leader.secure.stored_phases import CHECK_SECONDS, PhaseStep, StoredPhases
+from txconsul.leader.secure.writer import SecureWriter
+from txconsul.metrics.jobs import Job
+from txconsul.records.secure.cluster import SecureCluster
+from txconsul.records.secure.operator import AuthorityStatus, TrustedRoot
+from txconsul.state.secure import CLUSTER_WATCH
+
+#: A distrust waits so long for agents and datacenters to get the new root, and so much longer for each agent. Those
+#: that are late fetch it after their first refused connection.
+DISTRUST_SECONDS, SECONDS_PER_AGENT = 15.0, 0.02
+#: Seconds between two checks of that.
+POLL_SECONDS = 0.5
+#: The most names in a log line.
+_NAMES_MAX = 10
+
+
+async def begin_distrust(writer: SecureWriter, cluster: SecureCluster) -> None:
+    """
+    Store a new root that will be the only one. Invitations name an earlier root, so they are deleted.
+
+    @param cluster: the present record, with other changes for the same write.
+    """
+    for invitation in list(writer.state.invitations.values()):
+        await writer.delete(invitation)
+    await writer.put(replace(with_new_root(cluster, writer.now(), writer.entropy), distrusts=True))
+
+
+def unconfirmed_datacenters(cluster: SecureCluster) -> list[str]:
+    """The other datacenters that may not have this one's roots and removed keys."""
+    version = cluster.authority.version
+    return sorted(other.name for other in cluster.datacenters if other.confirmed < version)
+
+
+class RootRotation(StoredPhases):
+    """While leading: renew the root at half of its life, and end the trust in earlier ones."""
+
+    name = "root-rotation"
+
+    def __init__(self, writer: SecureWriter, outdated: Callable[[int], Iterable[str]]) -> None:
+        """@param outdated: returns the names of the agents that are alive and have not applied a version."""
+        job = Job("authority_rotation", writer.server.clock.seconds)
+        super().__init__(writer, job, "Cannot change the roots of the agents' authority", CLUSTER_WATCH)
+        self._outdated = outdated
+        #: The root that is to be the only one, and since when this leader waits for that.
+        self._waiting = "", 0.0
+
+    async def rotate(self, distrust: bool) -> AuthorityStatus:
+        """See L{txconsul.door.server_context.RotationAccess}."""
+        await self._writer.exclusively(partial(self._rotate, distrust))
+        return self.status()
+
+    async def _rotate(self, distrust: bool = False) -> None:
+        writer, cluster = self._writer, self._writer.cluster
+        if distrust:
+            await begin_distrust(writer, cluster)
+        elif len(cluster.authority.roots) >= ROOTS_MAX:
+            raise RotationRefused(
+                f"{RotationRefused.text}: {ROOTS_MAX} roots are trusted already. Each leaves the trust 30 days after"
+                " its rotation; with -distrust they all leave it now"
+            )
+        else:
+            await writer.put(with_new_root(cluster, writer.now(), writer.entropy))
+        self._log.info(
+            "The agents' authority has a new root: fingerprint={root}",
+            root=fingerprint(writer.cluster.authority.roots[-1]),
+        )
+
+    def status(self) -> AuthorityStatus:
+        """See L{txconsul.door.server_context.RotationAccess}."""
+        state, cluster = self._writer.state, self._writer.cluster
+        authority = cluster.authority
+        roots = [
+            TrustedRoot(
+                fingerprint=fingerprint(root),
+                active=root == authority.roots[-1],
+                trusted_until=pack_time(int(end) * SECOND),
+            )
+            for root, end in zip(authority.roots, trusted_until(authority), strict=True)
+        ]
+        removing = {agent.name for agent in agents_being_removed(state)}
+        if cluster.leaving in state.removed:
+            removing.add(state.removed[cluster.leaving].name)
+        return AuthorityStatus(
+            datacenter=authority.datacenter,
+            version=authority.version,
+            roots=tuple(roots),
+            removing=tuple(sorted(removing)),
+            distrusting=cluster.distrusts,
+            other_datacenters=tuple(sorted(other.name for other in cluster.datacenters)),
+            unconfirmed_datacenters=tuple(unconfirmed_datacenters(cluster)),
+        )
+
+    def _next_step(self, cluster: SecureCluster) -> PhaseStep | float:
+        authority, now = cluster.authority, self._writer.now()
+        if cluster.distrusts:
+            return self._distrust if self._is_overdue(cluster) or not self._late(cluster) else POLL_SECONDS
+        if (needed := needed_roots(authority, now)) != authority.roots:
+            return partial(self._trust_only, needed)
+        return self._rotate if is_due_for_renewal(authority, now) else CHECK_SECONDS
+
+    def _is_overdue(self, cluster: SecureCluster) -> bool:
+        root, now = cluster.authority.roots[-1], self._clock.seconds()
+        if self._waiting[0] != root:
+            self._waiting = root, now
+        return now - self._waiting[1] >= DISTRUST_SECONDS + SECONDS_PER_AGENT * len(self._writer.state.agents)
+
+    def _late(self, cluster: SecureCluster) -> list[str]:
+        datacenters = [f"datacenter {name}" for name in unconfirmed_datacenters(cluster)]
+        return [*datacenters, *self._outdated(cluster.authority.version)]
+
+    async def _distrust(self) -> None:
+        cluster = self._writer.cluster
+        if late := self._late(cluster):
+            self._log.warn(
+                "The earlier roots are distrusted before these have confirmed the new one: count={count} {names}",
+                count=len(late),
+                names=", ".join(late[:_NAMES_MAX]),
+            )
+        await self._trust_only(cluster.authority.roots[-1:])
+
+    async def _trust_only(self, roots: tuple[str, ...]) -> None:
+        before = self._writer.cluster.authority
+        keys = tuple(sorted(server.key for server in self._writer.state.servers.values()))
+        await self._writer.change_cluster(authority=replace(before, roots=roots, server_keys=keys), distrusts=False)
+        for root in before.roots:
+            if root not in roots:
+                self._log.info("A root of the agents is no longer trusted: fingerprint={root}", root=fingerprint(root))

@@ -1,0 +1,71 @@
+"""The requests and responses with which operators remove agents and rotate the authority. Consul has none of them."""
+
+from __future__ import annotations
+
+from txconsul.records.base import Record, Time
+from txconsul.records.query import WriteRequest
+from txconsul.records.raft.log import NO_TIME
+
+
+class ListedAgent(Record, frozen=True):
+    """
+    An agent that the servers have admitted.
+
+    @ivar status: C{alive} or C{failed} as in the catalog, C{left} if it is not there, or C{removing}.
+    @ivar key: the SHA-256 of its public key.
+    @ivar invitation_id: empty for the server that has founded the cluster.
+    """
+
+    name: str = ""
+    role: str = ""
+    node_id: str = ""
+    status: str = ""
+    key: str = ""
+    invitation_id: str = ""
+    create_time: Time = NO_TIME
+
+
+class RemoveAgentRequest(WriteRequest, frozen=True):
+    """Names the agent to remove."""
+
+    name: str = ""
+
+
+class RemovedAgent(Record, frozen=True):
+    """An agent whose removal is stored. The leaders finish it."""
+
+    name: str = ""
+    role: str = ""
+    datacenter: str = ""
+
+
+class RotateAuthorityRequest(WriteRequest, frozen=True):
+    """@ivar distrust: the earlier roots leave the trust as soon as the agents have new certificates."""
+
+    distrust: bool = False
+
+
+class TrustedRoot(Record, frozen=True):
+    """@ivar trusted_until: for the active root, the end of its certificate."""
+
+    fingerprint: str = ""
+    active: bool = False
+    trusted_until: Time = NO_TIME
+
+
+class AuthorityStatus(Record, frozen=True):
+    """
+    The roots of a datacenter's agents, and the work that its leader has not finished.
+
+    @ivar removing: the names of the agents that are being removed.
+    @ivar distrusting: whether the earlier roots are about to leave the trust.
+    @ivar unconfirmed_datacenters: those that may not have the present roots and removed keys.
+    """
+
+    datacenter: str = ""
+    version: int = 0
+    roots: tuple[TrustedRoot, ...] = ()
+    removing: tuple[str, ...] = ()
+    distrusting: bool = False
+    other_datacenters: tuple[str, ...] = ()
+    unconfirmed_datacenters: tuple[str, ...] = ()
