@@ -11,6 +11,7 @@ from tests.dns.asking import question, show
 from tests.mesh.harness import Address, Agent, Cluster, MeshTestCase, new_address
 from tests.real.process import COMMAND, until
 from tests.waiting import DEADLINE_SECONDS
+from txconsul.agent.stored.files import decode_file
 from txconsul.agent.stored.items import secret_hash
 from txconsul.dns.message import decode
 
@@ -43,6 +44,7 @@ class OutageTests(MeshTestCase):
         """Wait until a token's copy of a healthy instance is on the disk, a few seconds after its change."""
 
         def is_stored(data: bytes) -> bool:
+            data += decode_file(data).data
             return instance.host.encode() in data and secret_hash(token).encode() in data and b"critical" not in data
 
         files = Path(agent.configuration["data_dir"], "cache")

@@ -58,6 +58,14 @@ class ItemTests(LoggingTestCase):
         stored.put("test", "a", b"key")
         self.assertEqual([file.stat().st_mode & 0o777 for file in Path(path).iterdir()], [0o600])
 
+    def test_compressed(self):
+        """Long data takes less room, and is the same after a restart."""
+        data = b"instance" * 2000
+        self.put("b", data)
+        self.assertLess(len(self.disk.contents[file_name("test", "b")]), 1000)
+        self.start()
+        self.assertEqual(self.get("b"), data)
+
     def test_damaged(self):
         """A file is dropped with a warning if it is cut, has any other byte, or is a copy. The others stay."""
         self.put("b", b"other")

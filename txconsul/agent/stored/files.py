@@ -2,17 +2,20 @@
 The files of stored items: their format, and the blocking work that reads and changes them.
 
 A file has a magic text, the version of the format (one byte), the SHA-256 of the rest, and a L{FileContent} as msgpack.
+Long data is compressed: each change of one instance writes all instances of its service again.
 """
 
 from __future__ import annotations
 
 import os
+import zlib
 from collections.abc import Mapping
 from contextlib import suppress
 from hashlib import sha256
 from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import Files, open_descriptor, write_all
@@ -21,6 +24,8 @@ MAGIC = b"txconsul cache\n"
 #: It increases when older programs would misread a file. Files of other versions are dropped.
 VERSION = 1
 _HEAD_BYTES = len(MAGIC) + 1 + sha256().digest_size
+#: Shorter data is not compressed, since it takes one block of the disk anyway.
+COMPRESSED_BYTES_MIN = 4096
 #: The suffix of a file while it is written.
 _NEW = ".new"
 
@@ -30,6 +35,7 @@ class FileContent(msgspec.Struct, frozen=True):
     One item, with what limits its use.
 
     @ivar contact: the agent's last contact with a server when it wrote the file, in seconds since 1970.
+    @ivar is_compressed: whether C{data} is, with zlib. That is so only in the file.
     """
 
     kind: str
@@ -38,6 +44,7 @@ class FileContent(msgspec.Struct, frozen=True):
     owners: tuple[str, ...]
     datacenter: str
     contact: float
+    is_compressed: bool = False
 
 
 def file_name(kind: str, key: str) -> str:
@@ -47,6 +54,8 @@ def file_name(kind: str, key: str) -> str:
 
 def encode_file(content: FileContent) -> bytes:
     """The bytes of a file."""
+    if len(content.data) >= COMPRESSED_BYTES_MIN:
+        content = replace(content, data=zlib.compress(content.data, 1), is_compressed=True)
     body = msgspec.msgpack.encode(content)
     return b"".join([MAGIC, bytes([VERSION]), sha256(body).digest(), body])
 
@@ -61,8 +70,11 @@ def decode_file(data: bytes) -> FileContent:
     if sha256(body).digest() != data[len(MAGIC) + 1 : _HEAD_BYTES]:
         raise ValueError("its checksum is wrong")
     try:
-        return msgspec.msgpack.decode(body, type=FileContent)
-    except msgspec.DecodeError as error:
+        content = msgspec.msgpack.decode(body, type=FileContent)
+        if content.is_compressed:
+            content = replace(content, data=zlib.decompress(content.data), is_compressed=False)
+        return content
+    except (msgspec.DecodeError, zlib.error) as error:
         raise ValueError(str(error)) from None
 
 

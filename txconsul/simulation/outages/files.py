@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import pairwise
 from random import Random
 
+from txconsul.agent.stored.files import decode_file
 from txconsul.simulation.agents import TOKEN
 from txconsul.simulation.outages.datacenter import HOUR, RECOVERY_TOKEN, SECRETS, OutageDatacenter
 from txconsul.testing.cache_disk import CacheDisk
@@ -23,6 +25,8 @@ def check_contents(dc: OutageDatacenter, require: Require) -> None:
     calls = dc.disk.blocking_calls
     require("disk_never_blocks", not calls, f"the reactor calls {calls[:3]}")
     for name, data in dc.disk.contents.items():
+        with suppress(ValueError):
+            data += decode_file(data).data  # it may be compressed
         has_secret = any(secret.encode() in data for secret in (*SECRETS.values(), TOKEN, RECOVERY_TOKEN))
         require("files_have_no_tokens", not has_secret, f"{name} has the secret of a token")
         if "mailer" not in dc.proxies:
