@@ -138,6 +138,8 @@ class SimulatedMachine:
 
     def _note_callers(self, view: str, permitted: set[str], asked: Iterable[str]) -> None:
         """A view that denies all callers may only lack its intentions."""
+        if not self._dc.has_acls and self.generation < self._dc.generation and permitted.issuperset(asked):
+            return  # a new cluster allows all callers until its intentions are written
         self._note(view, permitted, self._dc.denied.intersection(asked) - permitted if FRIEND in permitted else ())
         for caller in sorted(permitted - {FRIEND}):
             self._check_generation(view, caller, int(caller.removeprefix("caller")[0]))
