@@ -38,6 +38,7 @@ class StoredLeaves:
         self._owners = owners
         self._unconfirmed = unconfirmed
         stored.on_late_contact.append(owners.call_listeners)
+        stored.on_first_cluster = owners.call_listeners  # those that the servers' root has signed are stored again
 
     @property
     def is_empty(self) -> bool:

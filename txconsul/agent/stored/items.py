@@ -101,6 +101,7 @@ class StoredItems(Service):
     @ivar has_contact: whether a server has responded since the start.
     @ivar on_services_removed: called after the items of deregistered services were deleted.
     @ivar on_late_contact: called when a server responds after the maximum age, so that what is in use is stored again.
+    @ivar on_first_cluster: called after the loaded items were dropped, since no note named their cluster.
     @ivar on_first_item: called when there is an item after there was none.
     """
 
@@ -127,6 +128,7 @@ class StoredItems(Service):
         self.has_contact = False
         self.on_services_removed: list[Callable[[], object]] = []
         self.on_late_contact: list[Callable[[], object]] = []
+        self.on_first_cluster: Callable[[], object] = lambda: None
         self.on_first_item: Callable[[], object] = lambda: None
         self._directory = directory
         self._clock = clock
@@ -386,6 +388,7 @@ class StoredItems(Service):
         known, self._cluster = self._cluster, cluster
         if known is None:
             self._drop([item for item in self._items.values() if item.put_at == -inf], "its cluster is not known")
+            self.on_first_cluster()
         elif not known.is_same_cluster(cluster):
             for item in [item for item in self._lazy if item.put_at < met_at]:
                 self._lazy.discard(file_name(item.kind, item.key))
