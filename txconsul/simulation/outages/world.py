@@ -88,6 +88,7 @@ class OutagesWorld:
         self.size = len(dc.cluster.servers)
         self._violation: InvariantViolated | None = None
         self._until = float("inf")
+        self._returned_at = -float("inf")
         self._log: list[str] = []
         #: Whether the disk must have all that the servers have.
         self._is_stored = False
@@ -244,8 +245,9 @@ class OutagesWorld:
         dc = self._dc
         self._advance(1.0)
         dc.deny()
-        is_applied = self._wait(lambda: not self.machine.envoys["db"].permitted(dc.denied), DENIAL_SECONDS)
-        self._require("denials_are_prompt", is_applied, f"Envoy lacks a denial after {DENIAL_SECONDS} s")
+        seconds = max(DENIAL_SECONDS, self._returned_at + RETURN_SECONDS - self.clock.now)  # it may only seem current
+        is_applied = self._wait(lambda: not self.machine.envoys["db"].permitted(dc.denied), seconds)
+        self._require("denials_are_prompt", is_applied, f"Envoy lacks a denial after {seconds:.1f} s")
 
     def _deregister(self) -> bool:
         """Remove C{mailer} from the configuration. Return whether it was there."""
@@ -321,7 +323,7 @@ class OutagesWorld:
         self._trace("the servers return")
         dc.restart_servers()
         dc.cluster.until(lambda: dc.cluster.leader() is not None, 120)
-        since = self.clock.now
+        since = self._returned_at = self.clock.now
         self._is_stored = False
         change()
         dc.cluster.mend()
