@@ -96,7 +96,7 @@ class EntryStorage:
 
     async def _store(self, response: ReadResponse[object], entry: CacheEntry, key: ResponseKey) -> ReadResponse[object]:
         method, request, context = entry.request
-        if self.responses.is_behind(key, response.index):
+        if self.responses.is_behind(key, response.index, is_first=entry.value is None):
             at_leader = replace(request, options=QueryOptions(filter=request.options.filter))
             response = as_response(await maybeDeferred(self._ask, method, at_leader, context))
         cancel(self._loading.get(entry))

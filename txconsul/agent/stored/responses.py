@@ -155,13 +155,17 @@ class StoredResponses:
 
     # ---- writing ----
 
-    def is_behind(self, key: ResponseKey, index: int) -> bool:
-        """Whether a response might undo a stored denial: its server is behind, or a snapshot was restored."""
+    def is_behind(self, key: ResponseKey, index: int, is_first: bool) -> bool:
+        """
+        Whether a response might undo a stored denial: its server is behind, or a snapshot was restored.
+
+        @param is_first: the cache has no response yet. It may get an owner only afterwards.
+        """
         if key[0] in _INSTANCES:
             return False
         if highest := self._versions.highest_index(item_key(key)):
             return index < highest
-        return key[0] == intentions.match.name and self._items.had_files and bool(self._owners.of(key))
+        return key[0] == intentions.match.name and self._items.had_files and (is_first or bool(self._owners.of(key)))
 
     def store(
         self, key: ResponseKey, request: ReadRequest, response: ReadResponse[object], before: object, is_roots: bool
