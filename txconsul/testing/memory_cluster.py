@@ -66,6 +66,7 @@ class MemoryCluster:
         @param secure: make a secured cluster. L{start} founds it with C{server1}, and invites the other agents.
         """
         self.seed = seed
+        self._steps = 0
         self._secure = secure
         self._management_token = ""
         self.plugins = tuple(plugins)
@@ -221,18 +222,20 @@ class MemoryCluster:
         clock = self.clock
         end = clock.now + seconds
         while True:
-            checked_at = clock.now
+            checked_at, steps = clock.now, self._steps
             if done():
                 return
-            if checked_at < clock.now < end:  # the condition asked an agent
+            has_asked = checked_at < clock.now or steps < self._steps  # a request over loopback takes no time
+            if has_asked and clock.now < end:
                 clock.run_until(min(end, clock.now + _POLL_SECONDS))
                 continue
             due = clock.next_time()
-            if due is None or due > end:
+            if has_asked or due is None or due > end:
                 clock.run_until(end)
                 if done():
                     return
                 raise TimeoutError(f"the condition is still false after {seconds} virtual seconds")
+            self._steps += 1
             clock.step()
 
     def result(self, deferred: Deferred[T], seconds: float = TIMEOUT_SECONDS) -> T:

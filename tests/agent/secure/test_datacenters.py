@@ -59,7 +59,7 @@ class NewDatacenterTests(SecuredDatacentersTestCase):
         dns_token = agent.agent.secured.credentials.dns_token
         self.assertEqual(len(self.ask("dc2", "GET", "catalog/nodes", token=dns_token).json()), 3)
         self.assertEqual(len(self.do("dc2", "GET", "status/peers").json()), 2)
-        self.assertIn("dc1", self.ask("dc2", "PUT", "invitation", new_datacenter("dc3")).text)
+        self.assertEqual(self.ask("dc2", "PUT", "invitation", new_datacenter("dc3")).status, 500)
         (finding,) = [one for one in self.findings("dc2") if one.get("Job") == "datacenter_exchange"]
         self.assertIn("(dc1) is failing", finding["Title"])
         self.restart("dc1")
