@@ -10,7 +10,7 @@ when the WAN's keys arrive with another rotation's number.
 from __future__ import annotations
 
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 from twisted.internet.defer import Deferred
@@ -238,7 +238,8 @@ class GossipKeys(StateWatcher):
 
     def _progress(self, ring: _Ring) -> PoolRotation:
         members = self._living(ring.pool)
-        late, absent = _without(ring.keys, members), self._absent(ring.pool, members)
+        late = _without(ring.keys, members)
+        absent = sorted((self._recorded(ring.pool) or set()) - {member.name.lower() for member in members})
         if ring.rotation.target:
             phase = USE if ring.keys[0] == ring.rotation.target else INSTALL
         else:
@@ -274,33 +275,23 @@ class GossipKeys(StateWatcher):
     def _new_key(self) -> str:
         return new_gossip_key(self._writer.entropy)
 
-    def _members(self, pool: str) -> Iterable[Member]:
-        gossip = self._pools[pool]
-        return () if gossip is None or gossip.node is None else gossip.core.members
-
-    def _living(self, pool: str) -> list[Member]:
-        """The members that can confirm keys. An agent of this datacenter without a record gets none."""
-        is_recorded = self._record_test(pool)
-        return [one for one in self._members(pool) if one.status is MemberStatus.ALIVE and is_recorded(one.name)]
-
-    def _record_test(self, pool: str) -> Callable[[str], bool]:
-        """A function that returns whether a member of this name is an agent of the cluster, as far as is known here."""
+    def _recorded(self, pool: str) -> set[str] | None:
+        """The names, in lower case, of the agents that belong to a pool; None while this server has no state."""
         state = self._writer.state
         if state.cluster is None:
-            return lambda name: True
+            return None
         if pool == LAN:
-            return lambda name: name.lower() in state.agents
-        own = f".{self._server.status.datacenter}"
-        return lambda name: not name.endswith(own) or name.removesuffix(own).lower() in state.servers
+            return set(state.agents)
+        names = {f"{name}.{self._server.status.datacenter}" for name in state.servers}
+        others = state.cluster.datacenters
+        return names | {f"{server.name}.{other.name}".lower() for other in others for server in other.servers}
 
-    def _absent(self, pool: str, living: Sequence[Member]) -> list[str]:
-        """The names of the agents that belong to a pool, and are not alive in it."""
-        if pool == WAN:
-            is_recorded = self._record_test(pool)
-            failed = (one.name for one in self._members(pool) if one.status is MemberStatus.FAILED)
-            return sorted(filter(is_recorded, failed))
-        alive = {one.name.lower() for one in living}
-        return sorted(record.name for name, record in self._writer.state.agents.items() if name not in alive)
+    def _living(self, pool: str) -> list[Member]:
+        """The members that can confirm keys. One without a record gets none, or was invented by another member."""
+        gossip, recorded = self._pools[pool], self._recorded(pool)
+        members = () if gossip is None or gossip.node is None else gossip.core.members
+        alive = (member for member in members if member.status is MemberStatus.ALIVE)
+        return [member for member in alive if recorded is None or member.name.lower() in recorded]
 
 
 def _without(keys: Sequence[str], members: Iterable[Member]) -> list[str]:

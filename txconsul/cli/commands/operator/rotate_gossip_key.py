@@ -15,7 +15,7 @@ _PATH = "/v1/operator/keyring/rotation"
 _POLL_SECONDS = 1.0
 #: So many requests for the progress may fail in a row, as during an election.
 _FAILURES_MAX = 30
-#: So many times a datacenter may respond without having begun, while all others are done.
+#: While all others are done, a datacenter is asked so many more times if it has not begun, or no longer responds.
 _WAITS_MAX = 90
 _PHASES = {"install": "installing the new key", "use": "using the new key", "remove": "removing the old key"}
 _GOES_ON = "The leaders finish the rotation without this command."
@@ -49,7 +49,8 @@ def run(call: Call) -> None:
         call.print(f"The rotation has begun. {_GOES_ON}")
         return
     begun: Any = response.fields()
-    number = begun["Pools"][0]["Rotation"]
+    number, origin = begun["Pools"][0]["Rotation"], begun["Pools"][0]["Datacenter"]
+    has_responded = {origin}
     shown: dict[str, str] = {}
     waits = 0
     while True:
@@ -59,13 +60,16 @@ def run(call: Call) -> None:
             if shown.get(_name(pool)) != (text := _state(pool, number)):
                 shown[_name(pool)] = text
                 call.print(f"{_name(pool)}: {text}")
-        responding = [pool for pool in pools if not pool["Error"]]
-        if all(pool["Phase"] == "done" for pool in responding if pool["Rotation"] == number):
+        has_responded |= {pool["Datacenter"] for pool in pools if not pool["Error"]}
+        missing = [pool for pool in pools if pool["Error"] or pool["Rotation"] != number]
+        if all(pool["Phase"] == "done" for pool in pools if pool not in missing):
             waits += 1
-            if waits > _WAITS_MAX or all(pool["Rotation"] == number for pool in responding):
+            if waits > _WAITS_MAX or has_responded.isdisjoint(pool["Datacenter"] for pool in missing):
                 break
         sleep(_POLL_SECONDS)
-    _print_result(call, pools, number)
+    if any(pool["Datacenter"] == origin for pool in missing):
+        raise Failed(f"Datacenter {origin} no longer responds. It goes on with the rotation when it returns.")
+    _print_result(call, pools, missing)
 
 
 def _progress(client: APIClient, params: Mapping[str, str]) -> list[Pool]:
@@ -94,17 +98,16 @@ def _state(pool: Pool, number: int) -> str:
     return f"{_PHASES.get(pool['Phase'], pool['Phase'])} [{pool['Confirmed']}/{pool['Members']}]"
 
 
-def _print_result(call: Call, pools: list[Pool], number: int) -> None:
-    open_pools = [pool for pool in pools if pool["Error"] or pool["Rotation"] != number]
-    call.print("The gossip keys are rotated" + (", except in:" if open_pools else "."))
-    for pool in open_pools:
+def _print_result(call: Call, pools: list[Pool], missing: list[Pool]) -> None:
+    call.print("The gossip keys are rotated" + (", except in:" if missing else "."))
+    for pool in missing:
         reason = pool["Error"] or "it has not received the WAN's keys from the primary datacenter"
         call.print(f"  {pool['Datacenter']}: {reason}")
-    if open_pools:
+    if missing:
         call.print("Such a datacenter rotates its key by itself when it reaches the primary.")
     for pool in pools:
         names = [*(pool["Absent"] or ()), *(pool["Unconfirmed"] or ())]
-        if names and pool not in open_pools:
+        if names and pool not in missing:
             more = pool["NumAbsent"] + pool["Members"] - pool["Confirmed"] - len(names)
             listed = ", ".join(names) + (f" and {more} more" if more else "")
             call.print(f"{_name(pool)}: these agents fetch the new key when they reach a server: {listed}")
