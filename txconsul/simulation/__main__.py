@@ -16,6 +16,7 @@ from txconsul.simulation.gossip_experiments import EXPERIMENTS
 from txconsul.simulation.nodes import NodesWorld
 from txconsul.simulation.outages.world import OutagesWorld
 from txconsul.simulation.raft_cluster import RaftWorld
+from txconsul.simulation.secured.world import SecuredWorld
 from txconsul.simulation.seeds import discard_log, simulate, simulate_all
 
 _ABOUT = "Simulate clusters with faults: run many seeds, or repeat a failed one."
@@ -31,7 +32,8 @@ def _parser() -> argparse.ArgumentParser:
     nodes = kinds.add_parser(NodesWorld.kind, help="agents that are rebuilt and renamed, and the catalog")
     federation = kinds.add_parser(DatacentersWorld.kind, help="three datacenters whose links fail, and their promises")
     outages = kinds.add_parser(OutagesWorld.kind, help="a client agent that restarts while its servers do not work")
-    for kind in (raft, agents, nodes, federation, outages):
+    secured = kinds.add_parser(SecuredWorld.kind, help="two years of a secured cluster, with long pauses")
+    for kind in (raft, agents, nodes, federation, outages, secured):
         _add_world_options(kind)
     gossip = kinds.add_parser("gossip", help="pools of gossip nodes: what they do, measured in virtual time")
     gossip.add_argument("experiments", nargs="*", metavar="EXPERIMENT", help=f"{', '.join(EXPERIMENTS)}; else all")

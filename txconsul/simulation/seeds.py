@@ -20,14 +20,15 @@ from txconsul.simulation.invariants import InvariantViolated
 from txconsul.simulation.nodes import NodesWorld
 from txconsul.simulation.outages.world import OutagesWorld
 from txconsul.simulation.raft_cluster import RaftWorld
+from txconsul.simulation.secured.world import SecuredWorld
 
-World = RaftWorld | AgentsWorld | NodesWorld | DatacentersWorld | OutagesWorld
+World = RaftWorld | AgentsWorld | NodesWorld | DatacentersWorld | OutagesWorld | SecuredWorld
 #: A report about the violated invariant, or None; and how many histories were checked.
 Result = tuple[str | None, int]
 
 #: The simulations, by their names on the command line.
 WORLDS: dict[str, type[World]] = {
-    world.kind: world for world in (RaftWorld, AgentsWorld, NodesWorld, DatacentersWorld, OutagesWorld)
+    world.kind: world for world in (RaftWorld, AgentsWorld, NodesWorld, DatacentersWorld, OutagesWorld, SecuredWorld)
 }
 
 

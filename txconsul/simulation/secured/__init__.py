@@ -1,0 +1,1 @@
+"""Takes a secured cluster of two datacenters through two years."""
