@@ -88,7 +88,7 @@ def _readers() -> dict[int, Callable[[object], object]]:
 
 def _read_metadata(value: object) -> SystemMetadataEntry:
     """Hide the rows of a secured cluster, which have the key of the agents' authority and the gossip keys."""
-    entry = from_wire(SystemMetadataEntry)(value)
+    entry: SystemMetadataEntry = from_wire(SystemMetadataEntry)(value)
     return replace(entry, value="<hidden>") if entry.key.startswith(SECURE_KEYS) else entry
 
 
