@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Annotated
 
-from txconsul.records.base import OMIT_JSON, OMIT_WIRE, TIME, Duration, Record, Time
+from txconsul.records.base import HIDE_JSON, OMIT_JSON, OMIT_WIRE, TIME, Duration, Record, Time
 from txconsul.records.operator.jobs import JobStatus
 from txconsul.records.raft.log import NO_TIME
 
@@ -227,9 +227,16 @@ class Examination(Record, frozen=True):
     servers: tuple[KnownServer, ...] = ()
 
 
-class Finding(Record, frozen=True):
+class NodeLink(Record, frozen=True):
+    """The connection between two agents, by their names. C{source} is the one that noticed a fault."""
+
+    source: str = ""
+    target: str = ""
+
+
+class SingleFinding(Record, frozen=True):
     """
-    One trouble.
+    One trouble, without its consequences.
 
     @ivar problem: its kind, for programs, such as C{slow-disk}.
     @ivar title: a few words.
@@ -241,6 +248,7 @@ class Finding(Record, frozen=True):
     @ivar subject: the name of the node or peer; empty if it concerns several, or the datacenter.
     @ivar job: the name of the job that fails; empty for other findings.
     @ivar since: when it began; None if that is not known.
+    @ivar nodes, links, datacenters: where the fault is. C{datacenters} has only other ones.
     """
 
     problem: str = ""
@@ -253,6 +261,23 @@ class Finding(Record, frozen=True):
     subject: Annotated[str, OMIT_JSON] = ""
     job: Annotated[str, OMIT_JSON] = ""
     since: OptionalTime = None
+    nodes: Annotated[tuple[str, ...], OMIT_JSON] = ()
+    links: Annotated[tuple[NodeLink, ...], OMIT_JSON] = ()
+    datacenters: Annotated[tuple[str, ...], OMIT_JSON] = ()
+
+
+class Finding(SingleFinding, frozen=True):
+    """
+    One trouble, and those that it causes.
+
+    @ivar breaks: the conditions that do not hold because of it; see C{diagnosis_rules.conditions}.
+    @ivar needs: if another finding breaks one of these conditions, this is a consequence of that one.
+    @ivar consequences: rules leave this empty.
+    """
+
+    breaks: Annotated[tuple[str, ...], HIDE_JSON, OMIT_WIRE] = ()
+    needs: Annotated[tuple[str, ...], HIDE_JSON, OMIT_WIRE] = ()
+    consequences: Annotated[tuple[SingleFinding, ...], OMIT_JSON] = ()
 
 
 class ServerSummary(Record, frozen=True):

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from txconsul.endpoints.operator.diagnosis_rules.agents import check_agents, check_stored_data
 from txconsul.endpoints.operator.diagnosis_rules.certificates import check_certificates, summarize_certificates
 from txconsul.endpoints.operator.diagnosis_rules.coverage import checked, not_checked
+from txconsul.endpoints.operator.diagnosis_rules.grouping import group_by_cause
 from txconsul.endpoints.operator.diagnosis_rules.jobs import check_jobs, summarize_jobs
 from txconsul.endpoints.operator.diagnosis_rules.network import check_datacenters, check_network
 from txconsul.endpoints.operator.diagnosis_rules.primaries import check_primaries
@@ -45,7 +46,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_network(examination),
     ]
     return Diagnosis(
-        findings=tuple(sorted(findings, key=lambda finding: finding.severity != CRITICAL)),
+        findings=group_by_cause(findings),
         examination=examination,
         datacenter=datacenter,
         agent=own.node,

@@ -1,0 +1,68 @@
+"""Puts each finding below its cause."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from txconsul.language.go.time import unpack_time
+from txconsul.records.operator.doctor import CRITICAL, Finding, SingleFinding
+
+
+def group_by_cause(findings: Iterable[Finding]) -> tuple[Finding, ...]:
+    """
+    Return the findings that no other one explains, each with its consequences. The critical ones come first, and among
+    equals those that name a machine or link.
+
+    Of findings that explain each other, such as those of both ends of a link, the first is the cause. A consequence of
+    several causes is listed once, below the cause that explains most.
+    """
+    found = list(findings)
+    needing: dict[str, list[int]] = {}
+    for index, finding in enumerate(found):
+        for condition in finding.needs:
+            needing.setdefault(condition, []).append(index)
+    explained = [_explained_by(index, found, needing) for index in range(len(found))]
+    groups: dict[int, Finding] = {}
+    placed: set[int] = set()
+    # A cause explains all that its consequences do, so it comes before them.
+    for index in sorted(range(len(found)), key=lambda index: -len(explained[index])):
+        if index not in placed:
+            groups[index] = _group([found[other] for other in explained[index] if other not in placed])
+            placed.update(explained[index])
+    return tuple(sorted([groups[index] for index in sorted(groups)], key=_urgency))
+
+
+def _explained_by(cause: int, findings: Sequence[Finding], needing: dict[str, list[int]]) -> list[int]:
+    """The indexes of a finding, of its direct consequences, then of theirs."""
+    indexes, seen, broken = [cause], {cause}, set[str]()
+    for index in indexes:
+        conditions = set(findings[index].breaks) - broken
+        broken |= conditions
+        more = sorted({other for condition in conditions for other in needing.get(condition, ())} - seen)
+        indexes += more
+        seen.update(more)
+    return indexes
+
+
+def _group(findings: Sequence[Finding]) -> Finding:
+    """The first is the cause. It is as severe as its worst consequence. Without a time, it gets their earliest."""
+    cause, *consequences = findings
+    times = [finding.since for finding in findings if finding.since]
+    return replace(
+        cause,
+        severity=CRITICAL if any(finding.severity == CRITICAL for finding in findings) else cause.severity,
+        since=cause.since or min(times, key=unpack_time, default=None),
+        breaks=(),
+        needs=(),
+        consequences=tuple([_single(finding) for finding in consequences]),
+    )
+
+
+def _single(finding: Finding) -> SingleFinding:
+    return SingleFinding(**{name: getattr(finding, name) for name in SingleFinding.__struct_fields__})
+
+
+def _urgency(finding: Finding) -> tuple[bool, bool]:
+    return finding.severity != CRITICAL, not (finding.nodes or finding.links or finding.datacenters)
