@@ -265,6 +265,13 @@ class SerfNode:
         self.swim.change_meta(meta, now)
         self._handle_swim_outputs(now)
 
+    def ping_again(self, names: Iterable[str], now: float) -> None:
+        """See L{txconsul.swim.probing.Prober.ping_again}."""
+        for name in names:
+            if (member := self.swim.members.get(name)) is not None:
+                self.swim.ping_again(member, now)
+        self._handle_swim_outputs(now)
+
     # ---- events and queries ----
 
     def event(self, name: str, payload: bytes, now: float, *, coalesce: bool = True) -> int:

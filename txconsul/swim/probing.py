@@ -79,10 +79,13 @@ class Prober:
     The probes of one node.
 
     @ivar unanswered: members by name whose last direct pings got no response in time, with the number of these pings.
+    @ivar unanswered_since: when the first of them was sent.
     """
 
     def __init__(self, node: SwimNode) -> None:
         self.unanswered: dict[str, int] = {}
+        self.unanswered_since: dict[str, float] = {}
+        self._repeated_pings: dict[int, str] = {}
         self._node = node
         self._sequence = 0
         self._order = ProbeOrder(0, node.random)
@@ -129,7 +132,7 @@ class Prober:
         for name in [*self.unanswered]:
             member = members.get(name)
             if member is None or member.is_gone:
-                del self.unanswered[name]
+                self._forget_unanswered(name)
         self._order = ProbeOrder(members.places, self._node.random)
 
     def _start_probe(self, member: SwimMember, now: float) -> None:
@@ -155,6 +158,7 @@ class Prober:
         probe.is_direct = False
         node, member, me = self._node, probe.member, self._node.me
         self.unanswered[member.name] = self.unanswered.get(member.name, 0) + 1
+        self.unanswered_since.setdefault(member.name, probe.sent)
         for helper in node.random_members(
             node.timing.indirect_checks,
             lambda candidate: candidate.state is MemberState.ALIVE and candidate.name not in (node.name, member.name),
@@ -185,6 +189,17 @@ class Prober:
         self._node.send(address, write_message(self._ping(number, name)), name)
         self._node.alarms.set(until, lambda _: self._address_pings.pop(number))
 
+    def ping_again(self, member: SwimMember, now: float) -> None:
+        """Send a ping that is no probe. A response ends C{unanswered}; in a large pool, the next probe is far away."""
+        number = self._next_sequence()
+        self._repeated_pings[number] = member.name
+        self._node.send(member.address, write_message(self._ping(number, member.name)), member.name)
+        self._node.alarms.set(now + self._node.timing.probe_timeout, lambda _: self._repeated_pings.pop(number))
+
+    def _forget_unanswered(self, name: str) -> None:
+        self.unanswered.pop(name, None)
+        self.unanswered_since.pop(name, None)
+
     def on_stream_response(self, number: int, response: StreamMessage | None) -> None:
         """A request over a stream has ended, with a response or without. It may be a ping."""
         probe = self._stream_pings.pop(number, None)
@@ -203,7 +218,7 @@ class Prober:
             node.membership.awareness.change(-1)
             node.emit(Probed(now - probe.sent))
             if probe.is_direct:
-                self.unanswered.pop(probe.member.name, None)
+                self._forget_unanswered(probe.member.name)
                 if queued <= now - probe.sent:
                     node.emit(Ponged(probe.member, now - probe.sent - queued, ack.payload))
             return
@@ -213,6 +228,8 @@ class Prober:
         elif ack.seq_no in self._address_pings:
             address, responded = self._address_pings[ack.seq_no]
             responded.add(address)
+        elif ack.seq_no in self._repeated_pings:
+            self._forget_unanswered(self._repeated_pings[ack.seq_no])
 
     def on_nack(self, nack: Nack) -> None:
         """A helper got no response, either."""

@@ -438,9 +438,9 @@ class ReplicationTests(OutageTestCase):
         self.assertEqual((keys["Area"], keys["Severity"], "Since" in keys), ("replication", "critical", True))
         self.assertIn("Replication of keys (global/ from dc1) is failing at dc2-server1: ", keys["Cause"])
         self.cluster.advance(60)
-        findings = self.diagnosis()["Findings"]
-        self.assertEqual(findings[0]["Title"], "Datacenter dc1 cannot be reached")
-        (others,) = [finding for finding in findings if finding.get("Job") == "replication"]
+        (cause,) = self.diagnosis()["Findings"]
+        self.assertEqual(cause["Title"], "Datacenter dc1 cannot be reached")
+        (others,) = [finding for finding in cause["Consequences"] if finding.get("Job") == "replication"]
         self.assertIn("ACL tokens, config entries", others["Cause"])
         source.start()
         self.cluster.advance(150)

@@ -60,7 +60,7 @@ class NewDatacenterTests(SecuredDatacentersTestCase):
         self.assertEqual(len(self.ask("dc2", "GET", "catalog/nodes", token=dns_token).json()), 3)
         self.assertEqual(len(self.do("dc2", "GET", "status/peers").json()), 2)
         self.assertEqual(self.ask("dc2", "PUT", "invitation", new_datacenter("dc3")).status, 500)
-        (finding,) = [one for one in self.findings("dc2") if one.get("Job") == "datacenter_exchange"]
+        (finding,) = [one for one in self.findings("dc2")[0]["Consequences"] if one.get("Job") == "datacenter_exchange"]
         self.assertIn("(dc1) is failing", finding["Title"])
         self.restart("dc1")
         self.wait_for_links("dc1", "dc2")

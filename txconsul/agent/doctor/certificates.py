@@ -13,6 +13,7 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.records.mesh.ca import CARoot
 from txconsul.records.operator.doctor import (
+    AGENT_CERTIFICATE,
     AUTHORITY,
     LISTENER_AUTHORITY,
     MESH_INTERMEDIATE,
@@ -39,7 +40,7 @@ def file_certificates(
     @param chain, trusted: of C{tls.internal_rpc}; see L{authorities_in_use}.
     """
     if chain:
-        yield lifetime("certificate for other agents", chain[0])
+        yield lifetime(AGENT_CERTIFICATE, chain[0])
     authorities = dict.fromkeys(authorities_in_use(chain, trusted), AUTHORITY)
     for listener in listeners:
         if listener.chain:

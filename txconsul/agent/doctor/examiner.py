@@ -13,6 +13,7 @@ from txconsul.agent.doctor.ignored_settings import IgnoredSettings
 from txconsul.agent.doctor.member_history import known_server
 from txconsul.agent.doctor.reporter import Reporter, servers_in
 from txconsul.agent.doctor.server_reports import REPORT_SECONDS, ServerReports, runs_txconsul
+from txconsul.agent.doctor.start_times import StartTimes
 from txconsul.agent.doctor.token_check import permissions_of
 from txconsul.agent.doctor.waiting import (
     HEAD_START_SECONDS,
@@ -77,6 +78,7 @@ class Examiner:
         self._datacenter = context.status.datacenter
         self._wall_ns = wall_ns
         self._ignored_settings = IgnoredSettings(context)
+        self._start_times = StartTimes()
         self._diagnoses: SharedResults[Diagnosis] = SharedResults(
             self._clock, lambda _: SHARED_SECONDS, REPORT_SECONDS + SHARED_SECONDS
         )
@@ -152,8 +154,9 @@ class Examiner:
             ignoring_agents={} if isinstance(found, str) else found,
             ignoring_error=found if isinstance(found, str) else "",
             servers=tuple([known_server(server) for server in servers]),
+            primary=self._reporter.primary,
         )
-        return diagnose(examination, self._datacenter)
+        return self._start_times.add_to(diagnose(examination, self._datacenter), self._clock.seconds())
 
     async def _diagnose_without_token(self) -> Diagnosis:
         request = DCSpecificRequest(datacenter=self._datacenter)

@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
 from msgspec.structs import replace
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.task import deferLater
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
@@ -19,9 +21,11 @@ from txconsul.agent.stored.items import StoredItems
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server
+from txconsul.endpoints.operator.diagnosis_rules.agents import SLOW_SYNC
+from txconsul.endpoints.operator.diagnosis_rules.links import PINGS_MIN
 from txconsul.errors import NO_SPACE
 from txconsul.language.duration import SECOND
-from txconsul.language.go.time import unpack_time
+from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.operator.doctor import (
     AgentReport,
     CertificateLife,
@@ -39,6 +43,10 @@ from txconsul.swim.messages import MemberState
 
 #: Older syncs of the Raft log are ignored: they say nothing about the disk's current speed.
 _SYNC_AGE_SECONDS = 600.0
+#: If so many syncs in a row were quick, the earlier ones are ignored: the disk was repaired.
+_QUICK_SYNCS = 2
+#: Seconds for the response to a repeated ping.
+_PING_SECONDS = 0.3
 #: A server counts as unhealthy when autopilot has said so for so many seconds.
 _UNHEALTHY_SECONDS = 10
 #: The most refused registrations, failed clients and silent members in a report.
@@ -97,6 +105,11 @@ class Reporter:
         self.history = MemberHistory(pools.lan, wall_ns, self._group, directory, writer)
         pools.listen(self.history.on_event)
 
+    @property
+    def primary(self) -> str:
+        """The primary datacenter, as configured."""
+        return self._configuration.primary_datacenter or self._configuration.datacenter
+
     def servers(self) -> list[ServerParts]:
         """The servers of this datacenter that have not left, by name."""
         return servers_in(self._pools.lan.core.members, self._configuration.datacenter)
@@ -106,10 +119,13 @@ class Reporter:
         configuration, servers = self._configuration, self.servers()
         name = configuration.node_name
         measuring = self._disk_usage.measure()
+        pinging = self._ping_again()
         closed = await self._probes.closed_ports(
             [server for server in servers if server.name != name and server.status is MemberStatus.ALIVE]
         )
         space = await measuring
+        await pinging
+        unanswered = self._silent_members(authorizer, {server.name for server in servers})
         failed = self.history.failed_clients
         report = AgentReport(
             node=name,
@@ -119,7 +135,8 @@ class Reporter:
             disk_total=space["total"] if space else 0,
             certificates=tuple(self._certificates()),
             closed=tuple(closed),
-            unanswered=self._silent_members(authorizer, {server.name for server in servers}),
+            unanswered=unanswered,
+            unanswered_since=self._unanswered_since(unanswered),
             refused=self._refused_writes(authorizer),
             lan_transport=configuration.transports.choice("lan").name,
             unencrypted_wan=self._unencrypted_wan(),
@@ -154,6 +171,8 @@ class Reporter:
         if server is None:
             return report
         consensus, syncs = server.consensus, self._syncs(_SYNC_AGE_SECONDS)
+        if max(syncs[-_QUICK_SYNCS:], default=0.0) * SECOND <= SLOW_SYNC:
+            syncs = [seconds for seconds in syncs if seconds * SECOND <= SLOW_SYNC]
         unhealthy = {
             health.id
             for health in (server.autopilot.reply().servers if server.status.is_leader else None) or ()
@@ -198,6 +217,22 @@ class Reporter:
         yield from file_certificates(chain, trusted, self._listener_certificates())
         if self._server is not None and self._server.status.caught_up:
             yield from mesh_certificates(self._server.store.tables.ca_roots.rows.values())
+
+    def _ping_again(self) -> Deferred[None]:
+        """Ping the members that would be reported, so that a repair shows at once."""
+        pool = self._pools.lan
+        names = [name for name, pings in islice(pool.core.swim.unanswered.items(), ROWS_MAX) if pings >= PINGS_MIN]
+        if not names:
+            return succeed(None)
+        pool.do(lambda node, now: node.ping_again(names, now))
+        return deferLater(pool.clock, _PING_SECONDS)
+
+    def _unanswered_since(self, names: Iterable[str]) -> dict[str, bytes]:
+        """The times of day of the first unanswered pings."""
+        pool = self._pools.lan
+        since = pool.core.swim.unanswered_since
+        ages = {name: pool.do(lambda _, now: now) - since[name] for name in names if name in since}
+        return {name: pack_time(round(self._wall_ns() / SECOND - age) * SECOND) for name, age in ages.items()}
 
     def _silent_members(self, authorizer: Authorizer, servers: set[str]) -> dict[str, int]:
         """The number of unanswered direct pings of each member that is alive."""

@@ -17,6 +17,8 @@ SERVERS, NODES, AGENT, CERTIFICATES, MESH, JOBS = "servers", "nodes", "agent", "
 MESH_ROOT, MESH_INTERMEDIATE = "root certificate of the service mesh", "intermediate certificate of the service mesh"
 AUTHORITY = "certificate of the agents' authority"
 LISTENER_AUTHORITY = "certificate of the {} authority"
+#: The purpose of the certificate of C{tls.internal_rpc}.
+AGENT_CERTIFICATE = "certificate for other agents"
 #: The roles of servers, and their states; see L{ServerSummary}.
 LEADER, VOTER, NON_VOTER, READ_REPLICA = "leader", "voter", "non-voter", "read-replica"
 REMOVED, UNKNOWN = "removed", "unknown"
@@ -141,6 +143,7 @@ class AgentReport(Record, frozen=True):
     @ivar disk_free: bytes that are left for the data directory, of C{disk_total}; both 0 if that is not known.
     @ivar closed: ports of living servers that refuse connections or do not respond.
     @ivar unanswered: living members that do not respond to gossip packets, with the number of pings in a row.
+    @ivar unanswered_since: when the first of these pings was sent.
     @ivar refused: what the agent may not write to the catalog, with the error.
     @ivar partial: a server of Consul, or of an older txconsul, or one whose report failed with C{error}. Only its
         leader, its voters and the mesh's certificates are known.
@@ -171,6 +174,7 @@ class AgentReport(Record, frozen=True):
     certificates: tuple[CertificateLife, ...] = ()
     closed: tuple[ClosedPort, ...] = ()
     unanswered: Mapping[str, int] = {}
+    unanswered_since: Annotated[Mapping[str, bytes], HIDE_JSON, OMIT_WIRE] = {}
     refused: Mapping[str, str] = {}
     partial: bool = False
     lan_transport: str = ""
@@ -215,6 +219,7 @@ class Examination(Record, frozen=True):
     @ivar ignoring_agents: the names of the agents whose proxies lack L{RATE_LIMITS} or L{LOCALITY_ROUTING}, by these.
     @ivar ignoring_error: why those are not known.
     @ivar servers: those that have not left.
+    @ivar primary: the primary datacenter of the agent that was asked.
     """
 
     reports: tuple[AgentReport, ...] = ()
@@ -225,6 +230,7 @@ class Examination(Record, frozen=True):
     ignoring_agents: Annotated[Mapping[str, tuple[str, ...]], OMIT_JSON] = {}
     ignoring_error: Annotated[str, OMIT_JSON] = ""
     servers: tuple[KnownServer, ...] = ()
+    primary: Annotated[str, OMIT_JSON] = ""
 
 
 class NodeLink(Record, frozen=True):
@@ -248,6 +254,7 @@ class SingleFinding(Record, frozen=True):
     @ivar subject: the name of the node or peer; empty if it concerns several, or the datacenter.
     @ivar job: the name of the job that fails; empty for other findings.
     @ivar since: when it began; None if that is not known.
+    @ivar began_earlier: C{since} is only when the doctor first saw it.
     @ivar nodes, links, datacenters: where the fault is. C{datacenters} has only other ones.
     """
 
@@ -261,6 +268,7 @@ class SingleFinding(Record, frozen=True):
     subject: Annotated[str, OMIT_JSON] = ""
     job: Annotated[str, OMIT_JSON] = ""
     since: OptionalTime = None
+    began_earlier: Annotated[bool, OMIT_JSON] = False
     nodes: Annotated[tuple[str, ...], OMIT_JSON] = ()
     links: Annotated[tuple[NodeLink, ...], OMIT_JSON] = ()
     datacenters: Annotated[tuple[str, ...], OMIT_JSON] = ()
@@ -272,7 +280,7 @@ class Finding(SingleFinding, frozen=True):
 
     @ivar breaks: the conditions that do not hold because of it; see C{diagnosis_rules.conditions}.
     @ivar needs: if another finding breaks one of these conditions, this is a consequence of that one.
-    @ivar consequences: rules leave this empty.
+    @ivar consequences: without advice, since they end with their cause. Rules leave this empty.
     """
 
     breaks: Annotated[tuple[str, ...], HIDE_JSON, OMIT_WIRE] = ()

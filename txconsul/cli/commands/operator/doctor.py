@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import datetime
+from math import inf
 from textwrap import fill
 from typing import Any
 
@@ -11,16 +12,19 @@ from txconsul.cli.api_client import ApiError, StatusError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.http_flags import CLIENT_FLAGS, DATACENTER_FLAG
 from txconsul.language.duration import SECOND, format_duration
+from txconsul.language.go.flags import BOOL, Flag
 
 #: The exit status if something is wrong.
 TROUBLE = 2
 _WIDTH = 80
+#: Without C{-detailed}: the most lines, the most findings, and the most lines for the consequences of one.
+_SCREEN_LINES, _TITLES_MAX, _CONSEQUENCES_MAX = 40, 10, 5
 #: Stands for a space at which a line must not break.
 _JOINED = "\0"
 _OLDER_AGENT = "jobs, failed clients, removed servers, and the details of Consul's servers: this agent is an older one"
 
 
-@command(*CLIENT_FLAGS, DATACENTER_FLAG)
+@command(*CLIENT_FLAGS, DATACENTER_FLAG, Flag("detailed", BOOL, "Show all findings and consequences in full."))
 def run(call: Call) -> int:
     """
     Usage: txconsul operator doctor [options]
@@ -56,20 +60,59 @@ def run(call: Call) -> int:
         if any(report.get("Jobs") is None for report in reports):
             call.print("Some of them could be examined only in part, so problems may be missed.")
         _print_list(call, "Checked:", diagnosis.get("Checked") or [])
-    for number, finding in enumerate(findings, 1):
-        indent = " " * len(f"{number}. ")
-        severity = "CRITICAL: " if finding.get("Severity") == "critical" else ""
-        call.print(paragraph(f"{number}. ", f"{severity}{finding.get('Cause')}"))
-        if since := finding.get("Since"):
-            call.print(indent + _since(since, diagnosis["Time"]))
-        call.print(paragraph(indent, str(finding.get("Action")), finding.get("Commands") or ()))
+    notes = diagnosis.get("NotChecked", [_OLDER_AGENT]) or []
+    room = inf if call.flags["detailed"] else _SCREEN_LINES - sum(1 + len(note) // _WIDTH for note in notes) - 3
+    for text in _fit(findings, diagnosis.get("Time", ""), room):
+        call.print(text)
     if datacenter and any(finding.get("Commands") for finding in findings):
         call.print(paragraph("", f"Run these commands with an agent of {datacenter}."))
-    _print_list(call, "Not checked:", diagnosis.get("NotChecked", [_OLDER_AGENT]) or [])
+    _print_list(call, "Not checked:", notes)
     return TROUBLE if findings else 0
 
 
-def _since(since: str, now: str) -> str:
+def _fit(findings: Sequence[dict[str, Any]], now: str, room: float) -> list[str]:
+    """
+    Describe the findings in so many lines: the first ones in full, the next ones by their titles, and count the rest.
+    """
+    full = [_describe(number, finding, now, room == inf) for number, finding in enumerate(findings, 1)]
+    if _height(full) <= room:
+        return full
+    titles = [
+        paragraph(f"{number}. ", f"{_severity(finding)}{finding.get('Title') or finding.get('Cause')}")
+        for number, finding in enumerate(findings[:_TITLES_MAX], 1)
+    ]
+    fitting = [count for count in range(1, len(titles) + 1) if _height([*full[:count], *titles[count:]]) < room]
+    count, rest = max(fitting, default=1), len(findings) - len(titles)
+    more = f"There are {rest} more. " if rest else ""
+    return [*full[:count], *titles[count:], f"{more}Use -detailed to see all in full."]
+
+
+def _height(texts: Iterable[str]) -> int:
+    return sum(1 + text.count("\n") for text in texts)
+
+
+def _severity(finding: dict[str, Any]) -> str:
+    return "CRITICAL: " if finding.get("Severity") == "critical" else ""
+
+
+def _describe(number: int, finding: dict[str, Any], now: str, detailed: bool) -> str:
+    """A cause, its start, what to do, and its consequences."""
+    indent = " " * len(f"{number}. ")
+    lines = [paragraph(f"{number}. ", f"{_severity(finding)}{finding.get('Cause')}")]
+    if since := finding.get("Since"):
+        lines.append(indent + _since(since, now, bool(finding.get("BeganEarlier"))))
+    lines.append(paragraph(indent, str(finding.get("Action")), finding.get("Commands") or ()))
+    texts = [str(one.get("Cause" if detailed else "Title")) for one in finding.get("Consequences") or ()]
+    if not detailed:
+        texts = list(dict.fromkeys(texts))
+        if len(texts) > _CONSEQUENCES_MAX:
+            texts[_CONSEQUENCES_MAX - 1 :] = [f"and {len(texts) - _CONSEQUENCES_MAX + 1} more"]
+    if texts:
+        lines += [f"{indent}Consequences:", *[paragraph(f"{indent}- ", text) for text in texts]]
+    return "\n".join(lines)
+
+
+def _since(since: str, now: str, began_earlier: bool = False) -> str:
     """
     @param since, now: in UTC, and by the agents' clocks.
 
@@ -78,6 +121,8 @@ def _since(since: str, now: str) -> str:
     """
     began, ended = (datetime.fromisoformat(time[:19]) for time in (since, now))
     seconds = max(0, int((ended - began).total_seconds()))
+    if began_earlier:
+        return f"First seen at {began} UTC, {format_duration(seconds * SECOND)} ago."
     return f"Since {began} UTC, for {format_duration(seconds * SECOND)}."
 
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
+from txconsul.endpoints.operator.diagnosis_rules import conditions
 from txconsul.endpoints.operator.diagnosis_rules.wording import (
+    NODES_MAX,
     format_age,
     format_size,
     join_names,
@@ -21,8 +23,12 @@ SLOW_SYNC = SECOND // 10
 SYNCS_MIN = 3
 #: Clocks that are synchronized by NTP differ by milliseconds.
 CLOCK_MAX = 2 * SECOND
+#: From this difference on, a new certificate may not be valid yet.
+CLOCK_HARMFUL = 60 * SECOND
 #: A disk is nearly full if less than this share and less than this number of bytes is free.
 FREE_SHARE, FREE_BYTES = 0.05, 1 << 30
+#: The error for a token that was deleted, or has expired.
+_UNKNOWN_TOKEN = "ACL not found"
 
 
 def check_agents(examination: Examination, datacenter: str) -> Iterator[Finding]:
@@ -78,6 +84,8 @@ def _check_clocks(examination: Examination) -> Iterator[Finding]:
                 severity=WARNING,
                 area=_area(report),
                 subject=report.node,
+                nodes=(report.node,),
+                breaks=(conditions.clock(report.node),) if abs(ahead) > CLOCK_HARMFUL else (),
             )
 
 
@@ -93,6 +101,8 @@ def _check_report(report: AgentReport) -> Iterator[Finding]:
             severity=WARNING,
             area=SERVERS,
             subject=report.node,
+            nodes=(report.node,),
+            needs=(*conditions.working([report.node]), conditions.PRIMARY),
         )
 
 
@@ -111,6 +121,8 @@ def _check_disk_space(report: AgentReport) -> Iterator[Finding]:
         severity=CRITICAL if report.disk_full else WARNING,
         area=_area(report),
         subject=report.node,
+        nodes=(report.node,),
+        breaks=(conditions.disk(report.node),) if report.disk_full or not free else (),
     )
 
 
@@ -126,6 +138,9 @@ def _check_disk_speed(report: AgentReport) -> Iterator[Finding]:
             severity=WARNING,
             area=SERVERS,
             subject=report.node,
+            nodes=(report.node,),
+            breaks=(conditions.disk(report.node),),
+            needs=(conditions.disk(report.node),),
         )
 
 
@@ -134,26 +149,50 @@ def _format_milliseconds(nanoseconds: int) -> str:
 
 
 def _check_permissions(report: AgentReport, datacenter: str) -> Iterator[Finding]:
-    if not report.refused:
-        return
-    subject, message = next(iter(report.refused.items()))
-    error = plain_error(message)
-    more = f" {len(report.refused) - 1} more were refused." if len(report.refused) > 1 else ""
-    commands: tuple[str, ...] = ("txconsul acl set-agent-token agent SECRET_ID",)
-    action = f"Give the agent's token this permission, or the agent another token: {commands[0]}"
-    if error.partition(": ")[2].startswith("anonymous token"):
-        identity = shlex.quote(f"{report.node}:{datacenter}")
-        commands = (f"txconsul acl token create -node-identity {identity}", *commands)
-        action = f"Create a token with {commands[0]}, then run on {report.node}: {commands[1]}"
-    yield Finding(
-        problem="missing-permission",
-        title=f"The token of {report.node} lacks a permission",
-        cause=f"{report.node} may not write {subject} to the catalog: {error}.{more}",
-        action=action,
-        commands=commands,
-        severity=WARNING,
-        area=_area(report),
-        subject=report.node,
+    """The node is written with the agent's token, and each service and check with its own. So the advice differs."""
+    of_node = [about for about in report.refused if about.startswith("node=")]
+    for subjects in (of_node, [about for about in report.refused if about not in of_node]):
+        if not subjects:
+            continue
+        error = plain_error(report.refused[subjects[0]])
+        more = f" {len(subjects) - 1} more were refused." if len(subjects) > 1 else ""
+        if subjects is of_node:
+            title, (action, commands) = f"The token of {report.node}", _agent_token_advice(report, datacenter, error)
+        else:
+            title, (action, commands) = f"The token of a service or check at {report.node}", service_token_advice()
+        yield Finding(
+            problem="missing-permission",
+            title=f"{title} {'does not exist' if _UNKNOWN_TOKEN in error else 'lacks a permission'}",
+            cause=f"{report.node} may not write {subjects[0]} to the catalog: {error}.{more}",
+            action=action,
+            commands=commands,
+            severity=WARNING,
+            area=_area(report),
+            subject=report.node,
+            nodes=(report.node,),
+            breaks=(conditions.registers(report.node),),
+            needs=(conditions.PRIMARY,),
+        )
+
+
+def _agent_token_advice(report: AgentReport, datacenter: str, error: str) -> tuple[str, tuple[str, ...]]:
+    """What to do, and its commands."""
+    use = "txconsul acl set-agent-token agent SECRET_ID"
+    if _UNKNOWN_TOKEN not in error and not error.partition(": ")[2].startswith("anonymous token"):
+        return f"Give the agent's token this permission, or the agent another token: {use}", (use,)
+    create = f"txconsul acl token create -node-identity {shlex.quote(f'{report.node}:{datacenter}')}"
+    return f"Create a token with {create}, then run on {report.node}: {use}", (create, use)
+
+
+def service_token_advice() -> tuple[str, tuple[str, ...]]:
+    """What to do if the token of a service or check is refused, and its commands."""
+    create = "txconsul acl token create -service-identity SERVICE"
+    register = "txconsul services register -token SECRET_ID FILE"
+    return (
+        f"A service or check is written with the token of its registration. Create a token with {create}, then "
+        f"register it again at its agent: {register}. If it is in the agent's configuration, change its token there, "
+        "and reload.",
+        (create, register),
     )
 
 
@@ -168,4 +207,5 @@ def _check_ignored_settings(examination: Examination) -> Iterator[Finding]:
             severity=WARNING,
             area=MESH,
             subject=only_name(agents),
+            nodes=agents[:NODES_MAX],
         )

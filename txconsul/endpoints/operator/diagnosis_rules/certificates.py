@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from txconsul.endpoints.operator.diagnosis_rules import conditions
 from txconsul.endpoints.operator.diagnosis_rules.wording import DAY, format_age, join_names, only_name
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.operator.doctor import (
+    AGENT_CERTIFICATE,
     AUTHORITY,
     CERTIFICATES,
     CRITICAL,
@@ -29,7 +31,11 @@ CRITICAL_SECONDS = DAY
 _RELOAD = "txconsul reload"
 #: What to do, and the command at its end, by purpose.
 _ACTIONS = {
-    MESH_ROOT: ("Change the mesh's root certificate", "txconsul connect ca set-config"),
+    MESH_ROOT: (
+        "Change the mesh's root certificate. Save the output of txconsul connect ca get-config in a file, set another "
+        "PrivateKey and RootCert in it, or another PrivateKeyBits, and run",
+        "txconsul connect ca set-config -config-file FILE",
+    ),
     MESH_INTERMEDIATE: (
         "The leader should have renewed it. Look for errors in its log, and check the provider's settings",
         "txconsul connect ca get-config",
@@ -100,4 +106,12 @@ def check_certificates(certificates: Iterable[CertificateSummary], now: int) -> 
             area=CERTIFICATES,
             subject=only_name(nodes),
             since=None if left > 0 else certificate.ends,
+            nodes=nodes,
+            breaks=() if left > 0 else _broken_by(certificate),
         )
+
+
+def _broken_by(expired: CertificateSummary) -> tuple[str, ...]:
+    if expired.name in (MESH_ROOT, MESH_INTERMEDIATE):
+        return (conditions.SIGNING,)
+    return tuple(map(conditions.reachable, expired.nodes)) if expired.name in (AUTHORITY, AGENT_CERTIFICATE) else ()

@@ -9,6 +9,7 @@ from txconsul.endpoints.operator.diagnosis_rules.certificates import check_certi
 from txconsul.endpoints.operator.diagnosis_rules.coverage import checked, not_checked
 from txconsul.endpoints.operator.diagnosis_rules.grouping import group_by_cause
 from txconsul.endpoints.operator.diagnosis_rules.jobs import check_jobs, summarize_jobs
+from txconsul.endpoints.operator.diagnosis_rules.links import check_links, check_tls
 from txconsul.endpoints.operator.diagnosis_rules.network import check_datacenters, check_network
 from txconsul.endpoints.operator.diagnosis_rules.primaries import check_primaries
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import failure_tolerance, summarize_servers
@@ -37,6 +38,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         certificates=tuple(summarize_certificates(examination)),
     )
     findings = [
+        *check_tls(examination),
         *check_servers(examination, servers),
         *check_datacenters(examination),
         *check_primaries(examination),
@@ -45,6 +47,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_jobs(examination, summary.jobs),
         *check_network(examination),
     ]
+    findings += [*check_links(examination, findings, summary.failure_tolerance)]
     return Diagnosis(
         findings=group_by_cause(findings),
         examination=examination,
@@ -93,6 +96,7 @@ def diagnose_unreachable(datacenter: str, now: int) -> Diagnosis:
         f"{datacenter}, and check the WAN link.",
         severity=CRITICAL,
         area=SERVERS,
+        datacenters=(datacenter,),
     )
     return _limited((finding,), datacenter, now)
 

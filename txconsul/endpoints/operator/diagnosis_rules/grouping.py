@@ -61,7 +61,8 @@ def _group(findings: Sequence[Finding]) -> Finding:
 
 
 def _single(finding: Finding) -> SingleFinding:
-    return SingleFinding(**{name: getattr(finding, name) for name in SingleFinding.__struct_fields__})
+    fields = {name: getattr(finding, name) for name in SingleFinding.__struct_fields__}
+    return replace(SingleFinding(**fields), action="", commands=())
 
 
 def _urgency(finding: Finding) -> tuple[bool, bool]:

@@ -6,19 +6,24 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import asdict
 
+from txconsul.endpoints.operator.diagnosis_rules import conditions
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report
 from txconsul.endpoints.operator.diagnosis_rules.wording import format_age, join_names, only_name, plain_error
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.records.operator.doctor import CRITICAL, JOBS, PEERING_JOB, WARNING, Examination, Finding, JobSummary
-from txconsul.records.operator.jobs import BACKUPS, CATALOG, CERTIFICATES, CLUSTER, PEERS, REPLICATION
+from txconsul.records.operator.jobs import AGENT, BACKUPS, CATALOG, CERTIFICATES, PEERS, REPLICATION
 
 #: The areas whose failing jobs are critical. Their findings have the same area.
 _CRITICAL_AREAS = (BACKUPS, REPLICATION, PEERS, CERTIFICATES)
 #: The jobs of this kind all read from the primary datacenter, so they share one finding.
 _OF_ONE_SOURCE = "replication"
-#: The job that fails while replication is paused, and the error of the other jobs then.
-_PAUSE, _PAUSED_ERROR = "replication_source", "replication is paused, because"
+#: The error of the other jobs while C{replication_source} fails.
+_PAUSED_ERROR = "replication is paused, because"
+#: The jobs that need the primary datacenter, the datacenter at the end of their subject, or the data directory.
+_FROM_PRIMARY = ("replication", "federation_state", "primary_gateways", "secondary_ca")
+_FROM_SUBJECT = ("kv_replication", "datacenter_exchange", "replication_source")
+_ON_DISK = ("raft_snapshot", "kv_history", "stored_data", "server_metadata", "secure_credentials")
 
 
 def summarize_jobs(examination: Examination) -> list[JobSummary]:
@@ -27,24 +32,49 @@ def summarize_jobs(examination: Examination) -> list[JobSummary]:
 
 
 def check_jobs(examination: Examination, jobs: Sequence[JobSummary]) -> Iterator[Finding]:
-    """
-    One finding for each failing job, on however many agents. Jobs are left out where another finding has their cause:
-    servers are missing and there is no leader, the agent's token lacks a permission, or replication is paused.
-    """
-    outage = bool(examination.silent) and not best_report(examination).leader
-    refused = {report.node for report in examination.reports if report.refused}
-    is_paused = any(job.name == _PAUSE and job.is_failing for job in jobs)
+    """One finding for each failing job, on however many agents."""
     failing: dict[tuple[str, str], list[JobSummary]] = {}
     for job in jobs:
-        explained = (outage and job.area in (CATALOG, CLUSTER)) or (job.area == CATALOG and job.node in refused)
-        if job.is_failing and not explained and not (is_paused and job.last_error.startswith(_PAUSED_ERROR)):
+        if job.is_failing:
             failing.setdefault((job.name, "" if job.name == _OF_ONE_SOURCE else job.subject), []).append(job)
     for same in failing.values():
-        yield _failing_job(same, examination.reports[0].time // SECOND)
+        yield _failing_job(same, examination)
 
 
-def _failing_job(same: Sequence[JobSummary], now: int) -> Finding:
-    """@param now: in seconds since 1970."""
+def _needs(job: JobSummary, examination: Examination) -> Iterator[str]:
+    """What a job needs at its agent."""
+    if job.name in _ON_DISK:
+        yield conditions.disk(job.node)
+    if job.area == AGENT or job.name == "raft_snapshot":
+        return
+    yield from (conditions.COMMITS, conditions.reachable(job.node), conditions.follows(job.node))
+    if job.area == CATALOG:
+        yield conditions.registers(job.node)
+        yield from [conditions.link(job.node, server.node) for server in examination.servers]
+    if job.area == CERTIFICATES:
+        yield conditions.SIGNING
+    if job.name in _FROM_PRIMARY:
+        yield from (conditions.PRIMARY, conditions.ONE_PRIMARY, conditions.responds(examination.primary))
+    elif job.name in _FROM_SUBJECT:
+        yield conditions.responds(job.subject.rpartition(" ")[2])
+    elif (job.name, job.subject) == ("retry_join", "WAN"):
+        yield from map(conditions.responds, best_report(examination).failed_datacenters)
+    if job.last_error.startswith(_PAUSED_ERROR):
+        yield conditions.PRIMARY
+
+
+def _breaks(job: JobSummary) -> tuple[str, ...]:
+    return {
+        "anti_entropy": (conditions.registers(job.node),),
+        "ca_maintenance": (conditions.SIGNING,),
+        "ca_provider": (conditions.SIGNING,),
+        "replication": (conditions.PRIMARY,),
+        "replication_source": (conditions.PRIMARY,),
+    }.get(job.name, ())
+
+
+def _failing_job(same: Sequence[JobSummary], examination: Examination) -> Finding:
+    now = examination.reports[0].time // SECOND
     job = min(same, key=lambda job: job.failing_since)
     nodes = sorted({job.node for job in same})
     subjects = join_names(sorted({job.subject for job in same}))
@@ -60,4 +90,7 @@ def _failing_job(same: Sequence[JobSummary], now: int) -> Finding:
         subject=job.subject if job.name == PEERING_JOB else only_name(nodes),
         job=job.name,
         since=pack_time(job.failing_since * SECOND) if job.failing_since else None,
+        nodes=tuple(nodes) if job.area in (AGENT, CATALOG) else (),
+        breaks=tuple([condition for one in same for condition in _breaks(one)]),
+        needs=tuple({condition: None for one in same for condition in _needs(one, examination)}),
     )

@@ -1,9 +1,10 @@
-"""Rules about the connections between agents: failed clients, ports, gossip and encryption."""
+"""Rules about failed client agents, failed datacenters, and the encryption of the WAN link."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
+from txconsul.endpoints.operator.diagnosis_rules import conditions
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report
 from txconsul.endpoints.operator.diagnosis_rules.wording import NAMES_MAX, force_leave, join_names, only_name
 from txconsul.language.go.time import unpack_time
@@ -19,19 +20,10 @@ from txconsul.records.operator.doctor import (
     Finding,
 )
 
-#: Single packets may get lost.
-PINGS_MIN = 3
-#: The transports that are known to send gossip by UDP. Older agents name none.
-_UDP_TRANSPORTS = ("", "direct", "twisted")
-
 
 def check_network(examination: Examination) -> Iterator[Finding]:
-    """All rules of this module. Servers that do not report have a finding of their own."""
-    silent = {server.node for server in examination.silent}
+    """The rules about clients and encryption."""
     yield from _check_clients(examination)
-    for report in examination.reports:
-        yield from _check_ports(report, silent)
-        yield from _check_gossip(report, silent)
     yield from _check_wan_encryption(examination)
 
 
@@ -48,6 +40,8 @@ def check_datacenters(examination: Examination) -> Iterator[Finding]:
             commands=commands[:1],
             severity=CRITICAL,
             area=SERVERS,
+            datacenters=(name,),
+            breaks=(conditions.responds(name),),
         )
 
 
@@ -68,8 +62,9 @@ def _check_clients(examination: Examination) -> Iterator[Finding]:
     if earliest.pop(examination.reports[0].node, None):  # it has come back a moment ago
         count -= 1
     names = sorted(earliest)
+    observers = (conditions.reachable(reports[0].node),) if len(reports) == 1 else ()
     if count == len(names) <= NAMES_MAX:
-        yield from [_failed_client(earliest[name]) for name in names]
+        yield from [_failed_client(earliest[name], observers) for name in names]
         return
     title = "1 client agent has failed" if count == 1 else f"{count} client agents have failed"
     command = "txconsul members -status=failed"
@@ -81,10 +76,15 @@ def _check_clients(examination: Examination) -> Iterator[Finding]:
         commands=(command,),
         severity=WARNING,
         area=NODES,
+        since=min([client.failed_at for client in earliest.values()], key=unpack_time, default=None),
+        nodes=tuple(names),
+        breaks=tuple(map(conditions.reachable, names)),
+        needs=observers,
     )
 
 
-def _failed_client(client: FailedClient) -> Finding:
+def _failed_client(client: FailedClient, observers: tuple[str, ...]) -> Finding:
+    """@param observers: what must hold so that the failure is not only the view of an agent that is cut off."""
     command = force_leave(client.node)
     return Finding(
         problem="failed-node",
@@ -96,48 +96,9 @@ def _failed_client(client: FailedClient) -> Finding:
         area=NODES,
         subject=client.node,
         since=client.failed_at,
-    )
-
-
-def _check_ports(report: AgentReport, silent: set[str]) -> Iterator[Finding]:
-    for port in report.closed:
-        if port.node not in silent:
-            yield Finding(
-                problem="closed-port",
-                title=f"{report.node} cannot connect to {port.node}",
-                cause=f"{report.node} cannot connect to {port.node} at TCP {port.address} ({port.purpose}): "
-                f"{port.error}",
-                action=f"Allow TCP from {report.node} to {port.address} in firewalls and security groups.",
-                severity=WARNING,
-                area=SERVERS,
-                subject=port.node,
-            )
-
-
-def _check_gossip(report: AgentReport, silent: set[str]) -> Iterator[Finding]:
-    names = [node for node, pings in report.unanswered.items() if pings >= PINGS_MIN and node not in silent]
-    if not names:
-        return
-    pings = min(report.unanswered[node] for node in names)
-    if report.lan_transport in _UDP_TRANSPORTS:
-        problem, blocked, symptom = "blocked-udp", "UDP", "gossip pings got no answer by UDP"
-        action = "Allow UDP in both directions at the gossip port (ports.serf_lan, 8301 by default)."
-    else:
-        problem, blocked = "blocked-gossip", "Gossip"
-        symptom = f"pings by the transport {report.lan_transport} got no response"
-        action = (
-            "Allow this transport's traffic in both directions at the gossip port (ports.serf_lan, 8301 by default), "
-            "and look for errors in the logs of both agents."
-        )
-    yield Finding(
-        problem=problem,
-        title=f"{blocked} is blocked at {report.node}",
-        cause=f"{blocked} is blocked between {report.node} and {join_names(names)}: the last {pings} {symptom}, but "
-        "the other side is alive.",
-        action=action,
-        severity=WARNING,
-        area=NODES,
-        subject=report.node,
+        nodes=(client.node,),
+        breaks=(conditions.reachable(client.node),),
+        needs=(conditions.reachable(client.node), *observers),
     )
 
 
@@ -156,4 +117,5 @@ def _check_wan_encryption(examination: Examination) -> Iterator[Finding]:
             severity=WARNING,
             area=SERVERS,
             subject=only_name(names),
+            nodes=tuple(names),
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from txconsul.endpoints.operator.diagnosis_rules import conditions
 from txconsul.endpoints.operator.diagnosis_rules.wording import join_names
 from txconsul.records.operator.doctor import CRITICAL, SERVERS, WARNING, Examination, Finding, PrimaryChoice
 
@@ -57,6 +58,8 @@ def _several_primaries(choices: Sequence[PrimaryChoice], primaries: Sequence[str
         "pool.",
         severity=CRITICAL,
         area=SERVERS,
+        datacenters=tuple(primaries),
+        breaks=(conditions.ONE_PRIMARY,),
     )
 
 
@@ -70,6 +73,7 @@ def _disagreement(choices: Sequence[PrimaryChoice], primaries: Sequence[str]) ->
         action=f"Set {setting} at all servers of all datacenters, and restart those that change, one by one.",
         severity=WARNING,
         area=SERVERS,
+        breaks=(conditions.ONE_PRIMARY,),
     )
 
 

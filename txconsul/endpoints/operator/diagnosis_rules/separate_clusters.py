@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from txconsul.endpoints.operator.diagnosis_rules import conditions
 from txconsul.endpoints.operator.diagnosis_rules.wording import join_names
 from txconsul.records.operator.doctor import CRITICAL, SERVERS, AgentReport, Examination, Finding
 
@@ -32,6 +33,8 @@ def check_separate_clusters(examination: Examination) -> Finding | None:
         action=WAY_OUT,
         severity=CRITICAL,
         area=SERVERS,
+        nodes=tuple(sorted(report.node for group in groups for report in group)),
+        breaks=(conditions.COMMITS,),
     )
 
 

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import Any
 
+from txconsul.endpoints.operator.diagnosis_rules import conditions
+from txconsul.endpoints.operator.diagnosis_rules.links import explained_silence
 from txconsul.endpoints.operator.diagnosis_rules.separate_clusters import check_separate_clusters
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report, failure_tolerance, lags, voters_of
 from txconsul.endpoints.operator.diagnosis_rules.wording import force_leave, join_names, only_name
@@ -12,6 +15,8 @@ from txconsul.records.operator.doctor import (
     ALIVE,
     CRITICAL,
     FAILED,
+    LEADER,
+    NON_VOTER,
     PORTS_TRIED,
     READ_REPLICA,
     REMOVED,
@@ -19,6 +24,7 @@ from txconsul.records.operator.doctor import (
     WARNING,
     Examination,
     Finding,
+    NodeLink,
     ServerSummary,
 )
 
@@ -43,8 +49,9 @@ def check_servers(examination: Examination, servers: Sequence[ServerSummary]) ->
     severity = WARNING if failure_tolerance(servers) else CRITICAL
     replicas = {lost.node for report in examination.reports for lost in report.lost_servers if lost.read_replica}
     if outage is None or outage.problem not in ("lost-quorum", "no-servers"):  # these name the silent servers
+        explained = explained_silence(examination)
         for server in servers:
-            if server.status != ALIVE and server.role != REMOVED:
+            if server.status != ALIVE and server.role != REMOVED and server.name not in explained:
                 yield _server_down(examination, server, WARNING if server.role == READ_REPLICA else severity)
     removed = [server for server in servers if server.role == REMOVED]
     for server in removed:
@@ -54,7 +61,7 @@ def check_servers(examination: Examination, servers: Sequence[ServerSummary]) ->
             yield _removed_server(server, "Server", len(voters_of(servers)) if outage is None else 0, severity)
     if all(server.name in replicas for server in removed):
         yield from _check_two_voters(examination, servers)
-    yield from _check_followers(examination)
+    yield from _check_followers(examination, servers)
     yield from _check_read_replicas(examination)
 
 
@@ -81,6 +88,7 @@ def _check_quorum(examination: Examination, servers: Sequence[ServerSummary]) ->
             severity=CRITICAL,
             area=SERVERS,
             since=_time_of_failure(servers, len(servers)),
+            **_without(examination, [silent.node for silent in examination.silent]),
         )
     if not voters:
         return Finding(
@@ -90,6 +98,8 @@ def _check_quorum(examination: Examination, servers: Sequence[ServerSummary]) ->
             action="Set bootstrap_expect to the number of servers, start as many, and check retry_join.",
             severity=CRITICAL,
             area=SERVERS,
+            breaks=(conditions.COMMITS,),
+            needs=conditions.connected([server.name for server in servers]),
         )
     if best.leader:
         return None
@@ -105,6 +115,7 @@ def _check_quorum(examination: Examination, servers: Sequence[ServerSummary]) ->
             severity=CRITICAL,
             area=SERVERS,
             since=_time_of_failure(missing, len(voters) - needed + 1),
+            **_without(examination, [server.name for server in missing]),
         )
     return Finding(
         problem="no-leader",
@@ -114,7 +125,21 @@ def _check_quorum(examination: Examination, servers: Sequence[ServerSummary]) ->
         "here, and for errors in the servers' logs.",
         severity=CRITICAL,
         area=SERVERS,
+        breaks=(conditions.COMMITS,),
+        needs=conditions.working([server.name for server in voters]),
     )
+
+
+def _without(examination: Examination, missing: Sequence[str]) -> dict[str, Any]:
+    """The fields of an outage for lack of these servers. If no other agent responds, the asked one may be cut off."""
+    own = examination.reports[0].node
+    unreachable = tuple(map(conditions.reachable, [*missing, own] if len(examination.reports) == 1 else missing))
+    return {
+        "nodes": tuple(missing),
+        "links": tuple([NodeLink(source=own, target=name) for name in missing]),
+        "breaks": (conditions.COMMITS, *unreachable),
+        "needs": unreachable,
+    }
 
 
 def _server_down(examination: Examination, server: ServerSummary, severity: str) -> Finding:
@@ -151,6 +176,10 @@ def _server_down(examination: Examination, server: ServerSummary, severity: str)
         area=SERVERS,
         subject=name,
         since=server.failed_at,
+        nodes=(name,),
+        links=() if server.status == FAILED else (NodeLink(source=local.node, target=name),),
+        breaks=(conditions.reachable(name),),
+        needs=(conditions.reachable(name), conditions.disk(name)),
     )
 
 
@@ -171,6 +200,9 @@ def _removed_server(server: ServerSummary, kind: str, voters: int, severity: str
         area=SERVERS,
         subject=server.name,
         since=server.failed_at,
+        nodes=(server.name,),
+        breaks=(conditions.reachable(server.name),),
+        needs=(conditions.reachable(server.name),),
     )
 
 
@@ -188,13 +220,16 @@ def _check_two_voters(examination: Examination, servers: Sequence[ServerSummary]
             commands=(_LIST_PEERS,),
             severity=WARNING,
             area=SERVERS,
+            needs=tuple([conditions.follows(server.name) for server in servers if server.role == NON_VOTER]),
         )
 
 
-def _check_followers(examination: Examination) -> Iterator[Finding]:
+def _check_followers(examination: Examination, servers: Sequence[ServerSummary]) -> Iterator[Finding]:
     """Report servers that know no leader although there is one, or that do not keep up with it."""
     best = best_report(examination)
+    leaders = [server.name for server in servers if server.role == LEADER]
     for report in examination.reports:
+        needs = (*conditions.connected([report.node, *leaders]), conditions.disk(report.node))
         if report.address and best.leader and not report.leader:
             yield Finding(
                 problem="no-leader",
@@ -204,6 +239,9 @@ def _check_followers(examination: Examination) -> Iterator[Finding]:
                 severity=WARNING,
                 area=SERVERS,
                 subject=report.node,
+                nodes=(report.node,),
+                breaks=(conditions.follows(report.node),),
+                needs=needs,
             )
         elif lags(report, best):
             yield Finding(
@@ -215,6 +253,9 @@ def _check_followers(examination: Examination) -> Iterator[Finding]:
                 severity=WARNING,
                 area=SERVERS,
                 subject=report.node,
+                nodes=(report.node,),
+                breaks=(conditions.follows(report.node),),
+                needs=needs,
             )
 
 
@@ -237,6 +278,7 @@ def _check_read_replicas(examination: Examination) -> Iterator[Finding]:
             severity=WARNING,
             area=SERVERS,
             subject=only_name(examination.older_servers),
+            nodes=examination.older_servers,
         )
     for report in replicas:
         if report.address in report.voters:
@@ -249,4 +291,5 @@ def _check_read_replicas(examination: Examination) -> Iterator[Finding]:
                 severity=WARNING,
                 area=SERVERS,
                 subject=report.node,
+                nodes=(report.node,),
             )

@@ -9,6 +9,8 @@ from collections.abc import Sequence
 DAY = 86400
 #: The most names in one sentence.
 NAMES_MAX = 5
+#: The most names in the list of a finding's machines.
+NODES_MAX = 100
 #: What each agent that forwards a call puts before its error.
 _HOPS = re.compile(r"rpc error (making call|getting client): |failed to get conn: ")
 
