@@ -22,7 +22,6 @@ spec:
     - {name: serf, port: 8301}
     - {name: serf-udp, port: 8301, protocol: UDP}
     - {name: https, port: 8501}
-    - {name: grpc-tls, port: 8503}
     - {name: dns, port: 8600}
     - {name: dns-udp, port: 8600, protocol: UDP}
 ---
@@ -110,7 +109,6 @@ spec:
             - {name: serf, containerPort: 8301}
             - {name: serf-udp, containerPort: 8301, protocol: UDP}
             - {name: https, containerPort: 8501}
-            - {name: grpc-tls, containerPort: 8503}
             - {name: dns, containerPort: 8600}
             - {name: dns-udp, containerPort: 8600, protocol: UDP}
           # Fails while there is no leader, and while this server has none. It needs no token.
