@@ -78,7 +78,7 @@ spec:
               file=/run/invitation/invitation
               while true; do
                 case "$POD_NAME:$(cat $file 2>/dev/null)" in
-                  txconsul-0:new-cluster) exec txconsul "$@" -secure -bootstrap ;;
+                  txconsul-0:new-cluster) exec txconsul "$@" -secure ;;
                   *:new-cluster | *:) if [ -e /var/lib/txconsul/secure/ca.pem ]; then exec txconsul "$@"; fi ;;
                   *) exec txconsul "$@" -invitation-file=$file ;;
                 esac

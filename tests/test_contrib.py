@@ -182,7 +182,7 @@ class ServerStartTests(SynchronousTestCase):
 
     def test_onlyOneFounder(self) -> None:
         """Only the first server founds a cluster, and only while the invitation's place has the word for that."""
-        founds, joins = ["-secure", "-bootstrap"], ["-invitation-file"]
+        founds, joins = ["-secure"], ["-invitation-file"]
         table = [  # the file; with an empty volume: the first server, another one; another one with its data
             (None, None, None, []),
             ("", None, None, []),
@@ -196,7 +196,7 @@ class ServerStartTests(SynchronousTestCase):
                 for name, is_secured in (("txconsul-0", False), ("txconsul-1", False), ("txconsul-2", True)):
                     flags = self.start(command_of, name, invitation, is_secured)
                     names = [flag.partition("=")[0] for flag in flags or ()]
-                    found.append(flags and [name for name in names if name in (*founds, *joins, "-bootstrap-expect")])
+                    found.append(flags and [name for name in names if name in founds + joins])
                 self.assertEqual(found, expected, (command_of.__name__, invitation))
 
     def test_settings(self) -> None:
