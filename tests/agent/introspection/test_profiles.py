@@ -9,6 +9,7 @@ from typing import Any
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.agent.introspection import profiles
 from txconsul.agent.introspection.profiles import NotProfiled, Profiles
 from txconsul.codec.pprof import Frame, Measure, encode_profile, profile_message, profile_text
 from txconsul.errors import BadRequest, NotFound, TxconsulError
@@ -70,6 +71,25 @@ class ProfileTests(SynchronousTestCase):
         self.assertEqual(measures["cpu"], "nanoseconds")
         burnt = sum(values[1] for stack, values in samples.items() if "burn" in stack)
         self.assertGreater(burnt, 100_000_000)
+
+    def test_slowSamples(self) -> None:
+        """A sample that takes longer than the period is not interrupted by the next one, which would never end."""
+        events: list[str] = []
+
+        def slow_stacks() -> dict[int, Any]:
+            if len(events) < 4:
+                events.append("start")
+                burn(5 * profiles.PERIOD_SECONDS)
+                events.append("end")
+            return {}
+
+        making: Any = self.profiles.make("profile", 5, False)
+        self.patch(profiles, "_stacks_of_threads", slow_stacks)
+        while len(events) < 4:
+            burn(profiles.PERIOD_SECONDS)
+        self.clock.advance(5)
+        self.successResultOf(making)
+        self.assertEqual(events, ["start", "end"] * 2)
 
     def test_cancelled(self) -> None:
         """Cancelling ends a profile, and the next one can start."""

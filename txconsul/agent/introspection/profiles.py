@@ -74,16 +74,21 @@ class _CPUTimes:
             signal.signal(signal.SIGPROF, self._on_timer)
         except ValueError:
             raise NotProfiled("CPU time is counted in the main thread only") from None
-        signal.setitimer(signal.ITIMER_PROF, PERIOD_SECONDS, PERIOD_SECONDS)
+        signal.setitimer(signal.ITIMER_PROF, PERIOD_SECONDS)
 
     def end(self) -> None:
         """Stop the timer. One more signal may still arrive, which would end the process if it had no handler."""
-        signal.setitimer(signal.ITIMER_PROF, 0)
         self._ended = True
+        signal.setitimer(signal.ITIMER_PROF, 0)
 
     def _on_timer(self, number: int, frame: FrameType | None) -> None:
+        """
+        Take a sample, and only then start the timer again. While memory is traced too, a sample can take longer than
+        the period, and a timer that repeats would interrupt each sample with the next one.
+        """
         if not self._ended:
             self._sample(frame)
+            signal.setitimer(signal.ITIMER_PROF, PERIOD_SECONDS)
 
     def _sample(self, main: FrameType | None) -> None:
         stacks = _stacks_of_threads()
