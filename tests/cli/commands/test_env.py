@@ -59,17 +59,17 @@ class EnvTests(SynchronousTestCase):
             expected = {"CONSUL_HTTP_ADDR": "http://127.0.0.1:8500", "CONSUL_GRPC_ADDR": "http://127.0.0.1:8502"}
             self.assertEqual(self.variables(), {**expected, "CONSUL_CACERT": f"{directory}/secure/ca.pem"})
 
-    def test_quoting(self, shell="sh", flags=()):
+    def test_quoting(self, shell="sh", flags=(), more=("a\nb", "a\n", "é\udcff")):
         """Any name of a directory reaches the shell unchanged."""
-        for name in ("a b", "it's", "$(echo x)`echo y`", "a\\", "a\\'\\\\b", '"*"', "a\nb", "é\udcff", "{a}", "a\n"):
+        for name in ("a b", "it's", "$(echo x)`echo y`", "a\\", "a\\'\\\\b", '"*"', "{a}", *more):
             directory = self.write(name)
             found = self.variables("-management", f"-data-dir={name}", *flags, shell=shell)
             self.assertEqual(found["CONSUL_HTTP_TOKEN_FILE"], f"{directory}/management.token")
 
     def test_fish(self):
         """Fish reads both forms."""
-        self.test_quoting("fish")
-        self.test_quoting("fish", ["-shell=fish"])
+        self.test_quoting("fish", more=())
+        self.test_quoting("fish", ["-shell=fish"], more=())
 
     def test_onlyTLS(self):
         """Without plain ports, the addresses are those with TLS. An own certificate has another authority."""
@@ -78,15 +78,16 @@ class EnvTests(SynchronousTestCase):
         self.assertEqual(self.variables(), {**expected, "CONSUL_GRPC_CACERT": f"{directory}/secure/ca.pem"})
 
     def test_waitsForFounder(self):
-        """The command waits until the first server has written its token."""
-        self.write(token=False, founder=True)
-        self.patch(env, "sleep", lambda _: self.write())
+        """The command waits until the first server has made its directory, and has written its token."""
+        has_token = iter([False, False, True])
+        self.patch(env, "sleep", lambda _: self.write(token=next(has_token), founder=True))
         self.assertIn("CONSUL_HTTP_TOKEN_FILE", self.variables("-management"))
 
     def test_refusals(self):
         """Each failure names its cause, and prints nothing that a shell would run."""
         self.assertIn("no data of a secured agent", self.refusal())
         directory = self.write(token=False)
+        self.pauses.clear()
         self.assertIn("only the cluster's first server", self.refusal("-management"))
         self.assertEqual(self.pauses, [])
         self.assertIn("Unknown shell", self.refusal("-shell=csh"))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+from collections.abc import Sequence
 from time import sleep
 from typing import Any
 
@@ -14,8 +15,10 @@ from txconsul.net.os_errors import system_error
 
 #: The data directories of C{twist txconsul}, and of the systemd unit and the image in C{contrib}.
 DATA_DIRS = ("txconsul-data", "/var/lib/txconsul")
-#: How often the command looks for a file that a starting agent has yet to write, and the seconds between.
-_ATTEMPTS, _PAUSE = 150, 0.1
+#: A script runs this command right after it has started the agent. So it waits this many seconds for the agent's
+#: directory, and then for each of its files.
+_DIRECTORY_SECONDS, _FILE_SECONDS = 5, 15
+_LOOKS_PER_SECOND = 10
 
 
 @command(
@@ -78,13 +81,13 @@ def unreadable(path: str, error: OSError) -> Failed:
     return Failed(f"Cannot read {path}: {system_error(error)}.{advice}")
 
 
-def _appears(path: str) -> bool:
-    """Wait for a file. A script runs this command right after it has started the agent."""
-    for _ in range(_ATTEMPTS):
-        if _exists(path):
-            return True
-        sleep(_PAUSE)
-    return False
+def _wait_for(paths: Sequence[str], seconds: int) -> str:
+    """The first of these paths that exists; empty if none appears in time."""
+    for _ in range(seconds * _LOOKS_PER_SECOND):
+        if any(map(_exists, paths)):
+            break
+        sleep(1 / _LOOKS_PER_SECOND)
+    return next(filter(_exists, paths), "")
 
 
 def secured_directory(given: str) -> str:
@@ -94,9 +97,8 @@ def secured_directory(given: str) -> str:
     @raise Failed: no secured agent has used it.
     """
     candidates = [os.path.abspath(path) for path in ([given] if given else DATA_DIRS)]
-    for directory in candidates:
-        if _exists(os.path.join(directory, "secure")):
-            return directory
+    if found := _wait_for([os.path.join(directory, "secure") for directory in candidates], _DIRECTORY_SECONDS):
+        return os.path.dirname(found)
     advice = "" if given else ", or name its directory with -data-dir"
     raise Failed(
         f"There is no data of a secured agent in {' or '.join(candidates)}. "
@@ -111,7 +113,7 @@ def _read_ports(directory: str) -> dict[str, Any]:
     @raise Failed: it has not opened them, or the file cannot be read.
     """
     path = os.path.join(directory, "secure", "env.json")
-    if not _appears(path):
+    if not _wait_for([path], _FILE_SECONDS):
         raise Failed(f"The agent of {directory} has not finished its start. Its log says what it waits for.")
     try:
         with open(path, "rb") as file:
@@ -159,7 +161,7 @@ def _token_file(directory: str, is_founder: bool) -> str:
     @raise Failed: there is none, or the user may not read it.
     """
     path = os.path.join(directory, "management.token")
-    if not (_appears if is_founder else _exists)(path):
+    if not _wait_for([path], _FILE_SECONDS if is_founder else 0):
         if is_founder:
             raise Failed(f"There is no {path}. It was removed, or the server still starts: see its log.")
         raise Failed(
