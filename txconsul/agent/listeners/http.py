@@ -58,6 +58,7 @@ def http_routes(configuration: AgentConfiguration, network: INetwork, worker: Wo
         "metrics": ui.metrics_provider if ui.metrics_url else "",
         "dashboard": ui.dashboard_url_templates.get("service", ""),
         "accessControl": configuration.acl.enabled,
+        "secured": configuration.is_secured,
         "primaryDatacenter": configuration.primary_datacenter,
         "agent": {"node": configuration.node_name, "dc": configuration.datacenter},
     }

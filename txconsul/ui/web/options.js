@@ -1,4 +1,4 @@
-// What the page needs from the agent's configuration: metrics, dashboard, accessControl.
+// What the page needs from the agent's configuration: metrics, dashboard, accessControl, secured.
 export const options = JSON.parse(document.querySelector("meta[name=options]").content);
 
 const meta = (name) => document.querySelector(`meta[name=${name}]`).content;

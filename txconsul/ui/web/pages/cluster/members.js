@@ -6,6 +6,7 @@ import { useLive } from "../../data/live.js";
 import { homeDatacenter as home } from "../../options.js";
 import { Empty, Heading, Loaded, Nothing, Tabs, plural } from "../../parts.js";
 import { address, useRoute } from "../../router.js";
+import { AddAgent } from "./add_agent.js";
 import { Current, Sign, Table } from "./cluster_parts.js";
 import { ForceLeave } from "./force_leave.js";
 
@@ -129,7 +130,8 @@ export function Members({ dc, pool = "lan" }) {
     <${Current} of=${result}>
       <${MemberTable} dc=${dc} wan=${wan} members=${members} unavailable=${unavailable} /><//>
     <p class="soft below">${versions.join(", ")}${result.filtered && ". Your token may not read the other members."}</p>`;
-  return html`<${Heading} title="Gossip members" note=${note.join(", ")} /><${Tabs} tabs=${tabs} at=${wan ? "wan" : "lan"} />
+  return html`<${Heading} title="Gossip members" note=${note.join(", ")}><${AddAgent} dc=${dc} /><//>
+    <${Tabs} tabs=${tabs} at=${wan ? "wan" : "lan"} />
     <${Loaded} of=${result} what="The members">${() =>
       members.length
         ? list()

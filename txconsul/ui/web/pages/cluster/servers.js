@@ -6,6 +6,7 @@ import { findingsOf, useDiagnosis } from "../../data/diagnosis.js";
 import { Empty, Heading, Loaded } from "../../parts.js";
 import { address } from "../../router.js";
 import { Ago, dateOf, duration } from "../../time.js";
+import { AddAgent } from "./add_agent.js";
 import { Current, Sign, Table, Tile, Tiles, onlyAtHome } from "./cluster_parts.js";
 import { Findings } from "./findings.js";
 import { ForceLeave } from "./force_leave.js";
@@ -103,7 +104,7 @@ export function Servers({ dc }) {
   const doctor = useDiagnosis(dc);
   const note = doctor.data?.Agent && html`checked by ${doctor.data.Agent}, <${Ago} time=${doctor.data.Time} />`;
   const summary = doctor.data?.Summary;
-  return html`<${Heading} title="Servers" note=${note}>
+  return html`<${Heading} title="Servers" note=${note}><${AddAgent} dc=${dc} role="server" />
       <${DownloadSnapshot} dc=${dc} stale=${Boolean(summary) && !summary.Leader} /><//>
     <${Current} of=${doctor}>
       <${Loaded} of=${doctor} what="The servers">${(diagnosis) => html`<${State} dc=${dc} diagnosis=${diagnosis} />`}<//><//>`;

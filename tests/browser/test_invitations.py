@@ -1,0 +1,71 @@
+"""The dialog "Add an agent" in a browser."""
+
+from __future__ import annotations
+
+import json
+
+from tests.browser.browser import WindowTestCase
+from tests.browser.scripts import AXE, COLOURS, FAULTS
+from tests.real.process import LISTENING, fetch, until
+
+
+class InvitationTests(WindowTestCase):
+    """The first server of a secured cluster serves the page."""
+
+    def setUp(self):
+        super().setUp()
+        self.site = f"http://{self.bind_host}:8500"
+        self.start("one", self.bind_host, "-server", "-secure", "-ui").wait_for(LISTENING)
+        self.token = until((self.directory / "one" / "management.token").read_text, lambda: "no token").strip()
+        self.open("dc1/members")
+
+    def start(self, name, host, *flags, **env):
+        return self.run_agent(f"-node={name}", f"-data-dir={name}", f"-bind={host}", f"-client={host}", *flags, env=env)
+
+    def api(self, method, path, value=None):
+        body = None if value is None else json.dumps(value)
+        answer = fetch(self.bind_host, 8500, method, f"/v1/{path}", body, headers={"X-Consul-Token": self.token})
+        self.assertEqual(answer.status, 200, answer.body)
+        return answer.json()
+
+    def look(self, name):
+        """The dialog fits a telephone, and axe-core finds nothing in it."""
+        for colours, width in (("dark", 390), ("light", 1280)):
+            self.resize(width)
+            self.browser.execute_script(COLOURS, colours)
+            script = "const dialog = document.querySelector('dialog'); return dialog.scrollWidth - dialog.clientWidth"
+            self.assertEqual(self.browser.execute_script(script), 0, name)
+            if AXE.is_file():
+                self.browser.execute_script(AXE.read_text("utf-8"))
+                self.assertEqual(self.browser.execute_async_script(FAULTS), [], name)
+
+    def test_invite(self):
+        """An agent joins with the line of the dialog. That is shown once, and can be deleted."""
+        self.is_disabled("Add an agent", "acl:write")
+        self.log_in(self.token)
+        self.click("Add an agent")
+        self.fill("Number of agents", "3")
+        self.choose("Valid for", "1 day")
+        self.fill("Description", "<b>web</b>")
+        self.click("Create the invitation")
+        line = self.named("Invitation").get_attribute("value")
+        self.sees("for 3 client agents", "twist txconsul --invitation-file invitation")
+        self.look("the invitation")
+        self.start("two", self.own_address()[0], TXCONSUL_INVITATION=line)
+        self.click("Done")
+        self.sees("2 alive")
+        self.click("Add an agent")
+        self.sees("For 2 more client agents", "<b>web</b> · expires in 23 h")
+        self.assertNotIn(line, self.browser.page_source)
+        self.look("the form")
+        self.click("Delete the invitation <b>web</b>")
+        self.until(lambda _: "Open invitations" not in self.text())
+        self.assertEqual(self.api("GET", "invitations"), [])
+
+        self.choose("Role", "First server of a new datacenter")
+        self.fill("Name of the datacenter", "dc1")
+        self.click("Create the invitation")
+        self.until(lambda page: page.execute_script("return document.querySelector('dialog [role=alert]')"), "an error")
+        self.fill("Name of the datacenter", "dc2")
+        self.click("Create the invitation")
+        self.sees("twist txconsul --server --dc dc2 --invitation-file invitation")
