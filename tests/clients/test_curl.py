@@ -12,6 +12,8 @@ from tests.real.process import ROOT, Process, fetch, until
 PAGE = ROOT / "docs" / "getting-started.md"
 #: The heading at which the second test begins.
 DATACENTER = "\n## Three servers and a client\n"
+#: The heading of the part that L{tests.real.namespaces.test_secure_page} runs.
+SECURED = "\n## A secured cluster\n"
 
 
 class TourTests(PageTestCase):
@@ -91,4 +93,4 @@ class DatacenterTests(PageTestCase):
             "-bind=127.0.0.1 ": f"-bind={self.host} -client={self.host} ",
             "127.0.0.1:": f"{self.host}:",
         }
-        self.assertGreater(self.follow(PAGE.read_text().partition(DATACENTER)[2]), 5)
+        self.assertGreater(self.follow(PAGE.read_text().partition(DATACENTER)[2].partition(SECURED)[0]), 5)

@@ -1,0 +1,71 @@
+"""The commands of docs/secure.md, and the last ones of docs/getting-started.md, on machines of their own."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SkipTest, SynchronousTestCase
+
+from tests import long_search
+from tests.mesh.harness.envoy import envoy_program
+from tests.real.namespaces.machines import Machines
+from tests.real.namespaces.network import Site, skip_reason
+from tests.real.process import ROOT
+from tests.real.secured import Secrets, process_arguments
+
+REMOVAL = "## Remove a machine"
+
+
+@long_search
+class SecurePageTests(SynchronousTestCase):
+    def start(self, page, **programs):
+        """Make the network, and return the text of a page."""
+        path = ROOT / "docs" / page
+        if reason := skip_reason("curl", "dig", "awk") or (None if path.is_file() else f"docs/{page} is missing"):
+            raise SkipTest(reason)
+        self.machines = Machines(self.enterContext(Site()), programs)
+        return path.read_text()
+
+    def follow(self, text):
+        try:
+            self.machines.follow(text)
+        except AssertionError as error:
+            raise self.failureException(f"{error}\n{self.machines.logs()}") from None
+
+    def check(self, *lines):
+        """Run more commands, written as on a page."""
+        self.follow("\n".join(["```console", *lines, "```"]))
+
+    def test_gettingStarted(self):
+        """Two servers form one datacenter, and a third one another."""
+        self.follow(self.start("getting-started.md").partition("## A secured cluster")[2])
+        self.check("one$ sleep 1; txconsul catalog nodes", "Node ...", "one ...", "two ...")
+        self.check("one$ sleep 1; txconsul catalog nodes -datacenter dc2", "Node ...", "far ...")
+
+    def test_twoDatacenters(self):
+        """Six servers and two client agents carry a request between two Envoys, and the doctor finds nothing."""
+        setup, _, removal = self.start("secure.md", envoy=(envoy_program(), "--concurrency", "1")).partition(REMOVAL)
+        self.follow(setup)
+        for datacenter in ("dc1", "dc2"):
+            voters = f"txconsul operator raft list-peers -datacenter {datacenter} | awk '/true/ {{print \"voter\"}}'"
+            self.check(f"one$ sleep 1; {voters}", *["voter"] * 3)
+            self.check(f"one$ sleep 1; txconsul operator doctor -datacenter {datacenter}", "Nothing is wrong...", "...")
+        self.check("web$ curl -s localhost:9000", "hello from db")
+        self.check("laptop$ curl -s http://10.0.0.3:8500/v1/status/leader || echo refused", "refused")
+        self.assertNoSecrets()
+        self.follow(removal)
+        self.check("web$ sleep 1; curl -sf localhost:8500/v1/status/leader || echo refused", "refused")
+        self.machines["web"].agent.wait_for("ERROR.*removed")
+
+    def assertNoSecrets(self):
+        """No log and no process's arguments have a secret, and no log has a traceback."""
+        agents = [machine for machine in self.machines.values() if machine.agent]
+        self.assertEqual(len(agents), 8)
+        secrets = Secrets()
+        for text in self.machines.written:
+            if text.startswith("txconsul"):
+                secrets.add_invitation(text)
+        for machine in agents:
+            secrets.add_agent(machine.directory / "txconsul-data")
+        secrets.update({path.read_text().strip(): "token" for path in self.machines["one"].directory.glob("*.token")})
+        logs = {f"{machine.name} {one.popen.pid}": one.output for machine in agents for one in machine.processes}
+        self.assertEqual(secrets.found_in(logs | process_arguments()), [])
+        self.assertEqual([log for log in logs.values() if "Traceback" in log], [])
