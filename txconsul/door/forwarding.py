@@ -45,9 +45,8 @@ class Forwarding:
         if where is _DATACENTER and context.token and not self._agent.status.caught_up:
             # it is not known yet whether the token exists only here
             return self._hold(endpoint, request, context, retry, None)
-        if where is _DATACENTER and self._is_local_token(context.token):
-            # other datacenters do not have this token, and would refuse any request with it
-            context = Context(source=context.source)
+        if where is _DATACENTER and (token := self._token_elsewhere(endpoint, context.token)) != context.token:
+            context = Context(token=token, source=context.source)
             if getattr(request, "token", ""):
                 request = replace(request, token="")
         after = self._after_primary(endpoint, request) if where is _DATACENTER else None
@@ -68,10 +67,18 @@ class Forwarding:
             return None
         return server.after_primary.get(endpoint.name)
 
-    def _is_local_token(self, secret: str) -> bool:
+    def _token_elsewhere(self, endpoint: Endpoint, secret: str) -> str:
+        """
+        The token for a request to another datacenter, which would refuse a local one. Such a request is anonymous,
+        unless it has the DNS token of a secured agent. No method for ACLs gets the substitute, which it could show.
+        """
         server = as_server(self._agent)
         token = None if server is None else server.store.tables.acl.tokens.rows.get(secret)
-        return token is not None and token.local
+        if server is None or token is None or not token.local:
+            return secret
+        if server.secure is None or endpoint.name.startswith("ACL."):
+            return ""
+        return server.secure.global_token_for(token)
 
     def _on_forward_failed(
         self,

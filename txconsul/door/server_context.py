@@ -42,6 +42,7 @@ from txconsul.state.store import Store
 from txconsul.steps import Steps
 
 if TYPE_CHECKING:
+    from txconsul.records.acl.objects import ACLToken
     from txconsul.records.secure.invitation import InvitationInfo, InvitationRequest
     from txconsul.records.secure.operator import AuthorityStatus, ListedAgent, RemovedAgent
     from txconsul.state.secure import Row
@@ -300,6 +301,9 @@ class SecureAccess(Protocol):
     rotation: RotationAccess
     now: Callable[[], float]
     entropy: Callable[[int], bytes]
+
+    def global_token_for(self, local: ACLToken) -> str:
+        """The secret that stands for a local token in other datacenters; empty for none."""
 
     def exclusively(self, work: Callable[[], Awaitable[T]]) -> Deferred[T]:
         """Run a function at the leader, while no other one writes."""

@@ -27,7 +27,7 @@ class FoundingTests(SecuredClusterTestCase):
         self.assertEqual(
             sorted(token["Description"] for token in self.ask("GET", "acl/tokens").json()),
             [
-                *("Agent server1", "Anonymous Token", "DNS of agent server1"),
+                *("Agent server1", "Anonymous Token", "DNS between datacenters", "DNS of agent server1"),
                 *("Initial Management Token", "Replication between datacenters"),
             ],
         )

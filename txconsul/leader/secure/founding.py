@@ -16,7 +16,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.leader.acl.initialization import ACLInitialization
-from txconsul.leader.secure.tokens import new_id, write_agent_tokens, write_policies, write_replication_token
+from txconsul.leader.secure.tokens import new_id, write_agent_tokens, write_global_tokens, write_policies
 from txconsul.leader.secure.writer import SecureWriter
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
@@ -68,7 +68,7 @@ class FoundingDuty(StateWatcher):
                 wall=lambda: pack_time(int(writer.now() * SECOND)),
                 clock=server.clock,
             ).write_missing()
-            await write_replication_token(writer, founding.cluster.replication_token)
+            await write_global_tokens(writer, founding.cluster)
         await write_policies(writer)  # in a secondary, DNS then works before the first replication
         await write_agent_tokens(writer, founding.agent, founding.agent_token, founding.dns_token)
         await writer.put(founding.agent)

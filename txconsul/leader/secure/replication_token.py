@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.logger import Logger
 
 from txconsul.connect.agents_authority import fingerprint
-from txconsul.leader.secure.tokens import new_id, write_policies, write_replication_token
+from txconsul.leader.secure.tokens import new_id, write_global_tokens, write_policies
 from txconsul.leader.secure.writer import SecureWriter
 from txconsul.leader.state_watcher import RETRY_SECONDS, StateWatcher
 from txconsul.metrics.jobs import Job
@@ -47,20 +47,20 @@ class ReplicationTokenDuty(StateWatcher):
         if cluster is not self._checked and not set(_losses(cluster)) <= set(cluster.replaced_after):
             return True
         self._checked = cluster
-        return self._store.acl_tokens.with_secret(cluster.replication_token)[1] is None
+        return any(self._store.acl_tokens.with_secret(secret)[1] is None for secret in cluster.global_tokens)
 
     async def _replace(self) -> None:
         """The old token goes first, since it may read the new one. After a crash, the missing token is noticed."""
         if not self._is_due():
             return
         writer = self._writer
-        old = self._store.acl_tokens.with_secret(writer.cluster.replication_token)[1]
-        if old is not None:
-            await writer.delete_tokens([old.accessor_id])
+        old = [self._store.acl_tokens.with_secret(secret)[1] for secret in writer.cluster.global_tokens]
+        if accessors := [token.accessor_id for token in old if token is not None]:
+            await writer.delete_tokens(accessors)
         secret = new_id(writer)
         await write_policies(writer)
         await writer.change_cluster(replication_token=secret, replaced_after=_losses(writer.cluster))
-        await write_replication_token(writer, secret)
+        await write_global_tokens(writer, writer.cluster)
         self._log.info("Replaced the replication token")
 
 

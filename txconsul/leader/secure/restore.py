@@ -130,7 +130,7 @@ class _Merge:
                 dropped += (token.accessor_id, token.secret_id)
         saved = self._saved.cluster
         if saved is not None and saved.replication_token != self._cluster.replication_token:
-            dropped.append(saved.replication_token)
+            dropped += saved.global_tokens
         spans = [*contents.rows, *(contents.tokens[name] for name in dropped if name in contents.tokens)]
         return (yield from copy_edited(source, target, spans, self._added(rows, tokens.values())))
 
@@ -182,7 +182,8 @@ class _Merge:
         for agent in list(self._running.agents.values()):
             yield tokens.of(agent.token_accessor)[1]
             yield tokens.of(agent.dns_accessor)[1]
-        yield tokens.with_secret(self._cluster.replication_token)[1]
+        for secret in self._cluster.global_tokens:
+            yield tokens.with_secret(secret)[1]
         if not self._is_same:
             for secret in list(self._store.tables.acl.tokens_by_policy.keys(uuid_key(MANAGEMENT))):
                 yield tokens.with_secret(secret)[1]

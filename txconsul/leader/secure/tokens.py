@@ -23,12 +23,12 @@ from txconsul.records.acl.objects import (
     ACLTokenBatchSetRequest,
 )
 from txconsul.records.command import Command
-from txconsul.records.secure.cluster import AgentRecord
+from txconsul.records.secure.cluster import DNS_POLICY_ID, AgentRecord, SecureCluster
 from txconsul.state.acl.hashes import policy_hash, token_hash
 from txconsul.state.store import Store
 
 DNS_POLICY = ACLPolicy(
-    id="74786373-0000-4000-8000-000000000001",
+    id=DNS_POLICY_ID,
     name="txconsul-dns",
     description="What the agents of a secured cluster answer by DNS",
     rules='node_prefix "" {\n  policy = "read"\n}\nservice_prefix "" {\n  policy = "read"\n}\n',
@@ -61,16 +61,18 @@ async def write_policies(writer: SecureWriter) -> None:
         await writer.propose(Command.ACL_POLICY_SET, ACLPolicyBatchSetRequest(policies=policies))
 
 
-async def write_replication_token(writer: SecureWriter, secret: str) -> None:
-    """Create the token for replication, unless it exists. Only the primary datacenter may."""
-    if writer.server.store.acl_tokens.with_secret(secret)[1] is None:
-        token = ACLToken(
-            accessor_id=new_id(writer),
-            secret_id=secret,
-            description="Replication between datacenters",
-            policies=(ACLLink(id=REPLICATION_POLICY.id),),
+async def write_global_tokens(writer: SecureWriter, cluster: SecureCluster) -> None:
+    """Create the tokens for replication and for DNS between datacenters, unless they exist. Only the primary may."""
+    missing = [
+        ACLToken(accessor_id=new_id(writer), secret_id=secret, description=purpose, policies=(ACLLink(id=policy.id),))
+        for secret, policy, purpose in (
+            (cluster.replication_token, REPLICATION_POLICY, "Replication between datacenters"),
+            (cluster.global_dns_token, DNS_POLICY, "DNS between datacenters"),
         )
-        await _write(writer, token)
+        if writer.server.store.acl_tokens.with_secret(secret)[1] is None
+    ]
+    if missing:
+        await _write(writer, *missing)
 
 
 async def write_agent_tokens(writer: SecureWriter, agent: AgentRecord, agent_token: str, dns_token: str) -> None:

@@ -16,10 +16,10 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.errors import LeadershipLost, NoLeader, Unavailable
-from txconsul.records.acl.objects import ACLTokenBatchDeleteRequest
+from txconsul.records.acl.objects import ACLToken, ACLTokenBatchDeleteRequest
 from txconsul.records.base import Record
 from txconsul.records.command import Command
-from txconsul.records.secure.cluster import SecureCluster
+from txconsul.records.secure.cluster import DNS_POLICY_ID, SecureCluster
 from txconsul.state import secure
 from txconsul.state.secure import Row, SecureState, secure_state
 
@@ -73,6 +73,12 @@ class SecureWriter:
         if cluster is None:
             raise NotYetFounded()
         return cluster
+
+    def global_token_for(self, local: ACLToken) -> str:
+        """The secret that stands for a local token in other datacenters; empty unless it is a token for DNS."""
+        cluster = self.state.cluster
+        is_for_dns = any(link.id == DNS_POLICY_ID for link in local.policies or ()) and local.expiration_time is None
+        return cluster.global_dns_token if cluster is not None and is_for_dns else ""
 
     def exclusively(self, work: Callable[[], Awaitable[T]]) -> Deferred[T]:
         """

@@ -7,7 +7,9 @@ Times are seconds since 1970.
 
 from __future__ import annotations
 
+from hashlib import sha256
 from typing import TypeVar
+from uuid import UUID
 
 import msgspec
 
@@ -20,6 +22,8 @@ R = TypeVar("R", bound=Record)
 CLIENT, SERVER, DATACENTER = "client", "server", "datacenter"
 #: Seconds between the refusal of a key and the closing of its connections. The removal may have been requested on one.
 CLOSE_SECONDS = 0.2
+#: The policy of the tokens for DNS.
+DNS_POLICY_ID = "74786373-0000-4000-8000-000000000001"
 
 
 class RecordWithSecrets(Record, frozen=True):
@@ -113,6 +117,20 @@ class SecureCluster(RecordWithSecrets, frozen=True):
     replication_token: str = ""
     wan_keys: tuple[str, ...] = ()
     wan_rotation: RingRotation = RingRotation()
+
+    @property
+    def global_dns_token(self) -> str:
+        """
+        The secret with which servers forward DNS lookups to other datacenters, where an agent's own token is unknown.
+
+        It is a hash of the replication token, so that it reaches all servers with that, and is replaced with that.
+        """
+        return str(UUID(bytes=sha256(f"dns {self.replication_token}".encode()).digest()[:16], version=4))
+
+    @property
+    def global_tokens(self) -> tuple[str, str]:
+        """The secrets of the tokens that the primary datacenter keeps for all servers."""
+        return self.replication_token, self.global_dns_token
 
 
 class AgentRecord(Record, frozen=True):
