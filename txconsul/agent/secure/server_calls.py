@@ -93,6 +93,7 @@ class SetupCalls:
                 if trusts_refusals and _is_final(result.value):
                     break
         finally:
+            outcomes.waiting.clear()  # if the garbage collector closes this coroutine, the calls must not resume it
             cancel(timer)
             for pending in calls.values():
                 pending.cancel()
