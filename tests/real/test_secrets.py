@@ -105,6 +105,8 @@ class SecretsTests(ProcessTestCase):
                 self.assertEqual(response.status, 200, (name, path, response.body))
                 self.output[f"{path} of {name}"] = response.body.decode()
         self.read_archive(debug)
+        tokens = [token["SecretID"] for token in self.get("one", "acl/tokens").json()]
+        self.secrets |= {secret: "token" for secret in tokens if secret not in (*self.secrets, "anonymous")}
         self.output["env"] = self.command("env", "-management", f"-data-dir={self.directory / 'one'}")
         self.output |= process_arguments()
         for name in agents:
