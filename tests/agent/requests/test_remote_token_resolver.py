@@ -104,6 +104,23 @@ class RemoteTokensTests(SynchronousTestCase):
         self.failureResultOf(first.known, ACLNotFound)
         self.failureResultOf(second.known, ACLNotFound)
 
+    def test_unknownIsNotExtended(self) -> None:
+        """With C{async-cache}, a token that could not be resolved in an outage works at its first use afterwards."""
+        tokens = self.make(down_policy="async-cache")
+        self.servers.problem = NoKnownServers()
+        self.assertFalse(self.known(tokens).may("read", "key", "a"))
+        self.servers.problem = None
+        self.clock.advance(2)
+        arrived: Deferred[None] = Deferred()
+        call = self.servers.call
+        self.servers.call = lambda *asked: (
+            call(*asked) if arrived.called else arrived.addCallback(lambda _: call(*asked))
+        )
+        unresolved = self.assertRaises(TokenUnresolved, tokens.authorizer, "secret")
+        arrived.callback(None)
+        self.successResultOf(unresolved.known)
+        self.assertTrue(tokens.authorizer("secret").may("read", "key", "a"))
+
     def test_refused(self) -> None:
         """A deleted token is invalid, even if it is cached."""
         tokens = self.make(token_ttl=1.0)

@@ -223,7 +223,8 @@ class RemoteTokenResolver:
                     timer = self._clock.callLater(SLOW_RENEWAL_SECONDS, self._shared.renew_if_outdated, token)
                     resolution.addBoth(_cancel_timer, timer)
             resolution.addErrback(self._on_resolve_failed, token).addBoth(self._notify_waiters, token, now)
-        if cached is not None and self._settings.down_policy == "async-cache":
+        is_async = self._settings.down_policy == "async-cache"
+        if cached is not None and is_async and cached.authorizer.accessor != UNKNOWN_ACCESSOR:
             waiter.addErrback(lambda _: None)
             return (self._cache.get(token) or cached).authorizer
         raise TokenUnresolved(waiter)
