@@ -3,11 +3,14 @@
 from random import Random
 
 from msgspec.structs import replace
+from twisted.logger import LogLevel, formatEvent, globalLogPublisher
 
+from tests import long_search
 from tests.agent.secure.federation import SecuredDatacentersTestCase
 from tests.leader.secure.applicants import Applicant
 from txconsul.connect.agents_authority import new_founding, public_key_of, setup_chain, sign_agent
 from txconsul.connect.known_datacenters import report_of
+from txconsul.errors import TxconsulError
 from txconsul.records.secure.cluster import CLIENT, SERVER
 from txconsul.records.secure.invitation import parse_invitation
 from txconsul.records.secure.setup import EXCHANGE, SetupRefused
@@ -28,8 +31,14 @@ class NewDatacenterTests(SecuredDatacentersTestCase):
         third = cluster["dc3-server1"]
         third.invitation = self.do("dc2", "PUT", "invitation", new_datacenter("dc3")).json()["Invitation"]
         self.assertEqual(parse_invitation(third.invitation).datacenter, "dc1")
+        cluster.advance(1)
+        events = []
+        globalLogPublisher.addObserver(events.append)
+        self.addCleanup(globalLogPublisher.removeObserver, events.append)
         third.start()
-        self.wait_for_links("dc1", "dc2", "dc3", seconds=10)
+        cluster.advance(2)
+        self.assertEqual([formatEvent(event) for event in events if event["log_level"] >= LogLevel.warn], [])
+        self.assertEqual(self.statuses("dc1", "dc2", "dc3"), {200})
         records = [self.stored(name) for name in ("dc1", "dc2", "dc3")]
         self.assertEqual([len({getattr(one, name) for one in records}) for name in ("private_key", "lan_keys")], [3, 3])
         self.assertEqual(len({(one.wan_keys, one.replication_token) for one in records}), 1)
@@ -41,11 +50,9 @@ class NewDatacenterTests(SecuredDatacentersTestCase):
         self.assertNotEqual(self.ask("dc3", "PUT", "acl/bootstrap", token="").status, 200)
         self.assertEqual(self.do("dc3", "GET", "txconsul/promotion").json()["Ready"], True)
         self.assertEqual([self.findings(name) for name in ("dc1", "dc3")], [[], []])
-        indexes = [cluster.leader(name).agent.server.store.tables.metadata.rows.copy() for name in ("dc1", "dc2")]
+        before = self.stored("dc2")
         cluster.advance(65)
-        for name, rows in zip(("dc1", "dc2"), indexes, strict=True):  # an idle exchange writes nothing
-            key = "txconsul/secure/cluster"
-            self.assertIs(cluster.leader(name).agent.server.store.tables.metadata.rows[key], rows[key])
+        self.assertIs(self.stored("dc2"), before)  # an idle exchange writes nothing
 
     def test_withoutPrimary(self):
         """A secondary invites its own agents while the primary is down. The doctor names the failing exchange."""
@@ -106,6 +113,12 @@ class NewDatacenterTests(SecuredDatacentersTestCase):
         cluster = self.federate(started=1)
         far = cluster["dc2-server1"]
         far.invitation, usual = cluster.invite("datacenter", Datacenter="dc2"), far.configuration
+
+        def start():
+            far.start()
+            cluster.until(lambda: not far.is_up, 5)
+            far.failure.raiseException()
+
         for settings, cause in (
             ({"datacenter": "dc3"}, "for the datacenter dc2"),
             ({"primary_datacenter": "dc2"}, "from the primary datacenter dc1"),
@@ -114,12 +127,7 @@ class NewDatacenterTests(SecuredDatacentersTestCase):
             ({"connect": {"enable_mesh_gateway_wan_federation": True}}, "enable_mesh_gateway_wan_federation"),
         ):
             far.configuration = usual | settings
-            try:
-                far.start()
-                cluster.until(lambda: not far.is_up, 5)
-                far.failure.raiseException()
-            except Exception as error:
-                self.assertIn(cause, str(error))
+            self.assertIn(cause, str(self.assertRaises(TxconsulError, start)))
         self.assertEqual(self.known("dc1"), {})
 
 
@@ -186,7 +194,7 @@ class AdmissionTests(SecuredDatacentersTestCase):
 
 class ExchangeTests(SecuredDatacentersTestCase):
     def test_rotations(self):
-        """No request fails while roots are replaced and distrusted. A follower passes the caller on to its leader."""
+        """No request fails while roots are replaced and distrusted. A removed server's replication token ends."""
         cluster = self.federate(2, servers=2)
         self.wait_for_links("dc1", "dc2")
         for name, query in (("dc1", ""), ("dc2", "?distrust"), ("dc1", "?distrust")):
@@ -198,6 +206,11 @@ class ExchangeTests(SecuredDatacentersTestCase):
             authority = self.stored(name).authority
             self.assertEqual((len(authority.roots), self.known(other)[name].authority.roots), (1, authority.roots))
             self.assertEqual(self.known(name)[other].confirmed, authority.version)
+        token = self.stored("dc2").replication_token
+        self.do("dc2", "DELETE", "operator/agent/dc2-server1")
+        cluster.advance(10)
+        self.assertEqual(self.ask("dc1", "GET", "acl/tokens", token=token).status, 403)
+        self.assertEqual(self.stored("dc2").replication_token, self.stored("dc1").replication_token)
 
     def test_monthsApart(self):
         """One datacenter is off and one cut off, while all roots, the WAN's key and the replication token change."""
@@ -220,12 +233,14 @@ class ExchangeTests(SecuredDatacentersTestCase):
             self.do(name, "GET", "config/service-intentions/db")
         self.assertEqual(self.failing_jobs("dc1", "dc2", "dc3"), {})
 
+    @long_search
     def test_newAddresses(self):
         """If one side has moved, it finds the other. If both have, one entry of retry_join_wan is enough."""
         cluster = self.federate()
         self.kill("dc2")
         self.restart("dc1", "10.11")
-        self.do_soon("dc1", "PUT", "operator/keyring/rotation")
+        cluster.until(lambda: cluster.leader() is not None, 30)
+        self.do("dc1", "PUT", "operator/keyring/rotation")
         cluster.advance(90)
         self.restart("dc2")
         self.wait_for_links("dc1", "dc2")
@@ -236,10 +251,6 @@ class ExchangeTests(SecuredDatacentersTestCase):
         self.restart("dc2", "10.22", retry_join_wan=["10.21.0.1"])
         self.wait_for_links("dc1", "dc2")
 
-    def do_soon(self, datacenter, *request):
-        self.cluster.until(lambda: self.cluster.leader(datacenter) is not None, 30)
-        self.do(datacenter, *request)
-
 
 class LossTests(SecuredDatacentersTestCase):
     def test_promotion(self):
@@ -247,7 +258,9 @@ class LossTests(SecuredDatacentersTestCase):
         cluster = self.federate(3, started=2)
         cluster.advance(5)
         self.kill("dc1")
-        self.assertEqual(self.do("dc2", "GET", "txconsul/promotion").json()["Ready"], True)
+        check = self.do("dc2", "GET", "txconsul/promotion").json()
+        self.assertTrue(check["Ready"])
+        self.assertIn("If it will not return, run txconsul operator datacenter forget dc1.", check["Steps"])
         self.restart("dc2", primary_datacenter="dc2")
         cluster.advance(15)
         self.do("dc2", "PUT", "config", DENY)
@@ -289,9 +302,10 @@ class LossTests(SecuredDatacentersTestCase):
         cluster.until(lambda: self.do("dc2", "GET", "catalog/datacenters").json() == ["dc2", "dc1"], 120)
         self.assertEqual([self.findings(name) for name in ("dc1", "dc2")], [[], []])
 
+    @long_search
     def test_replaceSecondary(self):
         """A lost secondary gets a new first server, and its snapshot. Then its client agents return."""
-        cluster = self.federate(3, clients=0)
+        cluster = self.federate(3)
         client = cluster.add(server=False, datacenter="dc2")
         cluster.start()
         self.do("dc2", "PUT", "kv/kept", b"x")

@@ -172,6 +172,7 @@ class PromotionChecker:
                 provider="" if authority is None else authority.provider,
                 provider_error="" if authority is None else await self._provider_error(authority),
                 uses_gateways=bool(configuration.primary_gateways),
+                is_secured=configuration.is_secured,
             )
         )
 

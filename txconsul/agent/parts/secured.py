@@ -87,6 +87,8 @@ class SecuredParts:
         exchange = DatacenterExchange(self.setup.writer, self.setup.wan, self._calls_to_datacenters)
         self.setup.handlers[EXCHANGE] = exchange.serve
         self.setup.add_duty(exchange)
+        if secured.founding is not None and secured.founding.cluster.datacenters:
+            server.before_leading = lambda: self.setup.wan.join_primary(secured.founding)
 
     def _calls_to_datacenters(self) -> SetupCalls:
         basic, (chain, key) = self._basic, self._secured.setup_identity

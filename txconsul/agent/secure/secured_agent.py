@@ -183,6 +183,13 @@ class SecuredAgent:
                 path=os.path.join(directory, MANAGEMENT_TOKEN_FILE),
                 directory=shlex.quote(os.path.abspath(directory)),
             )
+        else:
+            _log.info(
+                "The datacenter is ready, and accepts the tokens of {primary}. To use it here, set CONSUL_HTTP_TOKEN,"
+                ' and type: eval "$(txconsul env -data-dir {directory})"',
+                primary=self._configuration.primary_datacenter,
+                directory=shlex.quote(os.path.abspath(directory)),
+            )
         _log.info(
             "To add a server, type: txconsul invite create -server > invitation (without -server: a client agent)."
             " Then start it with -invitation-file invitation"

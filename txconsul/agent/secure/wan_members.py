@@ -4,21 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
+from twisted.internet.defer import Deferred, succeed
+
 from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.joining.retry_join_setup import resolve_entries
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wan_name_of
+from txconsul.connect.known_datacenters import known_datacenter
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import join_address, split_address
 from txconsul.leader.secure.writer import SecureWriter
-from txconsul.records.secure.cluster import KnownDatacenter, ServerAddresses
+from txconsul.records.secure.cluster import Founding, KnownDatacenter, ServerAddresses
 from txconsul.records.secure.datacenters import DatacenterReport
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
 from txconsul.serf.server_members import ServerParts, server_of
+
+#: The longest time for which the first leader of a datacenter waits for the WAN pool.
+FIRST_JOIN_SECONDS = 3.0
 
 
 class WANMembers:
@@ -96,6 +102,8 @@ class WANMembers:
         if is_joined():
             return
         problem = f"the servers of {name} respond, but are not in the WAN pool"
+        if report.is_primary and name != (primary := self._configuration.primary_datacenter):
+            problem += f' (they need the gossip key of the primary: set primary_datacenter = "{primary}" there)'
         if not addresses:
             raise Unavailable(f"{problem}: set their ports.serf_wan")
         try:
@@ -104,6 +112,20 @@ class WANMembers:
             raise Unavailable(f"{problem}: {error}") from None
         if not is_joined():
             raise Unavailable(problem)
+
+    def join_primary(self, founding: Founding | None) -> Deferred[None]:
+        """
+        Try to join the primary before a new datacenter begins to replicate, which would fail otherwise.
+
+        @param founding: None when it is complete.
+        """
+        primary = founding and known_datacenter(founding.cluster, self._configuration.primary_datacenter)
+        if primary is None:
+            return succeed(None)
+        addresses = [server.wan for server in primary.servers if server.wan]
+        joining = self._pools.when_open().addCallback(lambda _: self._pools.join(addresses, wan=True))
+        # The exchange repeats it, and reports a failure.
+        return joining.addTimeout(FIRST_JOIN_SECONDS, self._network.clock).addBoth(lambda _: None)
 
     def prune(self, datacenter: str, kept: Collection[str]) -> None:
         """Remove the failed members of a datacenter, except those with these node names."""

@@ -99,9 +99,11 @@ class ServerService(ReportingMultiService, Observer):
     @ivar mesh: its parts for the service mesh and for cluster peers.
     @ivar duties: what it does only while it is the leader.
     @ivar ready: fires when there is a leader for the first time.
+    @ivar before_leading: if it is set, a new leader waits for its result before it begins its duties.
     """
 
     _log = Logger("txconsul.server")
+    before_leading: Callable[[], Deferred[None]] | None = None
 
     def __init__(
         self,
@@ -370,7 +372,10 @@ class ServerService(ReportingMultiService, Observer):
             self._step_down()
             return
         self._log.info("Won the election: term={term}", term=term)
-        self._establish(term)
+        if self.before_leading is None:
+            self._establish(term)
+        else:
+            self.before_leading().addCallback(lambda _: self._establish(term))
 
     def _is_leader_in(self, term: int) -> bool:
         return bool(self.running) and self.consensus.is_leader and self.consensus.term == term

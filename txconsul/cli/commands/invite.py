@@ -56,7 +56,8 @@ def create(call: Call) -> None:
     """
     call.limit_arguments(0)
     as_json, body = call.wants_json(), _request_body(call)
-    created = call.client().call("PUT", _PATH, body=body, error_prefix="Error creating the invitation").fields()
+    error_prefix = "Error creating the invitation" + (" in the primary datacenter" if "Datacenter" in body else "")
+    created = call.client().call("PUT", _PATH, body=body, error_prefix=error_prefix).fields()
     if as_json:
         call.print(json.dumps(created, indent=4))
         return

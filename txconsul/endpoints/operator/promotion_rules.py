@@ -59,6 +59,7 @@ class PromotionFacts:
     @ivar acls: None if they are disabled.
     @ivar lacks_root: the mesh is enabled, but has no root certificate here.
     @ivar provider_error: why the CA provider cannot work in a primary datacenter.
+    @ivar is_secured: the datacenters were added by invitations.
     """
 
     datacenter: str
@@ -78,6 +79,7 @@ class PromotionFacts:
     provider: str = ""
     provider_error: str = ""
     uses_gateways: bool = False
+    is_secured: bool = False
 
 
 def assess_promotion(facts: PromotionFacts) -> PromotionCheck:
@@ -252,16 +254,17 @@ def _steps(facts: PromotionFacts) -> Iterator[str]:
     yield f"Set {setting} at {servers(new)}{gateways}, and restart them one by one."
     if facts.uses_gateways:
         setting += f" and primary_gateways to the mesh gateways of {new}"
+    joins = "" if facts.is_secured else f" check that their retry_join_wan or gateways lead to {new},"
     for other in sorted(facts.servers.keys() - {new, old}):
-        yield (
-            f"Set {setting} at {servers(other)}, check that their retry_join_wan or gateways lead to {new}, and "
-            "restart them one by one."
-        )
-    if facts.acls is not None:
+        yield f"Set {setting} at {servers(other)},{joins} and restart them one by one."
+    if facts.acls is not None and not facts.is_secured:
         setting += ", acl.enable_token_replication and acl.tokens.replication"
     if facts.primary_responds:
         yield f"Set {setting} at {servers(old)}, and restart them one by one."
     else:
         yield f"Before {old} returns, set {setting} at its servers."
-        yield f"If it will not return, run txconsul force-leave -wan -prune NODE.{old} for each of {servers(old)}."
+        if facts.is_secured:
+            yield f"If it will not return, run txconsul operator datacenter forget {old}."
+        else:
+            yield f"If it will not return, run txconsul force-leave -wan -prune NODE.{old} for each of {servers(old)}."
     yield "Run txconsul operator doctor in each datacenter. It shows what the promotion still waits for."

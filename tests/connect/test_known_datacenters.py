@@ -1,0 +1,108 @@
+"""Whose word counts in the exchange between secured datacenters."""
+
+from random import Random
+
+from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.connect import known_datacenters
+from txconsul.connect.agents_authority import new_founding, new_private_key, with_new_root
+from txconsul.connect.known_datacenters import (
+    as_secondary,
+    known_datacenter,
+    report_of,
+    with_new_datacenter,
+    with_report,
+    without_datacenter,
+)
+from txconsul.errors import InvalidRequest
+from txconsul.records.secure.cluster import KnownDatacenter, encode
+
+NOW = 1_700_000_000
+
+
+class KnownDatacenterTests(SynchronousTestCase):
+    def setUp(self):
+        self.entropy = Random(1).randbytes
+        self.clusters = {"dc1": self.founding("dc1").cluster}
+        for name in ("dc2", "dc3"):
+            self.admit(name)
+        self.send("dc1", "dc2")
+
+    def founding(self, name):
+        return new_founding(name, "consul", "one", "id", new_private_key(self.entropy), NOW, self.entropy)
+
+    def admit(self, name):
+        founding = self.founding(name)
+        new = KnownDatacenter(authority=founding.cluster.authority)
+        self.clusters["dc1"] = with_new_datacenter(self.clusters["dc1"], new, NOW)
+        self.clusters[name] = as_secondary(founding, self.report("dc1")).cluster
+
+    def report(self, name):
+        return report_of(self.clusters[name], (), is_primary=name == "dc1")
+
+    def send(self, source, target, report=None):
+        self.clusters[target] = with_report(self.clusters[target], report or self.report(source), "dc1")
+
+    def rotate(self, name):
+        self.clusters[name] = with_new_root(self.clusters[name], NOW, self.entropy)
+
+    def is_current(self, name, at):
+        return known_datacenter(self.clusters[at], name).authority.roots == self.clusters[name].authority.roots
+
+    def test_secrets(self):
+        """No report has the authority's key or the LAN's. Only the primary's has what it shares."""
+        for name, cluster in self.clusters.items():
+            text = encode(self.report(name)).decode()
+            secrets = (cluster.private_key.split()[4], *cluster.lan_keys, *cluster.wan_keys, cluster.replication_token)
+            self.assertEqual([secret in text for secret in secrets], [False, False, name == "dc1", name == "dc1"])
+
+    def test_onlyOwnRoots(self):
+        """An introduction does not change a known datacenter, and an older report changes nothing."""
+        older = self.report("dc3")
+        self.rotate("dc3")
+        self.send("dc3", "dc1")
+        self.send("dc1", "dc2")
+        self.assertFalse(self.is_current("dc3", at="dc2"))
+        self.send("dc3", "dc2")
+        self.send("dc3", "dc2", older)
+        self.assertTrue(self.is_current("dc3", at="dc2"))
+
+    def test_onlyPrimaryForgetsAndReplaces(self):
+        """A secondary that missed it cannot bring a forgotten datacenter back."""
+        self.admit("dc4")
+        self.send("dc1", "dc2")
+        self.clusters["dc1"] = without_datacenter(self.clusters["dc1"], "dc3", NOW)
+        self.send("dc1", "dc4")
+        self.send("dc4", "dc2")
+        self.assertTrue(self.is_current("dc3", at="dc2"))
+        for name in ("dc1", "dc4"):
+            self.send("dc2", name)
+            self.assertIn("forget", str(self.assertRaises(InvalidRequest, self.send, "dc3", name)))
+        self.admit("dc3")
+        self.send("dc1", "dc4")
+        self.send("dc4", "dc2")
+        self.assertEqual([self.is_current("dc3", at=name) for name in ("dc2", "dc4")], [False, True])
+        self.send("dc1", "dc2")
+        self.assertTrue(self.is_current("dc3", at="dc2"))
+
+    def test_lostWrites(self):
+        """A datacenter whose version went back continues above the one that another has."""
+        before = self.clusters["dc2"]
+        for _ in range(3):
+            self.rotate("dc2")
+        self.send("dc2", "dc1")
+        self.clusters["dc2"] = before
+        self.send("dc1", "dc2")
+        self.send("dc2", "dc1")
+        self.assertTrue(self.is_current("dc2", at="dc1"))
+
+    def test_rootOfAnother(self):
+        report = self.report("dc3")
+        report = replace(report, authority=replace(report.authority, roots=self.clusters["dc2"].authority.roots))
+        self.assertIn("of datacenter dc2", str(self.assertRaises(InvalidRequest, self.send, "dc3", "dc1", report)))
+
+    def test_limit(self):
+        self.patch(known_datacenters, "DATACENTERS_MAX", 2)
+        self.assertIn("at most 2", str(self.assertRaises(InvalidRequest, self.admit, "dc4")))
+        self.admit("dc3")
