@@ -175,9 +175,9 @@ def _check_mesh(facts: PromotionFacts) -> Iterator[PromotionFinding]:
         yield _finding(NOTE, "older-datacenters", text)
 
 
-def _no_management_token(datacenter: str) -> PromotionFinding:
+def _no_management_token(datacenter: str, advice: str = _GET_MANAGEMENT_TOKEN) -> PromotionFinding:
     text = f"No management token would work: {datacenter} has none with the policy global-management. "
-    return _finding(BLOCKER, "no-management-token", text + _GET_MANAGEMENT_TOKEN)
+    return _finding(BLOCKER, "no-management-token", text + advice)
 
 
 def _tokens_not_replicated(primary: str, tokens: str) -> PromotionFinding:
@@ -192,6 +192,8 @@ def _check_tokens(facts: PromotionFacts) -> Iterator[PromotionFinding]:
     if not acls.has_management_token and acls.has_initial_token:
         text = "The only management token would be acl.tokens.initial_management. Every server here needs that setting."
         yield _finding(NOTE, "initial-management-token", text)
+    elif not acls.has_management_token and facts.is_secured:
+        yield _no_management_token(facts.datacenter, f"Start or restore {facts.primary}, so that one is replicated.")
     elif not acls.has_management_token:
         yield _no_management_token(facts.datacenter)
     missing = 0 if acls.in_primary is None else acls.in_primary.missing_tokens

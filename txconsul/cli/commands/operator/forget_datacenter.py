@@ -24,7 +24,7 @@ def run(call: Call) -> None:
         raise Failed("Give the name of the datacenter")
     name = call.rest[0]
     path = api_path("/v1/operator/datacenter", name)
-    call.client().call("DELETE", path, error_prefix=f"Error forgetting {name} in the primary datacenter")
+    call.client().call("DELETE", path, error_prefix=f"Error asking the primary datacenter to forget {name}")
     call.print(
         f"Datacenter {name} is no longer trusted. The others learn that within seconds, or when they return.\n"
         "If its disks may be in other hands, they have every global token and the WAN's gossip key.\n"
