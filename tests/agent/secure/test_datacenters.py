@@ -11,7 +11,7 @@ from tests.leader.secure.applicants import Applicant
 from txconsul.connect.agents_authority import new_founding, public_key_of, setup_chain, sign_agent
 from txconsul.connect.known_datacenters import report_of
 from txconsul.errors import TxconsulError
-from txconsul.records.secure.cluster import CLIENT, SERVER
+from txconsul.records.secure.cluster import CLIENT, SERVER, ServerAddresses
 from txconsul.records.secure.invitation import parse_invitation
 from txconsul.records.secure.setup import EXCHANGE, SetupRefused
 from txconsul.rpc.setup.client import SetupIdentity
@@ -182,6 +182,9 @@ class AdmissionTests(SecuredDatacentersTestCase):
             (unknown, unknown.own, SERVER, "does not know a datacenter 'dc4'"),
         ):
             self.assertIn(cause, str(self.assertRaises(SetupRefused, self.exchange, applicant, signer, role)))
+        many = tuple(ServerAddresses(name=f"server{number}") for number in range(1000))
+        self.assertIn("longer than", str(self.assertRaises(TxconsulError, self.exchange, second, posing, servers=many)))
+        self.exchange(second, second.own, servers=many)
         before = self.stored("dc1")
         self.exchange(second, second.own, is_primary=True, wan_keys=second.own.wan_keys, replication_token="other")
         self.assertEqual(replace(self.stored("dc1"), datacenters=()), replace(before, datacenters=()))

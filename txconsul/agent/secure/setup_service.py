@@ -8,11 +8,13 @@ from collections.abc import Awaitable, Iterable
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Protocol
 
+from cryptography import x509
 from msgspec.structs import replace
 from twisted.application.service import Service
 
 from txconsul.agent.secure.wan_members import WANMembers
 from txconsul.connect.agents_authority import chain_problem, fingerprint, server_name
+from txconsul.connect.certificate_parsing import BadCertificate, extension
 from txconsul.errors import NoLeader, Unavailable
 from txconsul.language.host_port import join_address
 from txconsul.leader.secure.datacenters import DatacenterAdmission
@@ -138,12 +140,19 @@ class SetupService(Service):
         return () if node is None else node.members
 
     def _is_of_other_datacenter(self, caller: SetupCaller) -> bool:
+        """Anybody can cause this, so the chain is verified for only one datacenter: the first that it names."""
         cluster = self.writer.state.cluster
-        for other in cluster.datacenters if cluster is not None else ():
-            assert cluster is not None
-            roots, name = other.authority.roots, server_name(other.authority.datacenter, cluster.domain)
-            if not chain_problem(caller.chain, set(map(fingerprint, roots)), name, self.writer.now()):
-                return True
+        if cluster is None or not caller.chain:
+            return False
+        try:
+            names = extension(caller.chain[0], x509.SubjectAlternativeName)
+        except BadCertificate:
+            return False
+        hosts = names.get_values_for_type(x509.DNSName) if names else ()
+        for other in cluster.datacenters:
+            if (name := server_name(other.name, cluster.domain)) in hosts:
+                roots = set(map(fingerprint, other.authority.roots))
+                return not chain_problem(caller.chain, roots, name, self.writer.now())
         return False
 
     # ---- requests ----
