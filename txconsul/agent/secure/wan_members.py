@@ -119,7 +119,8 @@ class WANMembers:
 
         @param founding: None when it is complete.
         """
-        primary = founding and known_datacenter(founding.cluster, self._configuration.primary_datacenter)
+        name = self._configuration.primary_datacenter
+        primary = None if founding is None else known_datacenter(founding.cluster, name)
         if primary is None:
             return succeed(None)
         addresses = [server.wan for server in primary.servers if server.wan]
