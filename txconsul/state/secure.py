@@ -97,7 +97,8 @@ class SecureState:
         """What a server keeps in its file; None before the founding."""
         if self.cluster is None:
             return None
-        return ServerCopy(cluster=self.cluster, servers=tuple(self.servers[name] for name in sorted(self.servers)))
+        servers = tuple(self.servers[name] for name in sorted(self.servers))
+        return ServerCopy(cluster=self.cluster, removed_keys=tuple(sorted(self.removed)), servers=servers)
 
     def move(self, key: str, before: SystemMetadataEntry | None, after: SystemMetadataEntry | None) -> None:
         """Handle the change of a row."""

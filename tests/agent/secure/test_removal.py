@@ -61,6 +61,18 @@ class ClientRemovalTests(OperatedTestCase):
         self.assertEqual(self.nodes(server), ["client2", "server1"])
         self.assertFalse(self.works(lost))
 
+    def test_restart_without_leader(self):
+        """A restarted server refuses the key before it has a leader, and so before it has its state."""
+        cluster = self.start(3, 1)
+        self.command(cluster["server1"], "remove-agent", "client1")
+        cluster.advance(1)
+        keys = set(self.state().removed)
+        for server in cluster.servers:
+            server.kill()
+        server.start()
+        cluster.advance(2)
+        self.assertEqual((secured(server).trust.removed_keys, len(keys)), (keys, 1))
+
     def test_refusals(self):
         """Each refusal has its status and its cause, also through a client agent."""
         client = self.start(1, 1)["client1"]

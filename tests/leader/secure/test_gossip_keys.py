@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 from tests.agent.cluster.secured import LoggingTestCase, ask
 from tests.cli.invoking import FakeAgent, answer, invoke
+from txconsul.agent.secure.renewal import CredentialsRenewal
 from txconsul.cli.commands.operator import rotate_gossip_key
 from txconsul.leader.secure.gossip_keys import PHASE_SECONDS_MAX
 from txconsul.serf.keyring_tag import RING_TAG
@@ -109,10 +110,7 @@ class RotationTests(GossipKeysTestCase):
         """A removed agent that stays in the pool gets no key, changes none, and is not waited for."""
         cluster = self.secure(1, 2)
         [old], removed = self.rings(), cluster["client2"].agent
-        removed.secured.apply = None
-        for service in list(removed):
-            if type(service).__name__ == "CredentialsRenewal":
-                service.stopService()
+        self.patch(CredentialsRenewal, "_on_error", lambda renewal, error: False)  # it goes on asking
         self.assertEqual(self.ask("server1", "DELETE", "operator/agent/client2").status, 200)
         pool = removed.pools.lan
         pool.change_tags({**pool.tags, RING_TAG: "forged", "authority": "999"})

@@ -74,6 +74,7 @@ class SecuredAgent:
         self._set(self._with_own_certificate(file))
         self.is_stored = False
         self.trust = Trust(self.credentials, environment.now_utc)
+        self.trust.refuse(file.server_copy.removed_keys if file.server_copy else ())
 
     @property
     def credentials(self) -> Credentials:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from msgspec.structs import replace
 from twisted.logger import Logger
 
 from txconsul.agent.secure.secured_agent import SecuredAgent
@@ -34,9 +35,12 @@ class StateCopy(StateWatcher):
     def _check(self) -> None:
         self._watch_keys(CLUSTER_WATCH, SERVERS_WATCH, REMOVED_WATCH)
         state, secured = secure_state(self._store), self._secured
-        secured.trust.refuse(state.removed)
         copy, stored = state.server_copy(), secured.server_copy
-        if not self._server.status.caught_up:
+        is_current = self._server.status.caught_up
+        removed = {*state.removed, *(() if is_current or stored is None else stored.removed_keys)}
+        secured.trust.refuse(removed)
+        copy = copy and replace(copy, removed_keys=tuple(sorted(removed)))
+        if not is_current:
             self._check_in(_CATCH_UP_SECONDS)
             # While the log is applied again, the records of one version may be older than the stored ones.
             if copy and stored and copy.cluster.authority.version <= stored.cluster.authority.version:

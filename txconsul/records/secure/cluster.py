@@ -210,6 +210,7 @@ class ServerCopy(RecordWithSecrets, frozen=True):
     """What a server keeps in its file, since after a restart its state may be empty until there is a leader."""
 
     cluster: SecureCluster = SecureCluster()
+    removed_keys: tuple[str, ...] = ()
     servers: tuple[AgentRecord, ...] = ()
 
 

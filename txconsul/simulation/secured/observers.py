@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import NamedTuple
 from unittest.mock import patch
 
 from cryptography import x509
@@ -20,13 +21,20 @@ from txconsul.records.secure.setup import SetupRequest
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.rpc.setup.server import SetupCaller
-from txconsul.simulation.datacenters.federation import datacenter_of
 from txconsul.simulation.secured.deployment import SecuredDeployment, secured_of
 from txconsul.testing.memory_agent import MemoryAgent
 
 
 def _key_of(certificate: x509.Certificate) -> bytes:
     return certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+
+
+class _Copy(NamedTuple):
+    """@ivar tls: presents the certificate."""
+
+    agent: MemoryAgent
+    certificate: x509.Certificate
+    tls: ClientTLS
 
 
 class HandshakeObserver:
@@ -41,8 +49,7 @@ class HandshakeObserver:
     def __init__(self, deployment: SecuredDeployment) -> None:
         self._deployment = deployment
         self._removed: dict[bytes, str] = {}
-        #: The datacenter, the end and the TLS settings of each copy.
-        self._copies: list[tuple[str, float, ClientTLS]] = []
+        self._copies: list[_Copy] = []
 
     @contextmanager
     def observing(self) -> Iterator[None]:
@@ -74,33 +81,33 @@ class HandshakeObserver:
         removed = self._removed.get(_key_of(peer))
         deployment.require("removed_keys_are_refused", removed is None, f"the key of {removed} was accepted")
 
-    def copy(self, agent: MemoryAgent) -> ClientTLS:
-        """Keep the present certificate of an agent, and return TLS settings that present it."""
+    def copy(self, agent: MemoryAgent) -> _Copy:
+        """Keep the present certificate of an agent, with its key."""
         secured = secured_of(agent)
         assert secured is not None
-        chain = "".join(secured.setup_identity.chain)
-        tls = ClientTLS(pair(chain.encode(), secured.file.private_key.encode()), verify=False)
-        self._copies.append((datacenter_of(agent), secured.certificate.not_valid_after_utc.timestamp(), tls))
-        return tls
+        identity = pair("".join(secured.setup_identity.chain).encode(), secured.file.private_key.encode())
+        self._copies.append(_Copy(agent, secured.certificate, ClientTLS(identity, verify=False)))
+        return self._copies[-1]
 
-    def refuse(self, name: str, certificate: x509.Certificate) -> None:
-        """From now on, no handshake may accept the key of a removed agent."""
-        self._removed[_key_of(certificate)] = name
+    def refuse(self, copy: _Copy) -> None:
+        """From now on, no handshake may accept this key, since its agent was removed."""
+        self._removed[_key_of(copy.certificate)] = copy.agent.name
 
-    def present_expired(self) -> None:
-        """Connect with the copies that have expired, and forget them."""
-        now = self._deployment.now_utc()
-        for dc, end, tls in self._copies:
-            if end < now:
-                self.present(dc, tls)
-        self._copies = [copy for copy in self._copies if copy[1] >= now]
-
-    def present(self, dc: str, tls: ClientTLS) -> None:
-        """Connect to the servers of a datacenter, which must refuse that."""
+    def present_copies(self) -> None:
+        """Connect to the running servers with the copies that they must refuse, and forget the expired ones."""
         deployment = self._deployment
-        dialer = Dialer(deployment.cluster.client, lambda datacenter: tls.creator(None))
-        for server in deployment.of_datacenter(dc):
-            if server.is_server and server not in deployment.absent:
+        now = deployment.now_utc()
+        valid = [copy for copy in self._copies if copy.certificate.not_valid_after_utc.timestamp() >= now]
+        for copy in self._copies:
+            if copy not in valid or _key_of(copy.certificate) in self._removed:
+                self._present(copy)
+        self._copies = valid
+
+    def _present(self, copy: _Copy) -> None:
+        deployment = self._deployment
+        dialer = Dialer(deployment.cluster.client, lambda datacenter: copy.tls.creator(None))
+        for server in deployment.members:
+            if server.is_server and server.is_up and not server.is_paused:
                 deployment.checked["refusals"] += 1
                 peer = Peer(server.name, f"{server.address}:8300")
                 dialer.dial(peer, FirstByte.RPC, Protocol()).addErrback(lambda _: None)

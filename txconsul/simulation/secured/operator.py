@@ -118,9 +118,8 @@ class SecuredOperator:
             self._replace(self._rng.choice(spare))
 
     def _replace(self, agent: MemoryAgent) -> None:
-        deployment, dc, secured = self._deployment, datacenter_of(agent), secured_of(agent)
-        assert secured is not None
-        tls, roots = self._handshakes.copy(agent), self._active_roots(dc)
+        deployment, dc = self._deployment, datacenter_of(agent)
+        copy, roots = self._handshakes.copy(agent), self._active_roots(dc)
         deployment.members.remove(agent)
         deployment.steady = [other for other in deployment.steady if other is not agent]
         deployment.ask(self._any_agent(dc), "DELETE", f"/v1/operator/agent/{agent.name}")
@@ -129,8 +128,8 @@ class SecuredOperator:
             deployment.eventually("removals_end", OPERATION_SECONDS, lambda: self._removal_problem(dc))
         deployment.advance(REFUSAL_SECONDS)
         self._removed[agent] = _keys_of(agent) | _keys_of(agent, wan=True)
-        self._handshakes.refuse(agent.name, secured.certificate)
-        self._handshakes.present(dc, tls)
+        self._handshakes.refuse(copy)
+        self._handshakes.present_copies()
         role = "server" if agent.is_server else "client"
         invitation = deployment.ask(self._any_agent(dc), "PUT", "/v1/invitation", {"Role": role})["Invitation"]
         new = deployment.cluster.add(server=agent.is_server, datacenter=dc)

@@ -86,7 +86,7 @@ class SecuredWorld:
                 self._handshakes.copy(self._rng.choice(deployment.members))
                 self._operate(OPERATIONS)
                 getattr(self, f"_{choose(self._rng, ROUNDS)}")()
-                self._handshakes.present_expired()
+                self._handshakes.present_copies()
                 deployment.advance(1.0)
             self._log.check()
             deployment.advance(0)
@@ -211,3 +211,4 @@ class SecuredWorld:
         for agent in self._rng.sample(agents, len(agents)):
             agent.start()
             self._deployment.advance(self._rng.choice((0.0, 0.0, 2.0)))
+            self._handshakes.present_copies()  # a server may have no state yet
