@@ -22,9 +22,10 @@ class SteadyLoad:
     @ivar failures: the requests that did not get status 200.
     """
 
-    def __init__(self, cluster, agents, seconds=0.2):
+    def __init__(self, cluster, agents, seconds=0.2, datacenter=""):
         self.failures, self.succeeded = [], 0
         self._cluster, self._agents = cluster, agents
+        self._query = f"?dc={datacenter}" if datacenter else ""
         self._waiting = 0
         self._loop = LoopingCall(self._send)
         self._loop.clock = cluster.clock
@@ -35,7 +36,7 @@ class SteadyLoad:
         for agent in self._agents:
             for method, target in (("PUT", "/v1/kv/load"), ("GET", "/v1/catalog/nodes")):
                 self._waiting += 1
-                agent.request(method, target, b"", headers).addBoth(self._count, agent.name, method)
+                agent.request(method, target + self._query, b"", headers).addBoth(self._count, agent.name, method)
 
     def _count(self, response, *request):
         self._waiting -= 1

@@ -2,6 +2,7 @@
 
 import json
 
+from tests import long_search
 from tests.agent.secure.operated import DAY, OperatedTestCase, SteadyLoad, secured
 from txconsul.agent.secure.renewal import CredentialsRenewal
 
@@ -146,6 +147,7 @@ class ServerRemovalTests(OperatedTestCase):
         self.assertIn(NEW_ID, self.raft_addresses())
         self.wait(lambda: lost.name in self.nodes(client), 30)
 
+    @long_search
     def test_new_leader_in_each_phase(self):
         """Each leader goes on where the last one has stopped."""
         cluster = self.start(4, 0)
@@ -168,12 +170,16 @@ class ServerRemovalTests(OperatedTestCase):
         self.assert_removed(lost, old_root)
         self.assertEqual(len(self.state().cluster.authority.links), 2)
 
-    def test_agent_that_was_off(self):
-        """An agent that has missed the distrust comes back by itself."""
-        cluster = self.start(2, 1)
-        (lost,), client = self.followers(), cluster["client1"]
+    def test_agents_that_were_off(self):
+        """A server and a client agent that have missed the distrust come back by themselves."""
+        cluster = self.start(4, 1, configuration={"autopilot": {"cleanup_dead_servers": False}})
+        (lost, off, _), client = self.followers(), cluster["client1"]
         old_root = secured(lost).trust.roots[-1]
         client.kill()
+        off.kill()
         self.command(self.leader(), "remove-agent", lost.name)
+        self.leader().kill()
         client.start()
+        off.start()
+        self.wait(lambda: self.works(off) and self.works(client))
         self.assert_removed(lost, old_root)

@@ -52,7 +52,7 @@ class RestoreTests(OperatedTestCase):
         self.assertEqual(self.ask(follower, "GET", "/v1/acl/token/self", token=lost_token).status, 403)
         self.assert_member(later)
         self.assert_member(follower)
-        self.wait(lambda: lost.name not in self.nodes(later), 90)
+        self.assertNotIn(lost.name, self.nodes(later))
 
     def test_new_machines(self):
         """The snapshot's client agents come back by themselves, and both management tokens work."""
@@ -68,7 +68,6 @@ class RestoreTests(OperatedTestCase):
         first.start()
         cluster.until(lambda: "management.token" in first.files, 30)
         self.token = first.files["management.token"].decode().strip()
-        cluster.advance(20)  # the client agent does not accept this cluster yet
         self.restore(first, archive)
         self.assertNotEqual(self.token, old_token)
         self.assertTrue(self.works(first, old_token))

@@ -130,7 +130,10 @@ class AgentRemoval(StoredPhases):
         ]
         voters = [server for server in others if server.suffrage == Suffrage.VOTER]
         if not others:
-            return f"{agent.name} is the only server of its datacenter. Invite another one first"
+            return (
+                f"{agent.name} is the only server of its datacenter. Invite another one first, or give up a secondary"
+                ' datacenter with "txconsul operator datacenter forget"'
+            )
         if not voters:
             return f"{agent.name} is the only server with a vote. Wait until another one has become a voter"
         silent = await self._silent_voters(voters)
@@ -177,8 +180,11 @@ class AgentRemoval(StoredPhases):
             if now >= (due := self._shut_out_at[agent.key] + DEREGISTER_SECONDS):
                 return partial(self._forget_agent, agent)
             pause = min(pause, due - now)
-        time_of_day = self._writer.now()
+        time_of_day, nodes = self._writer.now(), self._store.tables.nodes.rows
         for row in state.removed.values():
+            node = nodes.get(row.name.lower())
+            if node is not None and node.id.lower() == row.node_id.lower() and state.agent(row.name) is None:
+                return partial(self._deregister, row.name)  # a snapshot has brought it back
             if row.until <= time_of_day and state.agent_with_key(row.key) is None:
                 return partial(self._forget_key, row)
         return pause
@@ -208,16 +214,17 @@ class AgentRemoval(StoredPhases):
     async def _forget_agent(self, agent: AgentRecord) -> None:
         writer = self._writer
         self._force_leave(agent)
-        node = self._store.tables.nodes.rows.get(agent.name.lower())
-        if node is not None:
-            request = DeregisterRequest(datacenter=writer.server.status.datacenter, node=node.node)
-            await writer.propose(Command.DEREGISTER, request)
+        await self._deregister(agent.name)
         invitation = writer.state.invitations.get(agent.invitation_id)
         if invitation is not None and invitation.used < (used := writer.state.used(invitation)):
             await writer.put(replace(invitation, used=used))  # so far only the record has counted this use
         await writer.delete(agent)
         self._shut_out_at.pop(agent.key, None)
         self._log.info("Removed an agent: node={node} role={role}", node=agent.name, role=agent.role)
+
+    async def _deregister(self, name: str) -> None:
+        request = DeregisterRequest(datacenter=self._writer.server.status.datacenter, node=name)
+        await self._writer.propose(Command.DEREGISTER, request)
 
     async def _replace_roots(self) -> None:
         cluster = self._writer.cluster

@@ -151,13 +151,11 @@ class _Merge:
             bridge = link(new.roots[-1], old.roots[-1], saved.private_key, writer.now(), writer.entropy)
             links = (*old.links, bridge, *links)[-LINKS_MAX:]
         known = {other.name for other in (*own.datacenters, *own.forgotten)}
+        added = [replace(other, confirmed=0) for other in saved.datacenters if other.name not in known]
         return replace(
             own,
             authority=replace(new, links=links, version=max(old.version, new.version) + 1),
-            datacenters=(
-                *own.datacenters,
-                *(replace(other, confirmed=0) for other in saved.datacenters if other.name not in known),
-            ),
+            datacenters=tuple(sorted([*own.datacenters, *added], key=lambda other: other.name)),
             forgotten=(*own.forgotten, *(other for other in saved.forgotten if other.name not in known)),
         )
 

@@ -31,9 +31,10 @@ That machine also knew the following. If it is lost, replace them:
   - The mesh certificates of its services, which end by themselves after LeafCertTTL (72 hours by default)."""
 _KNOWN_TO_SERVER = """\
 That machine also knew the following. If it is lost, replace them:
-  - Every ACL token, also the management token and the tokens of other agents. Replace those with acl:write first,
-    since they can invite the machine again:
+  - Every ACL token. First replace the management token and others with acl:write, since they can invite it again:
         txconsul acl token list, txconsul acl token clone, txconsul acl token delete
+    The replication token is replaced by itself. An agent's token can write only that agent's node; to replace it,
+    remove the agent and invite it again.
   - The gossip keys of {datacenter} and of the WAN:
         txconsul operator rotate-gossip-key
   - The key of the mesh's certificate authority, unless a provider such as Vault has it. Set a new PrivateKey:

@@ -34,15 +34,17 @@ retry_join_wan     = {wan}
 encrypt            = {encrypt}
 
 tls {{
-  defaults {{
-    ca_file         = {ca}
-    cert_file       = {certificate}
-    key_file        = {key}
-    verify_outgoing = true
-  }}
   internal_rpc {{
+    ca_file                = {ca}
+    cert_file              = {certificate}
+    key_file               = {key}
     verify_incoming        = true
+    verify_outgoing        = true
     verify_server_hostname = true
+  }}
+  https {{
+    cert_file = {certificate}
+    key_file  = {key}
   }}
 }}
 
