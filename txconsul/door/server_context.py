@@ -34,6 +34,7 @@ from txconsul.records.query import ReadRequest
 from txconsul.records.raft.log import Configuration
 from txconsul.records.raft.status import ServerIdentity
 from txconsul.records.secure.gossip import PoolRotation
+from txconsul.serf.members import Member
 from txconsul.state.catalog.overview import Overview
 from txconsul.state.commands import encode_command
 from txconsul.state.db.watches import Key
@@ -299,6 +300,8 @@ class SecureAccess(Protocol):
     datacenters: DatacenterAccess
     removal: RemovalAccess
     rotation: RotationAccess
+    #: Whether a member of the LAN pool has a record.
+    is_admitted: Callable[[Member], bool]
     now: Callable[[], float]
     entropy: Callable[[int], bytes]
 

@@ -52,6 +52,7 @@ class ClientRemovalTests(OperatedTestCase):
         cluster.advance(5)
         self.assertIn(("client1", 1), [(one["Name"], one["Status"]) for one in self.get(server, "/v1/agent/members")])
         self.assertEqual(self.nodes(server), ["client2", "server1"])
+        self.assertRegex(self.command(server, "doctor", status=2), r"(?s)client1\..*rotate-gossip-key")
         self.assertFalse(self.works(lost))
         self.step_clocks(29 * DAY)
         cluster.advance(61)

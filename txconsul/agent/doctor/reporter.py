@@ -151,6 +151,7 @@ class Reporter:
             ),
             failed_client_count=len(failed),
             lost_servers=self.history.lost_servers(),
+            unadmitted=tuple(islice(self._unadmitted(authorizer), ROWS_MAX)),
         )
         return self._with_raft(self.with_stored_data(report))
 
@@ -161,6 +162,15 @@ class Reporter:
             return report
         age, max_age = round(stored.age() * SECOND), round(stored.max_age * SECOND)
         return replace(report, stored_items=stored.in_use, stored_age=age, stored_max_age=max_age)
+
+    def _unadmitted(self, authorizer: Authorizer) -> Iterator[str]:
+        server = self._server
+        if server is None or server.secure is None or not server.status.is_leader:
+            return
+        for member in self._pools.lan.core.members:
+            is_other = member.status is MemberStatus.ALIVE and member.name != self._configuration.node_name
+            if is_other and not server.secure.is_admitted(member) and authorizer.may("read", "node", member.name):
+                yield member.name
 
     def _group(self) -> Sequence[Server]:
         return () if self._server is None else self._server.consensus.configuration.servers

@@ -35,7 +35,8 @@ def add_operator_parts(
     addresses.setServiceParent(delegate)
     delegate.port.check_address = addresses.address_for_raft
     admission = Admission(context, ask)
-    duties.membership.refusal, duties.reconcile.is_admitted = admission.refusal, admission.is_admitted
+    duties.membership.refusal = admission.refusal
+    duties.reconcile.is_admitted = writer.is_admitted = admission.is_admitted
     writer.removal = removal = AgentRemoval(writer, server.consensus.id, ask, partial(_force_leave, pools, datacenter))
     writer.rotation = rotation = RootRotation(writer, partial(_outdated_agents, pools, admission))
     setup.add_duty(removal)

@@ -158,7 +158,7 @@ class AgentRemoval(StoredPhases):
 
         if len(silent) > tolerated:
             asked = DeferredList([Deferred.fromCoroutine(ask(*server)) for server in list(silent.items())])
-            await DeferredList([majority, asked], fireOnOneCallback=True)
+            await DeferredList([majority, asked.addCallback(lambda _: None)], fireOnOneCallback=True)
         if len(silent) <= tolerated:
             return []
         records = {id: self._writer.state.agent_with_id(id) for id in silent}

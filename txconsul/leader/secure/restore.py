@@ -150,7 +150,7 @@ class _Merge:
         if fingerprint(old.roots[-1]) not in map(fingerprint, links):
             bridge = link(new.roots[-1], old.roots[-1], saved.private_key, writer.now(), writer.entropy)
             links = (*old.links, bridge, *links)[-LINKS_MAX:]
-        known = {other.name for other in (*own.datacenters, *own.forgotten)}
+        known = {other.name for other in own.datacenters} | {other.name for other in own.forgotten}
         added = [replace(other, confirmed=0) for other in saved.datacenters if other.name not in known]
         return replace(
             own,

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
         RotationAccess,
         ServerContext,
     )
+    from txconsul.serf.members import Member
 
 T = TypeVar("T")
 
@@ -53,6 +54,7 @@ class SecureWriter:
     datacenters: DatacenterAccess
     removal: RemovalAccess
     rotation: RotationAccess
+    is_admitted: Callable[[Member], bool]
 
     def __init__(self, server: ServerContext, now: Callable[[], float], entropy: Callable[[int], bytes]) -> None:
         self.server = server

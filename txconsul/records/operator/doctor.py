@@ -157,6 +157,7 @@ class AgentReport(Record, frozen=True):
     @ivar failed_clients: some that the token may read, of C{failed_client_count}.
     @ivar failed_datacenters: those of which this server sees failed servers in the WAN pool, and no living one.
     @ivar primaries: those of the servers in the WAN pool, if they are not all the same.
+    @ivar unadmitted: at a secured leader: some alive members without a record, that the token may read.
     @ivar stored_items: how many stored items a client agent uses that no server has confirmed.
     @ivar stored_age: the time since its last contact with a server then, and C{stored_max_age} the limit for that.
     """
@@ -193,6 +194,7 @@ class AgentReport(Record, frozen=True):
     stored_items: Annotated[int, OMIT_JSON, OMIT_WIRE] = 0
     stored_age: Annotated[Duration, OMIT_JSON, OMIT_WIRE] = 0
     stored_max_age: Annotated[Duration, OMIT_JSON, OMIT_WIRE] = 0
+    unadmitted: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
 
 
 class SilentServer(Record, frozen=True):

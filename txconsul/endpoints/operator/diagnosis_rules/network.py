@@ -24,6 +24,8 @@ from txconsul.records.operator.doctor import (
 def check_network(examination: Examination) -> Iterator[Finding]:
     """The rules about clients and encryption."""
     yield from _check_clients(examination)
+    for report in examination.reports:
+        yield from _check_admission(report)
     yield from _check_wan_encryption(examination)
 
 
@@ -100,6 +102,23 @@ def _failed_client(client: FailedClient, observers: tuple[str, ...]) -> Finding:
         breaks=(conditions.reachable(client.node),),
         needs=(conditions.reachable(client.node), *observers),
     )
+
+
+def _check_admission(report: AgentReport) -> Iterator[Finding]:
+    if names := sorted(report.unadmitted):
+        command = "txconsul operator rotate-gossip-key"
+        yield Finding(
+            problem="unadmitted-member",
+            title="An agent that is not admitted has the gossip key",
+            cause="These members of the gossip pool were removed or never invited, or have another node ID or role"
+            f" than their invitation gave them: {join_names(names, len(names))}. They stay out of the catalog, but can"
+            " forge gossip.",
+            action=f"Stop these agents. If that is not possible, replace the key: {command}",
+            commands=(command,),
+            severity=WARNING,
+            area=NODES,
+            subject=only_name(names),
+        )
 
 
 def _check_wan_encryption(examination: Examination) -> Iterator[Finding]:
