@@ -254,6 +254,12 @@ class SerfNode:
             self._emit(BroadcastSent(token))
         self._handle_swim_outputs(now)
 
+    def expel(self, name: str, now: float) -> None:
+        """Mark a member as left, also one whose failure is not yet known. If it is alive, it may refute that."""
+        self.force_leave(name, now)
+        self.swim.declare_left(name, now)
+        self._handle_swim_outputs(now)
+
     def change_tags(self, tags: Mapping[str, str], now: float) -> None:
         """
         Change this node's tags.

@@ -196,6 +196,13 @@ class SwimNode:
         self.membership.leave(now, token)
         self.schedule_gossip(now)
 
+    def declare_left(self, name: str, now: float) -> None:
+        """Announce that another member has left, as it would itself. Its name can then be used at another address."""
+        member = self.membership.members.get(name)
+        if member is not None:
+            self.membership.dead(Dead(from_=name, incarnation=member.incarnation, node=name), now)
+            self.schedule_gossip(now)
+
     def send_user(self, to: Address, payload: bytes, name: str = "") -> None:
         """Send a user message to one member, in a packet that may be lost."""
         self.send(to, write_message(User(payload=payload)), name)

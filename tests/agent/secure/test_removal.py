@@ -41,6 +41,17 @@ class ClientRemovalTests(OperatedTestCase):
         self.wait(lambda: "client1" in self.nodes(other), 30)
         self.assertTrue(self.works(lost))
 
+    def test_name_at_another_address(self):
+        """The name of an agent that has just been lost can be used at once."""
+        cluster = self.start(1, 2)
+        lost, other = cluster.clients
+        lost.kill(silent=True)
+        self.command(other, "remove-agent", lost.name)
+        lost.rebuild(NEW_ID)
+        lost.invitation = cluster.invite()
+        lost.start("10.0.1.9")
+        self.wait(lambda: b'"passing"' in self.ask(other, "GET", "/v1/health/node/client1").body, 2)
+
     def test_stays_in_gossip(self):
         """An agent that goes on with gossip does not return to the catalog. Its key is forgotten after 30 days."""
         self.patch(CredentialsRenewal, "_on_error", lambda self, error: True)
@@ -49,6 +60,8 @@ class ClientRemovalTests(OperatedTestCase):
         output = self.command(lost, "remove-agent", "client1")
         self.assertIn("Began to remove the client agent client1", output)
         self.assertIn("rotate-gossip-key", output)
+        cluster.advance(2)
+        cluster.result(lost.agent.pools.join([server.address]))
         cluster.advance(5)
         self.assertIn(("client1", 1), [(one["Name"], one["Status"]) for one in self.get(server, "/v1/agent/members")])
         self.assertEqual(self.nodes(server), ["client2", "server1"])

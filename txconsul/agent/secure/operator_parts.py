@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from functools import partial
 
-from twisted.internet.defer import Deferred
-
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.secure.open_connections import OpenConnections
@@ -21,6 +19,7 @@ from txconsul.leader.secure.root_rotation import RootRotation
 from txconsul.records.secure.cluster import AgentRecord
 from txconsul.rpc.dialer import Dialer
 from txconsul.serf.messages import MemberStatus
+from txconsul.serf.node import SerfNode
 
 
 def add_operator_parts(
@@ -50,8 +49,11 @@ def _force_leave(pools: Pools, datacenter: str, agent: AgentRecord) -> None:
     for pool, name in ((pools.lan, agent.name), (pools.wan, wan_name_of(agent.name, datacenter))):
         member = None if pool is None or pool.node is None else pool.core.members.get(name)
         if pool is not None and member is not None and node_id_of(member) == agent.node_id.lower():
-            sent: Deferred[None] = pool.force_leave(name)
-            sent.addErrback(lambda _: None)  # gossip also gives up a member by itself
+            pool.do(partial(_expel, name))
+
+
+def _expel(name: str, node: SerfNode, now: float) -> None:
+    node.expel(name, now)
 
 
 def _outdated_agents(pools: Pools, admission: Admission, version: int) -> list[str]:
