@@ -23,6 +23,7 @@ from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.rpc.setup.server import SetupCaller
 from txconsul.simulation.secured.deployment import SecuredDeployment, secured_of
 from txconsul.testing.memory_agent import MemoryAgent
+from txconsul.testing.memory_cluster import CLIENT_ADDRESS
 
 
 def _key_of(certificate: x509.Certificate) -> bytes:
@@ -58,7 +59,8 @@ class HandshakeObserver:
 
         def observe_handshake(transport: TLSTransport) -> None:
             continue_handshake(transport)
-            if transport._is_established and not transport._is_over:
+            is_of_agent = getattr(transport.getHost(), "host", "") != CLIENT_ADDRESS
+            if is_of_agent and transport._is_established and not transport._is_over:
                 peer = transport._connection.get_peer_certificate(as_cryptography=True)
                 if peer is not None and type(transport._protocol).__module__ != SetupCaller.__module__:
                     self._on_accepted(peer)

@@ -18,6 +18,8 @@ JOIN_SECONDS = 60.0
 REFUSAL_SECONDS = 3.0
 #: The share of rotations of gossip keys in which an agent is invited.
 INVITATION_SHARE = 0.3
+#: The share of rotations of a root that distrust the old ones, as the removal of a server does.
+DISTRUST_SHARE = 0.4
 
 
 def _keys_of(agent: MemoryAgent, *, wan: bool = False) -> frozenset[bytes]:
@@ -85,11 +87,15 @@ class SecuredOperator:
 
     def rotate_authority(self) -> None:
         """Rotate the root of one datacenter."""
-        deployment = self._deployment
-        dc = self._rng.choice(deployment.working())
+        dc = self._rng.choice(self._deployment.working())
         roots = self._active_roots(dc)
-        deployment.ask(self._any_agent(dc), "PUT", "/v1/operator/authority/rotate")
+        self.begin_root_rotation(dc)
         self._wait_for_root(dc, roots)
+
+    def begin_root_rotation(self, dc: str) -> None:
+        """Begin to rotate the root of one datacenter. In some rotations, the old roots are distrusted soon."""
+        query = "?distrust" if self._rng.random() < DISTRUST_SHARE else ""
+        self._deployment.ask(self._any_agent(dc), "PUT", f"/v1/operator/authority/rotate{query}")
 
     def _active_roots(self, dc: str) -> set[str]:
         agents = [secured_of(agent) for agent in self._deployment.usable() if datacenter_of(agent) == dc]

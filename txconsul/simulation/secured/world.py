@@ -32,8 +32,10 @@ ABSENCES = {"off": 3.0, "suspended": 1.0, "cut_off": 1.0}
 #: The weights of what the operator does before a round, and during an absence.
 OPERATIONS = {"": 3.0, "rotate_gossip_keys": 1.0, "rotate_authority": 1.0, "replace_client": 0.5, "replace_server": 0.5}
 OPERATIONS_IN_ABSENCE = {"": 1.0, "rotate_gossip_keys": 1.0, "rotate_authority": 1.0}
-#: With an operator, the share of restarts in the middle of a rotation of the gossip keys.
-INTERRUPTED_SHARE = 0.4
+#: With an operator, the share of faults that begin in the middle of rotations.
+INTERRUPTED_SHARE = 0.3
+#: The share of absences at whose end the other agents are off too.
+BLACKOUT_SHARE = 0.25
 #: The days of an absence. While some agents run, time passes in steps that their certificates outlast.
 ABSENCE_DAYS, ABSENCE_OF_ALL_DAYS = (31.0, 70.0), (31.0, 200.0)
 #: A running agent must renew a certificate before it has only so many days left, and within so many seconds.
@@ -124,10 +126,6 @@ class SecuredWorld:
 
     def _restart(self) -> None:
         deployment, rng = self._deployment, self._rng
-        is_rotating = self._has_operator and rng.random() < INTERRUPTED_SHARE
-        if is_rotating:
-            self._operator.begin_key_rotation()
-            deployment.advance(rng.uniform(0, 12))
         agents = self._begin_fault()
         self._stop(agents)
         deployment.advance(rng.choice((0.0, 3.0, 20.0)))
@@ -151,10 +149,14 @@ class SecuredWorld:
             self._go_on_without_absent()
         else:
             deployment.step_clocks(rng.uniform(*ABSENCE_OF_ALL_DAYS))
-        deployment.steady, deployment.suspended = [], []
+        deployment.steady, stopped = [], list(agents) if way == "off" else []
+        if deployment.present and rng.random() < BLACKOUT_SHARE:
+            stopped += deployment.present
+            self._stop(deployment.present)
+            deployment.step_clocks(rng.uniform(*ABSENCE_DAYS))
+        deployment.suspended = []
         deployment.cluster.mend()
-        if way == "off":
-            self._start(agents)
+        self._start(stopped)
         while any(agent.is_paused for agent in agents):
             deployment.advance(1.0)
         self._end_fault()
@@ -177,6 +179,8 @@ class SecuredWorld:
     def _begin_fault(self) -> list[MemoryAgent]:
         """Choose the agents that a fault concerns. Only that of a client agent must not disturb the others."""
         deployment, rng = self._deployment, self._rng
+        if self._has_operator and rng.random() < INTERRUPTED_SHARE:
+            self._begin_rotations()
         group = choose(rng, GROUPS)
         if group == "everything":
             agents = list(deployment.members)
@@ -188,6 +192,14 @@ class SecuredWorld:
         deployment.steady = deployment.usable() if group == "client" else []
         deployment.trace(f"a fault of {', '.join(agent.name for agent in agents)} begins")
         return agents
+
+    def _begin_rotations(self) -> None:
+        rng = self._rng
+        if rng.random() < 0.6:
+            self._operator.begin_key_rotation()
+        for dc in rng.sample(DATACENTERS, rng.randrange(3)):
+            self._operator.begin_root_rotation(dc)
+        self._deployment.advance(rng.choice((0.0, rng.uniform(0, 12))))
 
     def _end_fault(self) -> None:
         deployment = self._deployment
