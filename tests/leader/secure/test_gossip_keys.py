@@ -9,7 +9,7 @@ from tests.agent.cluster.secured import LoggingTestCase, ask
 from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.agent.secure.renewal import CredentialsRenewal
 from txconsul.cli.commands.operator import rotate_gossip_key
-from txconsul.leader.secure.gossip_keys import PHASE_SECONDS_MAX
+from txconsul.leader.secure import gossip_keys
 from txconsul.serf.keyring_tag import RING_TAG
 from txconsul.serf.outputs import EventKind, MemberEvent
 from txconsul.testing import MemoryCluster
@@ -126,11 +126,12 @@ class RotationTests(GossipKeysTestCase):
     def test_deadline(self):
         """A living member that does not confirm the keys delays each phase, and is named."""
         cluster = self.secure()
+        self.patch(gossip_keys, "PHASE_SECONDS_MAX", 8)
         cluster["client1"].agent.pools.replace_keys = lambda lan, wan: None
         began = cluster.clock.now
         self.command("operator", "rotate-gossip-key", "-detach")
-        cluster.until(lambda: self.lines("did not confirm the keys in time: client1"), PHASE_SECONDS_MAX + 2)
-        self.assertGreater(cluster.clock.now - began, PHASE_SECONDS_MAX)
+        cluster.until(lambda: self.lines("did not confirm the keys in time: client1"), 10)
+        self.assertGreater(cluster.clock.now - began, 8)
         self.assertEqual(self.ask("server1", "GET", ROTATION).json()["Pools"][-1]["Unconfirmed"], ["client1"])
 
     def test_notSecured(self):
