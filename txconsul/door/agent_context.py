@@ -22,6 +22,7 @@ from txconsul.records.catalog.services import NodeService, ServiceDefinition
 from txconsul.records.event import UserEvent
 from txconsul.records.health import HealthCheck
 from txconsul.records.mesh.certificate_requests import IssuedCert
+from txconsul.records.operator.client_problems import ReportProblemsReply, ReportProblemsRequest
 from txconsul.records.operator.doctor import AgentReport, Diagnosis, RequestCounts
 from txconsul.records.operator.promotion import PromotionCheck, PromotionCheckRequest
 from txconsul.serf.keyring_queries import KeyResults
@@ -263,6 +264,13 @@ class AgentExaminer(Protocol):
 
     def report(self, authorizer: Authorizer) -> Deferred[AgentReport]:
         """This agent's state and that of its connections, with the names that a token may read."""
+
+    def take_report(self, request: ReportProblemsRequest, token: str) -> ReportProblemsReply:
+        """
+        In a server: keep a client agent's valid report, and pass it on to the other servers with its token.
+
+        @raise InvalidRequest: gossip does not know such an agent.
+        """
 
     async def diagnose(self, datacenter: str, token: str) -> Diagnosis:
         """

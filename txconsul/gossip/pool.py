@@ -64,6 +64,8 @@ class GossipPool(Service):
     @ivar counts: bytes of packets and streams, and streams, by memberlist's names: C{udp.sent}, C{udp.received},
         C{tcp.sent}, C{tcp.accept}, C{tcp.connect}.
     @ivar on_measured: called with the name of a metric and its new value: milliseconds, or the bytes of a message.
+    @ivar on_probed: called when a probe of a member has ended.
+    @ivar ping, refused_by: see L{GossipProtocol}.
     @ivar receive_packet: takes a packet that has arrived at another port, and its sender's host and port.
     @ivar accept_stream: takes the peer's address of such a stream, and returns its protocol; None if it is refused.
     @ivar state_bytes: the size of the last state that was sent (C{local}) and received (C{remote}).
@@ -139,6 +141,8 @@ class GossipPool(Service):
         self.streams = self._protocol.streams
         self.receive_packet = self._protocol.datagramReceived
         self.accept_stream = StreamFactory(self._protocol).buildProtocol
+        self.ping, self.refused_by = self._protocol.ping, self._protocol.refused_by
+        self.on_probed: Callable[[], object] = lambda: None
         self.counts = self._protocol.counts
         self.state_bytes = self._protocol.state_bytes
         self.on_measured: Callable[[str, float], object] = lambda name, value: None
@@ -205,7 +209,7 @@ class GossipPool(Service):
             serf.BroadcastSent: self._on_broadcast_sent,
             swim.SendPacket: self._protocol.send,
             swim.StreamRequest: self._protocol.request,
-            swim.Probed: lambda probe: self.on_measured("memberlist.probeNode", probe.seconds * 1000),
+            swim.Probed: self._on_probed,
             swim.LogLine: self._warn,
             swim.NameConflict: self._warn_conflict,
         }
@@ -414,6 +418,10 @@ class GossipPool(Service):
     def _on_drained(self) -> None:
         self._protocol.record_send_time()
         self._save_clocks()
+
+    def _on_probed(self, probe: swim.Probed) -> None:
+        self.on_measured("memberlist.probeNode", probe.seconds * 1000)
+        self.on_probed()
 
     def _on_snapshot_written(self, is_whole: bool, seconds: float) -> None:
         """Lines were appended to Serf's snapshot file, or it was written anew."""

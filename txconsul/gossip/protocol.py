@@ -29,7 +29,8 @@ from txconsul.net.remote_address import format_address
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.steps import Steps
 from txconsul.swim import outputs as swim
-from txconsul.swim.messages import Alive, BadGossip, ErrorMessage
+from txconsul.swim.members import Address
+from txconsul.swim.messages import Alive, BadGossip, ErrorMessage, Ping
 from txconsul.swim.packet import Wrapping
 from txconsul.swim.stream import PushPull, StreamMessage, StreamReader, write_stream
 
@@ -40,6 +41,8 @@ if TYPE_CHECKING:
 _PORT_TRIES = 10
 #: Incoming streams that may be open at a time: memberlist's limit of push/pull exchanges.
 STREAMS_MAX = 128
+#: The most addresses in C{refused_by}.
+REFUSALS_MAX = 8
 
 _log = Logger()
 
@@ -47,6 +50,11 @@ _log = Logger()
 def printable(text: object) -> str:
     """Escape a string from another member for the log, since names need not be valid UTF-8."""
     return str(text).encode("utf-8", "backslashreplace").decode()
+
+
+def is_key_error(error: str) -> bool:
+    """Whether a stream has failed because its two sides have different keys, or only one has any."""
+    return "could decrypt" in error or "encryption is" in error
 
 
 @lru_cache(maxsize=4096)
@@ -69,6 +77,7 @@ class GossipProtocol(DatagramProtocol):
     @ivar log: for lines that other hosts cause.
     @ivar streams: the open streams.
     @ivar counts: see L{GossipPool<txconsul.gossip.pool.GossipPool>}, like C{state_bytes}.
+    @ivar refused_by: the last addresses at which this node's streams have failed for a key or for TLS.
     @ivar queues: the transport of packets if they travel over connections; None for UDP.
     @ivar by_name: the transport of packets and streams if it finds members by their names; otherwise None.
     """
@@ -107,6 +116,10 @@ class GossipProtocol(DatagramProtocol):
         self._running: set[Deferred[None]] = set()
         self._push_pulls: dict[int, float] = {}
         self._sending_since: float | None = None
+        self.refused_by: dict[Address, None] = {}
+        #: Their numbers are negative, unlike those of the node's requests.
+        self._pings: dict[int, Deferred[str]] = {}
+        self._ping_number = 0
 
     @inlineCallbacks
     def listen(self, host: str, requested_port: int) -> Generator[Deferred[Any], Any, int]:
@@ -256,18 +269,39 @@ class GossipProtocol(DatagramProtocol):
         )
         connect(description, factory_for(lambda: outgoing)).addErrback(outgoing.connection_failed)
 
-    def response_received(self, number: int, response: StreamMessage) -> None:
+    def ping(self, address: Address, name: str, seconds: float) -> Deferred[str]:
+        """
+        Ping an address over a stream. That changes no member's state.
+
+        @param name: of the member there; empty if it is not known.
+        @return: the error; empty if it has responded within so many seconds.
+        """
+        self._ping_number -= 1
+        pinged = self._pings[self._ping_number] = Deferred()
+        self.request(swim.StreamRequest(self._ping_number, address, Ping(), self.clock.seconds() + seconds, name))
+        return pinged
+
+    def response_received(self, request: swim.StreamRequest, response: StreamMessage) -> None:
         """Pass the response to a request to the node."""
-        self._end_request(number)
-        self._pool.do(lambda node, now: node.answered(number, response, now))
+        self._end_request(request, response.error if isinstance(response, ErrorMessage) else "")
+        if request.number >= 0:
+            self._pool.do(lambda node, now: node.answered(request.number, response, now))
 
-    def failed(self, number: int, reason: str) -> None:
+    def failed(self, request: swim.StreamRequest, reason: str) -> None:
         """Tell the node that one of its requests has failed."""
-        self._end_request(number)
-        self._pool.do(lambda node, now: node.failed(number, reason, now))
+        self._end_request(request, reason)
+        if request.number >= 0:
+            self._pool.do(lambda node, now: node.failed(request.number, reason, now))
 
-    def _end_request(self, number: int) -> None:
-        started_at = self._push_pulls.pop(number, None)
+    def _end_request(self, request: swim.StreamRequest, error: str) -> None:
+        self.refused_by.pop(request.to, None)
+        if is_key_error(error) or "tls: " in error:
+            self.refused_by[request.to] = None
+            if len(self.refused_by) > REFUSALS_MAX:
+                del self.refused_by[next(iter(self.refused_by))]
+        if (pinged := self._pings.pop(request.number, None)) is not None:
+            pinged.callback(error)
+        started_at = self._push_pulls.pop(request.number, None)
         if started_at is not None:
             self._pool.on_measured("memberlist.pushPullNode", (self.clock.seconds() - started_at) * 1000)
 
@@ -398,7 +432,7 @@ class OutgoingStream(GossipStream):
             self.transport.abortConnection()
             return
         if response is not None:
-            self._report_once(lambda: self._owner.response_received(self._request.number, response))
+            self._report_once(lambda: self._owner.response_received(self._request, response))
             self.transport.loseConnection()
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
@@ -420,7 +454,7 @@ class OutgoingStream(GossipStream):
         self.abandon()
 
     def _fail(self, reason: str) -> None:
-        self._report_once(lambda: self._owner.failed(self._request.number, reason))
+        self._report_once(lambda: self._owner.failed(self._request, reason))
 
     def _report_once(self, report: Callable[[], None]) -> None:
         if self._ended:

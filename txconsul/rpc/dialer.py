@@ -34,6 +34,8 @@ from txconsul.rpc.server_port_protocols import ALPN_NAMES, FirstByte
 
 #: Seconds within which a connection must be established (Consul's default dial timeout).
 DIAL_TIMEOUT = 10.0
+#: Seconds for which a server's refusal of this agent is remembered.
+_REFUSAL_SECONDS = 10.0
 #: These first bytes are sent before the TLS handshake, and none after it.
 _OUTSIDE_TLS = (FirstByte.TLS_INSECURE, FirstByte.SETUP)
 
@@ -86,6 +88,20 @@ class Dialer:
         self._secure = secure
         self._bind_address = bind_address
         self.on_tls_error: Callable[[Peer], object] = lambda peer: None
+        self._refusals: dict[str, tuple[str, float]] = {}
+
+    def refusal(self, address: str) -> str:
+        """
+        The error of TLS with which a server has just refused this agent; empty if it has not. Calls see only a lost
+        connection then.
+        """
+        why, until = self._refusals.get(address, ("", 0.0))
+        return why if self._network.clock.seconds() < until else ""
+
+    def _on_refused(self, peer: Peer, why: str) -> None:
+        self._refusals = {address: entry for address, entry in self._refusals.items() if self.refusal(address)}
+        self._refusals[peer.address] = why, self._network.clock.seconds() + _REFUSAL_SECONDS
+        self._warnings.warn(peer.address, "{peer} refuses this agent: {why}", peer=peer.address, why=why)
 
     def dial(
         self,
@@ -122,7 +138,7 @@ class Dialer:
             first = _Announcing(bytes([kind]), protocol)
         else:
             outer, inner = (kind, b"") if kind in _OUTSIDE_TLS else (FirstByte.TLS, bytes([kind]))
-            secured = _Secured(inner, protocol, self._network.clock, self._warnings, peer, self.on_tls_error)
+            secured = _Secured(inner, protocol, self._network.clock, self._on_refused, peer, self.on_tls_error)
             first = _Announcing(bytes([outer]), TLSTransport(creator, secured, is_client=True))
         description = f"tcp:host={escape_argument(host)}:port={port}:timeout={DIAL_TIMEOUT:g}"
         if self._bind_address:
@@ -169,12 +185,12 @@ class _Secured(TimeoutMixin, _Announcing):
         first_byte: bytes,
         protocol: IProtocol,
         clock: IReactorTime,
-        warnings: ThrottledLog,
+        on_refused: Callable[[Peer, str], object],
         peer: Peer,
         on_tls_error: Callable[[Peer], object],
     ) -> None:
         super().__init__(first_byte, protocol)
-        self._warnings = warnings
+        self._on_refused = on_refused
         self._peer = peer
         self._on_tls_error = on_tls_error
         self.ready: Deferred[None] = Deferred(self._on_cancelled)
@@ -204,9 +220,7 @@ class _Secured(TimeoutMixin, _Announcing):
             self.ready.errback(reason if why is None else Failure(PeerMisbehaved(why)))
         elif why is not None:
             # In TLS 1.3, the remote side checks our certificate after this side has finished the handshake.
-            self._warnings.warn(
-                self._peer.address, "{peer} refuses this agent: {why}", peer=self._peer.address, why=why
-            )
+            self._on_refused(self._peer, why)
         super().connectionLost(reason)
 
     def timeoutConnection(self) -> None:

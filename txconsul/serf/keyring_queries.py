@@ -83,6 +83,7 @@ class KeyResults:
         self.messages: dict[str, str] = {}
         self.keys: dict[str, int] = {}
         self.primary_keys: dict[str, int] = {}
+        self._rings: dict[frozenset[str], list[str]] = {}
 
     def add(self, sender: str, payload: bytes) -> None:
         """Add a member's response."""
@@ -97,10 +98,16 @@ class KeyResults:
             self.errors += 1
         if response.message or not response.result:
             self.messages[sender] = response.message
+        elif response.keys:
+            self._rings.setdefault(frozenset(response.keys), []).append(sender)
         for key in response.keys or ():
             self.keys[key] = self.keys.get(key, 0) + 1
         if response.primary_key:
             self.primary_keys[response.primary_key] = self.primary_keys.get(response.primary_key, 0) + 1
+
+    def lacking_keys(self) -> list[str]:
+        """The members that lack a key which another one has. Truncated lists are not compared."""
+        return [name for ring, names in self._rings.items() if len(ring) < len(self.keys) for name in names]
 
     @property
     def problem(self) -> str:

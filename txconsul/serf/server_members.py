@@ -32,6 +32,8 @@ LIMITS_AND_LOCALITY = "ll"
 UNCHECKED_ENTRIES = "ue"
 #: The feature of servers that have the method C{ACL.CachedToken}.
 CACHED_TOKENS = "ct"
+#: The feature of client agents that report their problems, and of servers that take these reports.
+PROBLEM_REPORTS = "pr"
 #: The feature of servers that have L{PRIMARY_TAG} whenever they have the setting.
 ANNOUNCES_PRIMARY = "pd"
 #: The tag with a server's C{primary_datacenter}, if its configuration has that key.

@@ -87,6 +87,7 @@ _OURS = frozenset(
         "Operator.Diagnose",
         "Operator.DismissServer",
         "Operator.Members",
+        "Operator.ReportProblems",
         "Operator.TransferLeader",
         "Status.ReadIndex",
     }

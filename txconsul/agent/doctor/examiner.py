@@ -6,11 +6,13 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from twisted.internet.defer import Deferred, DeferredList
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, DeferredList, succeed
 from twisted.python.failure import Failure
 
 from txconsul.agent.doctor.ignored_settings import IgnoredSettings
 from txconsul.agent.doctor.member_history import known_server
+from txconsul.agent.doctor.own_obstacle import obstacle_in
 from txconsul.agent.doctor.reporter import Reporter, servers_in
 from txconsul.agent.doctor.server_reports import REPORT_SECONDS, ServerReports, runs_txconsul
 from txconsul.agent.doctor.start_times import StartTimes
@@ -27,14 +29,21 @@ from txconsul.agent.doctor.waiting import (
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import is_waiting_replica
 from txconsul.agent.requests.routing import Routing
+from txconsul.agent.tokens import AgentTokens
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server
 from txconsul.endpoints.operator.cluster import diagnose_datacenter, dismiss_server
-from txconsul.endpoints.operator.diagnosis_rules.diagnosis import diagnose, diagnose_unreachable, diagnose_without_token
+from txconsul.endpoints.operator.diagnosis_rules.diagnosis import (
+    UNCHECKED_TOKEN,
+    diagnose,
+    diagnose_unreachable,
+    diagnose_without_token,
+)
 from txconsul.errors import InvalidRequest, NoPathToDatacenter, TxconsulError, Unavailable
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.operator.client_problems import ReportProblemsReply, ReportProblemsRequest
 from txconsul.records.operator.doctor import (
     AgentReport,
     Diagnosis,
@@ -43,6 +52,7 @@ from txconsul.records.operator.doctor import (
     Examination,
     SilentServer,
 )
+from txconsul.records.secrets import same_secret
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of, without_replica_support
 
@@ -68,8 +78,15 @@ class Examiner:
     """See L{txconsul.door.agent_context.AgentExaminer}."""
 
     def __init__(
-        self, reporter: Reporter, pools: Pools, routing: Routing, context: DoorContext, wall_ns: Callable[[], int]
+        self,
+        reporter: Reporter,
+        pools: Pools,
+        routing: Routing,
+        context: DoorContext,
+        wall_ns: Callable[[], int],
+        tokens: AgentTokens,
     ) -> None:
+        self._tokens = tokens
         self._reporter = reporter
         self._pools = pools
         self._routing = routing
@@ -90,11 +107,20 @@ class Examiner:
         if datacenter not in ("", self._datacenter):
             return await self._diagnose_remote(datacenter, token)
         authorizer = await permissions_of(token, self._context, self._server_calls)
-        if authorizer is None:
-            return await self._diagnoses.get(None, lambda: Deferred.fromCoroutine(self._diagnose_without_token()))
+        is_own = same_secret(self._tokens.agent, token) or same_secret(self._tokens.recovery, token)
+        if authorizer is None or (is_own and not authorizer.may("read", "operator")):
+            limited = await self._diagnoses.get(
+                is_own, lambda: Deferred.fromCoroutine(self._diagnose_without_token(is_own))
+            )
+            if authorizer is None or limited.findings[0].problem != UNCHECKED_TOKEN:
+                return limited
         authorizer.require("read", "operator")
         key = (token, authorizer.decision)
         return await self._diagnoses.get(key, lambda: Deferred.fromCoroutine(self._examine(token, authorizer)))
+
+    def take_report(self, request: ReportProblemsRequest, token: str) -> ReportProblemsReply:
+        assert self._reporter.clients is not None, "only servers have the method"
+        return self._reporter.clients.take(request, token)
 
     def dismiss(self, node: str) -> str:
         return self._reporter.history.dismiss(node)
@@ -158,12 +184,18 @@ class Examiner:
         )
         return self._start_times.add_to(diagnose(examination, self._datacenter), self._clock.seconds())
 
-    async def _diagnose_without_token(self) -> Diagnosis:
-        request = DCSpecificRequest(datacenter=self._datacenter)
-        leaders = await self._ask_each(self._other_servers(), "Status.Leader", request, "")
+    async def _diagnose_without_token(self, is_own: bool) -> Diagnosis:
+        """@param is_own: the caller has this agent's own token or its recovery token, and may know its faults."""
+        reporting = Deferred.fromCoroutine(self._reporter.report_alone()) if is_own else succeed(AgentReport())
+        calls = self._server_calls("Status.Leader", DCSpecificRequest(datacenter=self._datacenter), "")
+        replies = await DeferredList([within(CALL_SECONDS, self._clock, call()) for call in calls], consumeErrors=True)
+        leaders, own = [reply for succeeded, reply in replies if succeeded], await reporting
+        if is_own and not leaders and not own.obstacle:
+            errors = [self._routing.refusal(server.address) for server in self._other_servers()]
+            own = replace(own, obstacle=obstacle_in(errors + [error_message(reason) for _, reason in replies]))
         if (server := as_server(self._context)) is not None:
             leaders.append(server.consensus.leader_address)
-        own = self._reporter.with_stored_data(AgentReport())
+        own = self._reporter.with_stored_data(own)
         return diagnose_without_token(leaders, self._datacenter, self._wall_ns(), own)
 
     # ---- other datacenters ----

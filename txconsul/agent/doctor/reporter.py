@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, succeed
@@ -11,8 +12,9 @@ from twisted.internet.task import deferLater
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.doctor.certificates import file_certificates, mesh_certificates
+from txconsul.agent.doctor.certificates import file_certificates, lifetime, mesh_certificates
 from txconsul.agent.doctor.member_history import MemberHistory
+from txconsul.agent.doctor.own_obstacle import find_obstacle
 from txconsul.agent.doctor.port_probes import PortProbes
 from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.agent.listeners.https import ListenerCertificates
@@ -27,6 +29,7 @@ from txconsul.errors import NO_SPACE
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.operator.doctor import (
+    ISSUED_CERTIFICATE,
     AgentReport,
     CertificateLife,
     FailedClient,
@@ -40,6 +43,9 @@ from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
 from txconsul.storage.file_writer import FileWriter
 from txconsul.swim.messages import MemberState
+
+if TYPE_CHECKING:
+    from txconsul.agent.doctor.client_reports import ClientReports
 
 #: Older syncs of the Raft log are ignored: they say nothing about the disk's current speed.
 _SYNC_AGE_SECONDS = 600.0
@@ -60,6 +66,7 @@ class Reporter:
     Describes this agent. A report has only the names that its token may read; C{operator:read} shows those of servers.
 
     @ivar history: the members that have failed.
+    @ivar clients: in a server, the reports of client agents.
     """
 
     def __init__(
@@ -81,6 +88,7 @@ class Reporter:
         directory: str,
         writer: FileWriter,
         stored: StoredItems,
+        clients: ClientReports | None,
     ) -> None:
         """
         @param listener_certificates: returns those that nothing renews by itself.
@@ -102,6 +110,7 @@ class Reporter:
         self._primaries = primaries
         self._jobs = jobs
         self._stored = stored
+        self.clients = clients
         self.history = MemberHistory(pools.lan, wall_ns, self._group, directory, writer)
         pools.listen(self.history.on_event)
 
@@ -120,12 +129,15 @@ class Reporter:
         name = configuration.node_name
         measuring = self._disk_usage.measure()
         pinging = self._ping_again()
+        searching = Deferred.fromCoroutine(find_obstacle(self._pools))
+        summarizing = None if self.clients is None else Deferred.fromCoroutine(self.clients.summarize(authorizer))
         closed = await self._probes.closed_ports(
             [server for server in servers if server.name != name and server.status is MemberStatus.ALIVE]
         )
         space = await measuring
         await pinging
         unanswered = self._silent_members(authorizer, {server.name for server in servers})
+        obstacle, members = await searching, None if summarizing is None else await summarizing
         failed = self.history.failed_clients
         report = AgentReport(
             node=name,
@@ -133,7 +145,7 @@ class Reporter:
             time=self._wall_ns(),
             disk_free=space["free"] if space else 0,
             disk_total=space["total"] if space else 0,
-            certificates=tuple(self._certificates()),
+            certificates=tuple(self.certificates()),
             closed=tuple(closed),
             unanswered=unanswered,
             unanswered_since=self._unanswered_since(unanswered),
@@ -152,8 +164,19 @@ class Reporter:
             failed_client_count=len(failed),
             lost_servers=self.history.lost_servers(),
             unadmitted=tuple(islice(self._unadmitted(authorizer), ROWS_MAX)),
+            members=members,
+            obstacle=obstacle,
         )
         return self._with_raft(self.with_stored_data(report))
+
+    async def report_alone(self) -> AgentReport:
+        """What may keep this agent from the servers. It needs none of them."""
+        certificates, issued = [*self.certificates()], self._tls.certificate
+        if self._configuration.tls.automatic and issued is not None:
+            certificates.append(lifetime(ISSUED_CERTIFICATE, issued))
+        obstacle = await find_obstacle(self._pools)
+        name = self._configuration.node_name
+        return AgentReport(node=name, time=self._wall_ns(), certificates=tuple(certificates), obstacle=obstacle)
 
     def with_stored_data(self, report: AgentReport) -> AgentReport:
         """Add whether this agent runs on stored data. That needs no permission."""
@@ -219,7 +242,7 @@ class Reporter:
         failed = {server.datacenter for server in servers if server.status is MemberStatus.FAILED}
         return tuple(sorted(failed - {server.datacenter for server in servers if server.status is MemberStatus.ALIVE}))
 
-    def _certificates(self) -> Iterator[CertificateLife]:
+    def certificates(self) -> Iterator[CertificateLife]:
         """Those that an operator must replace, and those of the service mesh."""
         identity = self._tls.configured_identity
         chain = [] if self._configuration.tls.automatic else [entry.to_cryptography() for entry in identity.chain]

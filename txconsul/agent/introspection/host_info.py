@@ -53,7 +53,7 @@ class DiskUsage:
         self._path = path
         self._worker = worker
         self._clock = clock
-        self._busy = False
+        self._busy_since: float | None = None
         self.latest: DiskFacts | None = None
 
     def refresh(self) -> Deferred[None]:
@@ -62,13 +62,17 @@ class DiskUsage:
 
         @return: a Deferred that fires when this call is done.
         """
-        if self._busy or not self._path:
+        if self._busy_since is not None or not self._path:
             return succeed(None)
-        self._busy = True
+        self._busy_since = self._clock.seconds()
         return self._worker.run(disk, self._path).addErrback(lambda failure: None).addCallback(self._store_result)
 
     def _store_result(self, usage: DiskFacts | None) -> None:
-        self._busy, self.latest = False, usage
+        self._busy_since, self.latest = None, usage
+
+    def seconds_waiting(self) -> float:
+        """For how long the running update has waited for the disk, or for the writes before it."""
+        return 0.0 if self._busy_since is None else self._clock.seconds() - self._busy_since
 
     def measure(self) -> Deferred[DiskFacts | None]:
         """Return a new result, or the last one if the disk is slow or another update is running."""

@@ -64,6 +64,8 @@ RETRY = Backoff(0.5, 15.0, jitter=1.0)
 #: Seconds to the next full comparisons while the catalog does not have this node yet. The leader registers a renamed
 #: or rebuilt node when gossip has reported it.
 NODE_RETRY_SECONDS = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0)
+#: The most seconds to the next full comparison while something is refused, in a small cluster.
+REFUSED_RETRY_SECONDS = 30.0
 #: Withdrawn services are registered again after a quarter of the time since the last withdrawal, but not sooner.
 WITHDRAWN_RETRY_SECONDS = 2.0
 
@@ -76,6 +78,11 @@ def scale(nodes: int) -> int:
     (1, 1, 2, 4)
     """
     return 1 if nodes <= SCALE_NODES else math.ceil(math.log2(nodes / SCALE_NODES)) + 1
+
+
+def _about(request: RegisterRequest | DeregisterRequest) -> str:
+    """What a request writes, such as C{service=ID}."""
+    return describe(request).partition(": ")[2] or f"node={request.node}"
 
 
 class AntiEntropy(Service):
@@ -244,6 +251,9 @@ class AntiEntropy(Service):
             self._full_sync_at = self._clock.seconds() + interval * (1 + self._rng.random())
             if self._name_is_taken or (self._node_is_missing and self.refused):
                 self._full_sync_at = min(self._full_sync_at, self._clock.seconds() + next(self._node_retries, math.inf))
+        if self.refused:
+            retry_at = self._clock.seconds() + REFUSED_RETRY_SECONDS * scale(self._nodes())
+            self._full_sync_at = min(self._full_sync_at, retry_at)
         if self._compare_again:
             self._compare_again = False
             self._full_sync_at = self._clock.seconds() + RETRY.first
@@ -396,6 +406,8 @@ class AntiEntropy(Service):
         request = repair.request
         if (entry := self._withdrawn_service(repair)) is not None:
             entry.withdrawn, self._compare_again = False, True  # the comparison clears what is listed as refused
+        if self.refused:
+            self.refused.pop(_about(request), None)
         self._log.info("{text}", text=describe(request))
         if isinstance(request, RegisterRequest) and request.service is not None and awaits_address(request.service):
             self._addresses_due = True
@@ -409,7 +421,7 @@ class AntiEntropy(Service):
         if isinstance(repair.request, RegisterRequest):
             repair.done(self._clock.seconds())
         self._refusals[kind_of(repair.request)].add()
-        about = describe(repair.request).partition(": ")[2] or f"node={repair.request.node}"
+        about = _about(repair.request)
         if about not in self.refused or self._withdrawn_service(repair) is None:
             self._log.warn("{method} blocked by ACLs: {about}: {error}", method=repair.method, about=about, error=error)
         self.refused[about] = str(error)

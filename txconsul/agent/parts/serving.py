@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING
 from twisted.internet.defer import Deferred
 
 from txconsul.agent.doctor.examiner import Examiner
+from txconsul.agent.doctor.own_problems import OwnProblems
 from txconsul.agent.doctor.port_probes import PortProbes
+from txconsul.agent.doctor.problem_sender import ProblemSender
 from txconsul.agent.doctor.reporter import Reporter
 from txconsul.agent.graceful_leave import GracefulLeave
 from txconsul.agent.introspection.agent_self import Introspection, agent_info, agent_stats
@@ -31,6 +33,7 @@ from txconsul.records.operator.promotion import PromotionCheck, PromotionCheckRe
 from txconsul.storage.limited_worker import LimitedWorker
 
 if TYPE_CHECKING:
+    from txconsul.agent.doctor.client_reports import ClientReports
     from txconsul.agent.mesh.registered_proxies import RegisteredProxies
     from txconsul.agent.mesh.xds_server import XDSServer
 
@@ -205,8 +208,30 @@ class ServingParts:
             directory=basic.stores.serf,
             writer=basic.file_writer,
             stored=basic.stored,
+            clients=self._make_client_reports(),
         )
-        return Examiner(reporter, cluster.pools, cluster.routing, context, basic.environment.wall_ns)
+        if server is None:
+            self._send_problems(reporter)
+        return Examiner(reporter, cluster.pools, cluster.routing, context, basic.environment.wall_ns, basic.tokens)
+
+    def _make_client_reports(self) -> ClientReports | None:
+        """Only a server loads this code."""
+        cluster, server = self._cluster, self._requests.server
+        if server is None:
+            return None
+        from txconsul.agent.doctor.client_reports import ClientReports
+
+        return ClientReports(server.context, cluster.pools, cluster.routing, self._basic.environment.wall_ns)
+
+    def _send_problems(self, reporter: Reporter) -> None:
+        basic, cluster, environment = self._basic, self._cluster, self._basic.environment
+        refused, jobs = self._local.catalog.anti_entropy.refused, basic.job_registry.statuses
+        own = OwnProblems(basic.local, refused, jobs, reporter.certificates, basic.disk_usage, environment.now_utc)
+
+        def token() -> str:
+            return basic.tokens.agent if basic.configuration.acl.sends_tokens else ""
+
+        ProblemSender(own, cluster.pools, cluster.routing, token, environment.wall_ns).setServiceParent(basic.parent)
 
     async def _check_promotion(self, request: PromotionCheckRequest) -> PromotionCheck:
         """This is rarely needed, so its code is loaded only now."""

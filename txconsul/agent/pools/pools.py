@@ -395,6 +395,12 @@ class Pools(ReportingMultiService):
             if pool is not None:
                 self._change_tags(pool, pool.tags)
 
+    def set_lan_tag(self, name: str, value: str) -> None:
+        """Set a tag in the LAN pool, or remove it with an empty value."""
+        if self.lan.tags.get(name, "") != value and not self.lan.core.is_leaving:
+            others = {other: text for other, text in self.lan.tags.items() if other != name}
+            self._change_tags(self.lan, others | {name: value} if value else others)
+
     def replace_keys(self, lan: Sequence[str], wan: Sequence[str]) -> None:
         """
         Replace the keys of a secured cluster's pools, and confirm that by a tag.

@@ -21,6 +21,7 @@ from txconsul.serf.server_members import (
     FOLLOWER_READS,
     LIMITS_AND_LOCALITY,
     PRIMARY_TAG,
+    PROBLEM_REPORTS,
     READ_REPLICAS,
     UNCHECKED_ENTRIES,
     build_of,
@@ -41,9 +42,10 @@ FEATURES: tuple[str, ...] = (
     UNCHECKED_ENTRIES,
     ANNOUNCES_PRIMARY,
     CACHED_TOKENS,
+    PROBLEM_REPORTS,
 )
 #: The same for client agents.
-CLIENT_FEATURES: tuple[str, ...] = (LIMITS_AND_LOCALITY,)
+CLIENT_FEATURES: tuple[str, ...] = (LIMITS_AND_LOCALITY, PROBLEM_REPORTS)
 #: Says that a server issues certificates to client agents. Only transports with mutual TLS need it.
 AUTO_ENCRYPT_TAG = "auto_encrypt"
 #: From this version on, node ids must be unique.

@@ -64,6 +64,7 @@ class Routing(Service):
     @ivar router: chooses the next server.
     @ivar calls: the connections.
     @ivar forwarder: forwards the door's requests.
+    @ivar refusal: see L{Dialer.refusal}.
     """
 
     jobs = NoJob("it works for requests, which get its errors")
@@ -84,6 +85,7 @@ class Routing(Service):
         @param pools: their member events are followed.
         @param importer: imports the modules for gRPC when they are first needed.
         """
+        self.refusal = dialer.refusal
         self._importer = importer
         self._grpc_calls: GRPCCalls | None = None
         self._grpc_arguments = (dialer, network.clock, metrics)

@@ -24,6 +24,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.usage import OperatorUsageRequest, ServiceUsage
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import AutopilotConfig, AutopilotSetConfigRequest, SystemMetadataRequest
+from txconsul.records.operator.client_problems import ReportProblemsReply, ReportProblemsRequest
 from txconsul.records.operator.doctor import (
     AgentReport,
     Diagnosis,
@@ -240,6 +241,16 @@ def agent_report(server: ServerContext, request: DCSpecificRequest, authorizer: 
     """The state of this server and of its connections."""
     authorizer.require("read", "operator")
     return require_part(server.agent.examiner, _STARTING).report(authorizer)
+
+
+@server("Operator.ReportProblems", ReportProblemsRequest, reply=ReportProblemsReply)
+def report_problems(
+    server: ServerContext, request: ReportProblemsRequest, authorizer: Authorizer
+) -> ReportProblemsReply:
+    """Take the present problems of a client agent, for the doctor. They are not written to the state."""
+    authorizer.require("write", "node", request.node)
+    request.validate()
+    return require_part(server.agent.examiner, _STARTING).take_report(request, authorizer.secret)
 
 
 @server("Operator.Diagnose", DiagnosisRequest, Rule.AGENT, checks_token=False, reply=Diagnosis)

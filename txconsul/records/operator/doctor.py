@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Annotated
 
 from txconsul.records.base import HIDE_JSON, OMIT_JSON, OMIT_WIRE, TIME, Duration, Record, Time
+from txconsul.records.operator.client_problems import MemberProblems
 from txconsul.records.operator.jobs import JobStatus
 from txconsul.records.raft.log import NO_TIME
 
@@ -19,6 +20,8 @@ AUTHORITY = "certificate of the agents' authority"
 LISTENER_AUTHORITY = "certificate of the {} authority"
 #: The purpose of the certificate of C{tls.internal_rpc}.
 AGENT_CERTIFICATE = "certificate for other agents"
+#: The purpose of the one that an agent gets from the servers instead.
+ISSUED_CERTIFICATE = "automatic certificate"
 #: The roles of servers, and their states; see L{ServerSummary}.
 LEADER, VOTER, NON_VOTER, READ_REPLICA = "leader", "voter", "non-voter", "read-replica"
 REMOVED, UNKNOWN = "removed", "unknown"
@@ -160,6 +163,8 @@ class AgentReport(Record, frozen=True):
     @ivar unadmitted: at a secured leader: some alive members without a record, that the token may read.
     @ivar stored_items: how many stored items a client agent uses that no server has confirmed.
     @ivar stored_age: the time since its last contact with a server then, and C{stored_max_age} the limit for that.
+    @ivar members: what a server knows of the other members; None if it takes no reports.
+    @ivar obstacle: the code for why gossip with the servers fails, if they refuse this agent's key or certificate.
     """
 
     node: str = ""
@@ -195,6 +200,8 @@ class AgentReport(Record, frozen=True):
     stored_age: Annotated[Duration, OMIT_JSON, OMIT_WIRE] = 0
     stored_max_age: Annotated[Duration, OMIT_JSON, OMIT_WIRE] = 0
     unadmitted: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
+    members: Annotated[MemberProblems | None, OMIT_JSON, OMIT_WIRE] = None
+    obstacle: Annotated[str, OMIT_JSON, OMIT_WIRE] = ""
 
 
 class SilentServer(Record, frozen=True):

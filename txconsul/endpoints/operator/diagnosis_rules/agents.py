@@ -106,9 +106,14 @@ def _check_report(report: AgentReport) -> Iterator[Finding]:
         )
 
 
+def is_nearly_full(free: int, total: int) -> bool:
+    """@param free, total: bytes; both 0 if they are not known."""
+    return free < min(FREE_BYTES, total * FREE_SHARE)
+
+
 def _check_disk_space(report: AgentReport) -> Iterator[Finding]:
     free, total = report.disk_free, report.disk_total
-    if not report.disk_full and not (total and free < min(FREE_BYTES, total * FREE_SHARE)):
+    if not report.disk_full and not is_nearly_full(free, total):
         return
     title = f"The disk of {report.node} is {'full' if report.disk_full else 'nearly full'}"
     refused = " its last write to the Raft log was refused." if report.disk_full else ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from txconsul.endpoints.operator.diagnosis_rules.clients import checked_members, unchecked_members
 from txconsul.endpoints.operator.diagnosis_rules.network import witnesses_of_clients
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report
 from txconsul.endpoints.operator.diagnosis_rules.wording import join_names, plain_error
@@ -26,6 +27,7 @@ def checked(examination: Examination, summary: Summary) -> Iterator[str]:
         yield f"quorum, leader and {_count(len(summary.servers), 'server')}"
     if witnesses_of_clients(examination):
         yield "gossip status of client agents"
+    yield from checked_members(examination)
     names = [report.node for report in examination.reports if not report.partial]
     yield f"disk, clock, connections and permissions of {join_names(names)}"
     if summary.certificates:
@@ -56,6 +58,7 @@ def not_checked(examination: Examination, summary: Summary) -> Iterator[str]:
         yield "client agents and removed servers: no server responds"
     elif all(report.jobs is None for report in reports if report.address):
         yield "servers that were removed: no server reports them"
+    yield from unchecked_members(examination)
     if examination.ignoring_error:
         yield f"mesh settings that older agents ignore: {examination.ignoring_error}"
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from txconsul.endpoints.operator.diagnosis_rules import conditions
 from txconsul.endpoints.operator.diagnosis_rules.agents import check_agents, check_stored_data
 from txconsul.endpoints.operator.diagnosis_rules.certificates import check_certificates, summarize_certificates
+from txconsul.endpoints.operator.diagnosis_rules.clients import check_cut_off_agent, with_member_findings
 from txconsul.endpoints.operator.diagnosis_rules.coverage import checked, not_checked
 from txconsul.endpoints.operator.diagnosis_rules.grouping import group_by_cause
 from txconsul.endpoints.operator.diagnosis_rules.jobs import check_jobs, summarize_jobs
@@ -25,6 +27,9 @@ from txconsul.records.operator.doctor import (
     Finding,
     Summary,
 )
+
+#: The problem of a limited diagnosis if the servers respond and have a leader.
+UNCHECKED_TOKEN = "unchecked-token"
 
 
 def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
@@ -48,6 +53,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_network(examination),
     ]
     findings += [*check_links(examination, findings, summary.failure_tolerance)]
+    findings = with_member_findings(findings, examination, datacenter)
     return Diagnosis(
         findings=group_by_cause(findings),
         examination=examination,
@@ -68,7 +74,8 @@ def diagnose_without_token(
 
     @param leaders: the leader of each server that responds, as C{/v1/status/leader} shows it without a token.
     @param now: in nanoseconds since 1970.
-    @param own: says only whether this agent runs on stored data.
+    @param own: says only whether this agent runs on stored data; for a caller with its own token, also what keeps it
+        from the servers.
     """
     if not leaders:
         problem, title = "no-servers", "No server responds"
@@ -79,11 +86,15 @@ def diagnose_without_token(
         cause = "There is no leader, and no server can check the token: after its start, a server needs a leader once."
         action = START_MISSING_SERVERS
     else:
-        problem, title = "unchecked-token", "The token cannot be checked"
+        problem, title = UNCHECKED_TOKEN, "The token cannot be checked"
         cause = "There is a leader, but no server has checked the token in time."
         action = "Look for errors in the logs of this agent and of the servers, and check the primary datacenter."
-    finding = Finding(problem=problem, title=title, cause=cause, action=action, severity=CRITICAL, area=SERVERS)
-    return _limited((finding, *check_stored_data(own or AgentReport())), datacenter, now)
+    own = own or AgentReport()
+    needs = (conditions.reachable(own.node),)
+    finding = Finding(
+        problem=problem, title=title, cause=cause, action=action, severity=CRITICAL, area=SERVERS, needs=needs
+    )
+    return _limited(group_by_cause([*check_cut_off_agent(own), finding, *check_stored_data(own)]), datacenter, now)
 
 
 def diagnose_unreachable(datacenter: str, now: int) -> Diagnosis:

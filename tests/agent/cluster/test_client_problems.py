@@ -1,0 +1,329 @@
+"""The doctor of any agent names the problems of all client agents, for as long as they last."""
+
+import json
+from base64 import b64encode
+from pathlib import Path
+from time import time
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.net.tls.issued import CA, CLIENT, SERVER, STRANGER, certificate_pem, key_pem
+from txconsul.agent.doctor.examiner import SHARED_SECONDS
+from txconsul.agent.doctor.gossip_keys import FETCH_SECONDS
+from txconsul.agent.pools import tags
+from txconsul.errors import InvalidRequest, PermissionDenied
+from txconsul.records.operator.client_problems import PROBLEMS_MAX, ClientProblem, ReportProblemsRequest
+from txconsul.records.query import Context
+from txconsul.testing import MemoryCluster
+from txconsul.testing.cache_disk import CacheDisk
+from txconsul.testing.memory_agent import BEGAN_UTC
+
+ROOT, RECOVERY = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a", "1b0f0c55-63a1-4c0e-9d55-2f6c1f7a9e01"
+ACL = {
+    "enabled": True,
+    "default_policy": "deny",
+    "tokens": {"initial_management": ROOT, "agent": ROOT, "agent_recovery": RECOVERY},
+}
+KEY, OTHER_KEY = (b64encode(letter * 32).decode() for letter in (b"k", b"o"))
+METHOD = "Operator.ReportProblems"
+
+
+class ProblemsTestCase(SynchronousTestCase):
+    token = ROOT
+
+    def make(self, servers=1, clients=1, secure=False, **configuration):
+        self.cluster = MemoryCluster(servers, clients, configuration=configuration, secure=secure)
+        self.addCleanup(self.cluster.stop)
+        self.server, self.client = self.cluster["server1"], self.cluster["client1"]
+
+    def start(self):
+        self.cluster.start()
+        self.cluster.advance(15)
+
+    def call(self, agent, method, path, body=None, token=None):
+        headers = {"X-Consul-Token": self.token if token is None else token}
+        return agent.ask(method, f"/v1/{path}", json.dumps(body) if body else b"", headers)
+
+    def diagnose(self, agent=None, token=None):
+        self.cluster.advance(SHARED_SECONDS)
+        return self.call(agent or self.server, "GET", "txconsul/diagnosis", token=token).json()
+
+    def assertFinds(self, problem, text, agent=None, token=None):
+        """There is exactly one finding."""
+        found = self.diagnose(agent, token)["Findings"] or []
+        self.assertEqual([one["Problem"] for one in found], [problem], found)
+        self.assertIn(text, found[0]["Cause"])
+        return found[0]
+
+    def assertHealthyAfter(self, seconds):
+        self.cluster.advance(seconds)
+        self.assertFalse(self.diagnose()["Findings"])
+
+    def make_token(self, rules):
+        policy = self.call(
+            self.server, "PUT", "acl/policy", {"Name": f"p{self.cluster.clock.now:.0f}-{len(rules)}", "Rules": rules}
+        )
+        return self.call(self.server, "PUT", "acl/token", {"Policies": [{"ID": policy.json()["ID"]}]}).json()
+
+    def reports_received(self):
+        return sum(server.agent.server.door.asked[METHOD] for server in self.cluster.servers)
+
+
+class ReportTests(ProblemsTestCase):
+    def test_healthy(self):
+        """A healthy agent sends one report after its start, and no other."""
+        self.make()
+        self.start()
+        self.assertEqual(self.reports_received(), 1)
+        self.assertHealthyAfter(300)
+        self.assertEqual(self.reports_received(), 1)
+        self.assertIn("problems that 1 client agent reports", self.diagnose()["Checked"])
+
+    def test_clocks(self):
+        """Wrong clocks are one finding at every agent. It survives new servers and a new leader, and ends with them."""
+        self.make(3, 2)
+        self.client.wall_offset = -30.0
+        self.start()
+        self.assertFinds("clock-skew", "The clock of client1 is 30.0 s behind")
+        self.cluster["client2"].wall_offset = 900.0
+        self.cluster.advance(8)
+        for agent in (self.client, self.server):
+            finding = self.assertFinds("clock-skew", "client1, client2 is up to 900.0 s ahead", agent)
+        self.assertEqual(finding["Nodes"], ["client1", "client2"])
+        for server in self.cluster.servers:
+            server.kill()
+            server.start()
+        self.cluster.advance(30)
+        self.assertFinds("clock-skew", "client1, client2")
+        self.client.wall_offset = self.cluster["client2"].wall_offset = 0.0
+        self.assertHealthyAfter(8)
+        received = self.reports_received()
+        self.cluster.advance(30)
+        self.assertEqual(self.reports_received(), received)
+
+    def test_restartedClient(self):
+        """A report ends when its agent is started again without the problem."""
+        self.make()
+        self.client.wall_offset = 30.0
+        self.start()
+        self.client.kill()
+        self.client.wall_offset = 0.0
+        self.client.start()
+        self.assertHealthyAfter(5)
+
+    def test_disk(self):
+        """The disk on which an agent stores its data is full, and then hangs."""
+        self.make()
+        disk = self.client.cache_disk = CacheDisk()
+        self.start()
+        usage = self.client.agent._basic.disk_usage
+        usage.latest = {"free": 5 << 20, "total": 1 << 30}
+        self.cluster.advance(4)
+        self.assertFinds("full-disk", "The disk of client1 is nearly full: 5 MiB are free")
+        usage.latest, disk.hangs = None, True
+        usage._path, usage._worker = "/", disk
+        self.cluster.advance(35)
+        self.assertFinds("hanging-disk", "client1")
+        usage._path, disk.hangs = "", False
+        self.cluster.advance(1)
+        usage.latest = None
+        self.assertHealthyAfter(4)
+
+    def test_job(self):
+        """The report has the name of a job, and not its error."""
+        self.make()
+        self.start()
+        self.client.agent._reload_job.failed("the secret text", lasting=True)
+        self.cluster.advance(16)
+        self.assertFinds("failing-job", "Reload of the configuration is failing at client1")
+        self.assertNotIn("secret text", json.dumps(self.diagnose()))
+        self.assertFinds("failing-job", "the secret text", self.client)
+
+    def test_olderServers(self):
+        """Servers without the feature get no report, and the diagnosis says that an older client sends none."""
+        self.patch(tags, "FEATURES", ())
+        self.patch(tags, "CLIENT_FEATURES", ())
+        self.make()
+        self.client.wall_offset = 30.0
+        self.start()
+        self.assertEqual(self.reports_received(), 0)
+        self.assertIn("problems of 1 client agent of Consul or of an older release", self.diagnose()["NotChecked"])
+
+    def test_closedPort(self):
+        """An agent that reaches no server's RPC port cannot report. Gossip shows that."""
+        self.make()
+        self.cluster.wire.block("client1", "server1", "TCP", 8300)
+        self.server.start()
+        self.client.start()
+        self.cluster.advance(30)
+        self.assertFinds("unreachable-servers", "client1")
+        self.cluster.mend()
+        self.assertHealthyAfter(35)
+
+
+class TokenTests(ProblemsTestCase):
+    def setUp(self):
+        self.make(acl=ACL)
+        self.start()
+
+    def test_serviceToken(self):
+        """The token of a service is deleted. A viewer sees only the names that it may read."""
+        token = self.make_token('service "till" { policy = "write" }')
+        service = {"Name": "till", "Check": {"TTL": "1h", "Status": "passing"}}
+        self.call(self.client, "PUT", "agent/service/register", service, token["SecretID"])
+        self.call(self.server, "DELETE", f"acl/token/{token['AccessorID']}")
+        self.call(self.client, "PUT", "agent/check/fail/service:till")
+        self.cluster.advance(5)
+        finding = self.assertFinds("missing-permission", "of till from client1: the token does not exist")
+        self.assertIn("services register", finding["Action"])
+        for rules, shown in (("", []), ('node_prefix "" { policy = "read" }', ["client1"])):
+            viewer = self.make_token(f'operator = "read" {rules}')["SecretID"]
+            self.assertFinds("missing-permission", "a service or check", token=viewer)
+            text = json.dumps(self.diagnose(token=viewer))
+            self.assertEqual([name for name in ("client1", "till") if name in text], shown)
+        self.call(self.client, "PUT", "agent/service/register", service)
+        self.assertHealthyAfter(5)
+
+    def test_agentToken(self):
+        """An agent whose token was deleted cannot report. The commands of the finding repair that."""
+        token = self.make_token('node "client1" { policy = "write" }')
+        self.call(self.client, "PUT", "agent/token/agent", {"Token": token["SecretID"]})
+        self.assertHealthyAfter(5)
+        self.call(self.server, "DELETE", f"acl/token/{token['AccessorID']}")
+        self.cluster.advance(45)
+        for agent in (self.client, self.server):
+            finding = self.assertFinds("refused-agent-token", "client1", agent)
+        self.assertEqual(finding["Commands"][0], "txconsul acl token create -node-identity client1:dc1")
+        identity = {"NodeIdentities": [{"NodeName": "client1", "Datacenter": "dc1"}]}
+        new = self.call(self.server, "PUT", "acl/token", identity).json()
+        self.call(self.client, "PUT", "agent/token/agent", {"Token": new["SecretID"]})
+        self.assertHealthyAfter(5)
+
+    def test_refusedReports(self):
+        """A report without permission, about no client agent, or with text changes nothing."""
+        other = self.make_token('node "other" { policy = "write" }')["SecretID"]
+        full = ClientProblem(code="full-disk")
+        for error, token, node, problems in (
+            (PermissionDenied, "", "client1", [full]),
+            (PermissionDenied, other, "client1", [full]),
+            (InvalidRequest, other, "other", [full]),
+            (InvalidRequest, ROOT, "server1", [full]),
+            (InvalidRequest, ROOT, "client1", [full] * (PROBLEMS_MAX + 1)),
+            (InvalidRequest, ROOT, "client1", [ClientProblem(code="unknown-token", name="x; rm -r")]),
+            (InvalidRequest, ROOT, "client1", [ClientProblem(code="unknown-token", name="x" * 65)]),
+            (InvalidRequest, ROOT, "client1", [ClientProblem(code="full-disk", age=-1)]),
+            (InvalidRequest, ROOT, "client1", [ClientProblem(code="clock-skew", figure=1 << 62)]),
+        ):
+            request = ReportProblemsRequest(node=node, problems=tuple(problems))
+            self.assertRaises(error, self.server.agent.door.call, METHOD, request, Context(token=token))
+        self.assertHealthyAfter(0)
+
+    def test_unknownCodes(self):
+        """Unknown codes and names are one finding, which does not show them. It ends without a repetition."""
+        problems = (
+            ClientProblem(code="run-this"),
+            ClientProblem(code="failing-job", name="run-this"),
+            ClientProblem(code="expired-certificate", name="agent", figure=1 << 40),
+        )
+        request = ReportProblemsRequest(node="client1", problems=problems)
+        self.server.agent.door.call(METHOD, request, Context(token=ROOT))
+        self.assertFinds("failing-job", "Something that this release does not know is failing at client1")
+        self.assertNotIn("run-this", json.dumps(self.diagnose()))
+        self.assertHealthyAfter(40)
+
+    def test_recoveryToken(self):
+        """While the servers respond, it gets no diagnosis."""
+        self.assertEqual(self.call(self.client, "GET", "txconsul/diagnosis", token=RECOVERY).status, 403)
+
+
+class CertificateTests(ProblemsTestCase):
+    def tls(self, pair):
+        files = {"ca_file": certificate_pem(CA[0]), "cert_file": certificate_pem(pair[0]), "key_file": key_pem(pair[1])}
+        folder = Path(self.mktemp())
+        folder.mkdir(parents=True)
+        for name, data in files.items():
+            (folder / name).write_bytes(data)
+        paths = {name: str(folder / name) for name in files}
+        return {"internal_rpc": {**paths, "verify_incoming": True, "verify_outgoing": True}}
+
+    def start_with(self, pair):
+        self.make(acl=ACL, tls=self.tls(SERVER))
+        self.client.configuration["tls"] = self.tls(pair)
+        for agent in (self.server, self.client):
+            agent.wall_offset = time() - BEGAN_UTC - self.cluster.clock.now
+            agent.start()
+        self.cluster.advance(20)
+
+    def test_expiring(self):
+        """Certificates that expire at a server and at a client are one finding for each purpose."""
+        self.start_with(CLIENT)
+        for agent in (self.server, self.client):
+            agent.wall_offset += 20 * 3600
+        self.cluster.advance(5)
+        found = self.diagnose()["Findings"]
+        self.assertEqual([one["Problem"] for one in found], ["expiring-certificate"] * 2)
+        for one in found:
+            self.assertRegex(one["Consequences"][0]["Cause"], r"client1 expires in \d hours")
+
+    def test_refused(self):
+        """The servers find an agent whose certificate they refuse. The agent names it only for its own tokens."""
+        self.start_with(STRANGER)
+        self.assertFinds("tls-refused", "client1")
+        for token in (ROOT, RECOVERY):
+            self.assertFinds("tls-refused", "client1", self.client, token)
+        self.assertFinds("no-servers", "", self.client, "another")
+        self.client.wall_offset += 2 * 86400
+        found = self.diagnose(self.client, RECOVERY)["Findings"]
+        self.assertIn("The certificate for other agents has expired", [one["Title"] for one in found])
+
+
+class GossipKeyTests(ProblemsTestCase):
+    def queries(self):
+        return self.server.agent.pools.lan.core.l_times()[2]
+
+    def test_missing(self):
+        """An agent lacks a key. Viewers share one query, and no key is shown."""
+        self.make(encrypt=KEY, acl=ACL)
+        self.start()
+        self.assertIn("gossip keys of all members", self.diagnose()["Checked"])
+        self.call(self.server, "POST", "operator/keyring", {"Key": OTHER_KEY})
+        self.client.agent.pools.lan.keyring.remove(b"o" * 32)
+        self.cluster.advance(10)
+        viewers = [self.make_token('operator = "read"' + " " * number)["SecretID"] for number in (0, 1)]
+        before = self.queries()
+        self.assertFinds("missing-gossip-key", "missing at client1 (1 of 2 members)", self.client)
+        for viewer in viewers:
+            text = self.call(self.server, "GET", "txconsul/diagnosis", token=viewer).body.decode()
+            self.assertEqual(
+                [part for part in ("missing-gossip", "client1", OTHER_KEY) if part in text], ["missing-gossip"]
+            )
+        self.assertEqual(self.queries(), before + 1)
+        self.call(self.server, "POST", "operator/keyring", {"Key": OTHER_KEY})
+        self.assertHealthyAfter(0)
+
+    def test_wrong(self):
+        """An agent is started again with another key. It and the servers say so."""
+        self.make(encrypt=KEY, acl=ACL)
+        self.start()
+        self.client.kill()
+        self.client.configuration["encrypt"] = OTHER_KEY
+        self.client.start()
+        self.cluster.advance(30)
+        finding = self.assertFinds("wrong-gossip-key", "client1")
+        self.assertEqual([one["Problem"] for one in finding["Consequences"]], ["failed-node"])
+        for token in (ROOT, RECOVERY):
+            self.assertFinds("wrong-gossip-key", "client1", self.client, token)
+        self.assertFinds("no-servers", "", self.client, "another")
+        self.server.kill()
+        self.assertFinds("no-servers", "", self.client, RECOVERY)
+
+    def test_secured(self):
+        """A rotation is no finding, but an agent that does not get the new keys is."""
+        self.make(clients=2, secure=True)
+        self.start()
+        self.token = self.cluster.management_token
+        self.call(self.server, "POST", "operator/keyring", {"Key": KEY})
+        self.assertHealthyAfter(FETCH_SECONDS + 1)
+        self.patch(self.client.agent.pools, "replace_keys", lambda lan, wan: None)
+        self.call(self.server, "POST", "operator/keyring", {"Key": OTHER_KEY})
+        self.assertFinds("missing-gossip-key", "have not arrived at client1.")

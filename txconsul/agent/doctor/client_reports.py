@@ -1,0 +1,156 @@
+"""
+What a server knows of the problems of its datacenter's members. It is in memory only, and not in Raft.
+
+A server keeps one report for each living client agent, so gossip limits their number. Agents repeat their reports, and
+a server that has restarted gets them again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+from msgspec.structs import replace
+from twisted.internet.defer import succeed
+
+from txconsul.agent.doctor.gossip_keys import KeyComparison, PingedMembers
+from txconsul.agent.doctor.problem_groups import ProblemGroups
+from txconsul.agent.doctor.problem_sender import REPLY_SECONDS, repeat_seconds
+from txconsul.agent.doctor.waiting import within
+from txconsul.agent.pools.pools import Pools
+from txconsul.agent.requests.routing import Routing
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.server_context import ServerContext
+from txconsul.endpoints.operator.cluster import report_problems
+from txconsul.endpoints.operator.diagnosis_rules.clients import is_known_problem
+from txconsul.errors import InvalidRequest
+from txconsul.gossip.pool import GossipPool
+from txconsul.language.duration import SECOND
+from txconsul.records.operator.client_problems import (
+    FAILING_JOB,
+    REFUSED_CERTIFICATE,
+    REFUSED_TOKEN,
+    UNREACHABLE_SERVERS,
+    UNREPORTED_TAG,
+    ClientProblem,
+    MemberProblems,
+    ReportProblemsReply,
+    ReportProblemsRequest,
+)
+from txconsul.serf.members import Member
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.outputs import Event, EventKind, MemberEvent
+from txconsul.serf.server_members import PROBLEM_REPORTS, build_features
+from txconsul.steps import Steps
+
+#: A report ends if so many repetitions did not arrive.
+MISSED_MAX = 2.5
+#: The members that are looked at in one step.
+MEMBERS_PER_STEP = 50
+_OBSTACLES = (REFUSED_TOKEN, REFUSED_CERTIFICATE, UNREACHABLE_SERVERS)
+#: What stands for a problem that only a newer release knows.
+_UNKNOWN = ClientProblem(code=FAILING_JOB)
+
+
+class _Stored(NamedTuple):
+    """
+    @ivar problems: each with its start, in seconds since 1970.
+    @ivar until: by the reactor's clock.
+    """
+
+    problems: tuple[tuple[ClientProblem, int], ...]
+    until: float
+
+
+class ClientReports:
+    """Takes the reports of client agents, and groups them with what gossip shows."""
+
+    def __init__(self, context: ServerContext, pools: Pools, routing: Routing, wall_ns: Callable[[], int]) -> None:
+        self._context = context
+        self._lan = pools.lan
+        self._routing = routing
+        self._wall_ns = wall_ns
+        self._reports: dict[str, _Stored] = {}
+        #: Since when a member has had its L{UNREPORTED_TAG}, in seconds since 1970.
+        self._unreported_since: dict[str, int] = {}
+        self._keys = [KeyComparison(context, pools, pool, wall_ns) for pool in (pools.lan, pools.wan) if pool]
+        self._pinged = PingedMembers(pools.lan)
+        pools.listen(self._on_event)
+
+    def take(self, request: ReportProblemsRequest, token: str) -> ReportProblemsReply:
+        """See L{txconsul.door.agent_context.AgentExaminer.take_report}."""
+        member = self._lan.core.members.get(request.node)
+        if member is None or not _is_living_client(member):
+            if request.problems:
+                raise InvalidRequest("this server knows no living client agent with that name")
+            return ReportProblemsReply(time=self._wall_ns())
+        before = self._reports.pop(member.name, None)
+        if request.problems:
+            self._reports[member.name] = self._to_stored(request, before)
+        if not request.relayed and (request.problems or before):
+            self._relay(replace(request, token="", relayed=True), token)
+        return ReportProblemsReply(time=self._wall_ns())
+
+    def _to_stored(self, request: ReportProblemsRequest, before: _Stored | None) -> _Stored:
+        now, seconds = self._wall_ns() // SECOND, self._context.clock.seconds()
+        earlier = before.problems if before and seconds < before.until else ()
+        starts = {(problem.code, problem.name): since for problem, since in earlier}
+        known = [problem if is_known_problem(problem) else _UNKNOWN for problem in request.problems]
+        problems = [(one, starts.get((one.code, one.name)) or max(now - one.age, 0)) for one in known]
+        return _Stored(tuple(problems), seconds + MISSED_MAX * repeat_seconds(len(self._lan.core.members)))
+
+    def _relay(self, request: ReportProblemsRequest, token: str) -> None:
+        """Each server checks the token itself. One that misses the report gets the next one."""
+        for server in self._routing.router.locals():
+            if PROBLEM_REPORTS in server.flags and server.name != self._context.own_name:
+                call = self._routing.forwarder.ask(server, report_problems.name, request, token)
+                within(REPLY_SECONDS, self._context.clock, call).addErrback(lambda _: None)
+
+    def _on_event(self, pool: GossipPool, event: Event) -> None:
+        if pool is not self._lan or not isinstance(event, MemberEvent):
+            return
+        name, is_present = event.member.name, event.kind in (EventKind.JOIN, EventKind.UPDATE)
+        if is_present and UNREPORTED_TAG in event.member.tags:
+            self._unreported_since.setdefault(name, self._wall_ns() // SECOND)
+        else:
+            self._unreported_since.pop(name, None)
+        if not is_present:
+            self._reports.pop(name, None)
+
+    async def summarize(self, authorizer: Authorizer) -> MemberProblems:
+        """The problems of all members, with the names that a token may read."""
+        groups = ProblemGroups(authorizer)
+        pinging = self._pinged.add_to(groups) if self._context.status.is_leader else succeed([])
+        comparing = [keys.add_to(groups) for keys in self._keys]
+        reporting, not_reporting = await self._context.slices.run(self.add_clients(groups))
+        await pinging
+        compared = [await comparison for comparison in comparing]
+        return MemberProblems(
+            groups=groups.result(),
+            reporting=reporting,
+            not_reporting=not_reporting,
+            encrypted=self._lan.keyring is not None,
+            keys_compared=compared[0],
+        )
+
+    def add_clients(self, groups: ProblemGroups) -> Steps[tuple[int, int]]:
+        """@return: the numbers of living client agents that report problems, and that do not."""
+        counts, now = [0, 0], self._context.clock.seconds()
+        for number, member in enumerate(self._lan.core.members, 1):
+            if _is_living_client(member):
+                counts[PROBLEM_REPORTS not in build_features(member.tags)] += 1
+                for problem, since in self._problems_of(member, now):
+                    groups.add(member.name, problem, since)
+            if number % MEMBERS_PER_STEP == 0:
+                yield
+        return counts[0], counts[1]
+
+    def _problems_of(self, member: Member, now: float) -> Iterator[tuple[ClientProblem, int]]:
+        if (obstacle := member.tags.get(UNREPORTED_TAG)) in _OBSTACLES:
+            yield ClientProblem(code=obstacle), self._unreported_since.get(member.name, 0)
+        if (stored := self._reports.get(member.name)) is not None and now < stored.until:
+            yield from stored.problems
+
+
+def _is_living_client(member: Member) -> bool:
+    return member.status is MemberStatus.ALIVE and member.tags.get("role") == "node"

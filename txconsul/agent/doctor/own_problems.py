@@ -1,0 +1,118 @@
+"""The problems that a client agent knows of itself, as codes, names and figures."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+
+from txconsul.agent.introspection.host_info import DiskUsage
+from txconsul.agent.local_state import LocalState
+from txconsul.endpoints.operator.diagnosis_rules.agents import is_nearly_full
+from txconsul.endpoints.operator.diagnosis_rules.certificates import expires_soon
+from txconsul.endpoints.operator.diagnosis_rules.clients import CERTIFICATE_NAMES
+from txconsul.errors import NO_SPACE, NoLeader, PermissionDenied
+from txconsul.records.operator.client_problems import (
+    EXPIRED_CERTIFICATE,
+    EXPIRING_CERTIFICATE,
+    FAILING_JOB,
+    FIGURE_MAX,
+    FULL_DISK,
+    HANGING_DISK,
+    MISSING_PERMISSION,
+    UNKNOWN_TOKEN,
+    ClientProblem,
+    is_plain_name,
+)
+from txconsul.records.operator.doctor import CertificateLife
+from txconsul.records.operator.jobs import CATALOG, FAILING, RETRYING, JobStatus
+
+#: A disk hangs if it does not return its free space within so many seconds.
+HANGING_SECONDS = 10.0
+#: The most services that are named.
+SERVICES_MAX = 5
+#: The jobs that only write to the data directory.
+_DISK_JOBS = ("stored_data",)
+_CERTIFICATES = {purpose: name for name, purpose in CERTIFICATE_NAMES.items()}
+_NOT_FOUND = "ACL not found"
+
+
+class OwnProblems:
+    """Reads the state of this agent. It sends nothing."""
+
+    def __init__(
+        self,
+        local: LocalState,
+        refused: Mapping[str, str],
+        jobs: Callable[[], Sequence[JobStatus]],
+        certificates: Callable[[], Iterable[CertificateLife]],
+        disk_usage: DiskUsage,
+        now_utc: Callable[[], float],
+    ) -> None:
+        """@param refused: see L{txconsul.records.operator.doctor.AgentReport}."""
+        self._local = local
+        self._refused = refused
+        self._jobs = jobs
+        self._certificates = certificates
+        self.disk_usage = disk_usage
+        self._now_utc = now_utc
+
+    def find(self, ahead: float) -> tuple[list[ClientProblem], int]:
+        """
+        Failures for lack of a leader are left out: the servers know that, and all agents would report it.
+
+        @param ahead: the seconds by which this agent's clock is wrong.
+        @return: the problems, and the time of the last failed write to the catalog (0 if the last ones succeeded). Such
+            a failure may mean that the agent cannot report.
+        """
+        now = self._now_utc()
+        jobs = [job for job in self._jobs() if job.state in (RETRYING, FAILING) and NoLeader.text not in job.last_error]
+        problems = [*self._of_disk(), *self._of_certificates(now - ahead), *self._of_tokens()]
+        problems += [self._of_job(job, now) for job in jobs if job.is_failing and not self._is_explained(job)]
+        first = {(problem.code, problem.name): problem for problem in reversed(problems)}
+        failed_at = max([job.last_error_time for job in jobs if job.area == CATALOG], default=0)
+        return [*reversed(first.values())], failed_at
+
+    def _of_disk(self) -> Iterator[ClientProblem]:
+        space, waited = self.disk_usage.latest, self.disk_usage.seconds_waiting()
+        if waited > HANGING_SECONDS:
+            yield ClientProblem(code=HANGING_DISK, age=int(waited))
+        if space and is_nearly_full(space["free"], space["total"]):
+            yield ClientProblem(code=FULL_DISK, figure=space["free"])
+
+    def _of_certificates(self, now: float) -> Iterator[ClientProblem]:
+        for life in sorted(self._certificates(), key=lambda life: life.ends):
+            if expires_soon(life.begins, life.ends, now):
+                code = EXPIRING_CERTIFICATE if now < life.ends else EXPIRED_CERTIFICATE
+                yield ClientProblem(code=code, name=_CERTIFICATES.get(life.name, ""), figure=max(life.ends, 0))
+
+    def _of_tokens(self) -> list[ClientProblem]:
+        found: dict[ClientProblem, None] = {}
+        for about, error in self._refused.items():
+            name, code = self._service_of(about), UNKNOWN_TOKEN if _NOT_FOUND in error else MISSING_PERMISSION
+            found[ClientProblem(code=code, name=name if is_plain_name(name) else "")] = None
+            if len(found) == SERVICES_MAX:
+                break
+        return [*found]
+
+    def _service_of(self, about: str) -> str:
+        """@param about: such as C{service=ID} or C{check=ID, ID}."""
+        kind, _, ids = about.partition("=")
+        if kind == "service" and (service := self._local.services.get(ids)) is not None:
+            return service.service.service
+        if kind == "check" and (check := self._local.checks.get(ids.partition(", ")[0])) is not None:
+            owner = self._local.services.get(check.check.service_id)
+            return "" if owner is None else owner.service.service
+        return ""
+
+    def _is_explained(self, job: JobStatus) -> bool:
+        """A coordinate needs the same permission as a report. So a server that takes the report would take it, too."""
+        if job.name == "coordinates_send":
+            return _NOT_FOUND in job.last_error or PermissionDenied.text in job.last_error
+        return job.name == "anti_entropy" and bool(self._refused)
+
+    def _of_job(self, job: JobStatus, now: float) -> ClientProblem:
+        age = min(max(int(now) - job.failing_since, 0), FIGURE_MAX)
+        if job.name in _DISK_JOBS and NO_SPACE in job.last_error.lower():
+            return ClientProblem(code=FULL_DISK, age=age)
+        if job.name in _DISK_JOBS and job.overdue:
+            return ClientProblem(code=HANGING_DISK, age=age)
+        return ClientProblem(code=FAILING_JOB, name=job.name, age=age)

@@ -1,0 +1,64 @@
+"""Collects the problems of many members by their kinds, with the names that a token may read."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from txconsul.door.authorizer import Authorizer
+from txconsul.endpoints.operator.diagnosis_rules.clients import worst_figure
+from txconsul.records.operator.client_problems import GROUP_NAMES_MAX, OF_SERVICES, ClientProblem, ProblemGroup
+
+
+@dataclass
+class _Group:
+    """@ivar last: the member that was counted last."""
+
+    figure: int
+    since: int
+    count: int = 0
+    last: str | None = None
+    nodes: list[str] = field(default_factory=list)
+    services: set[str] = field(default_factory=set)
+
+
+class ProblemGroups:
+    """Its size does not grow with the number of members."""
+
+    def __init__(self, authorizer: Authorizer) -> None:
+        self._authorizer = authorizer
+        self._groups: dict[tuple[str, str], _Group] = {}
+
+    def add(self, node: str, problem: ClientProblem, since: int = 0, *, is_server: bool = False) -> None:
+        """
+        Add a problem. Those of one member and one kind must be added one after the other.
+
+        @param since: in seconds since 1970; 0 if it is not known.
+        @param is_server: its name needs no permission.
+        """
+        may, of_service = self._authorizer.may, problem.code in OF_SERVICES
+        kind = problem.code, "" if of_service else problem.name
+        group = self._groups.get(kind) or self._groups.setdefault(kind, _Group(problem.figure, since))
+        group.figure = worst_figure(problem.code, group.figure, problem.figure)
+        group.since = min(group.since or since, since or group.since)
+        if group.last != node:
+            group.last, group.count = node, group.count + 1
+            if len(group.nodes) < GROUP_NAMES_MAX and (is_server or may("read", "node", node)):
+                group.nodes.append(node)
+        is_named = of_service and problem.name and group.nodes[-1:] == [node]
+        if is_named and len(group.services) < GROUP_NAMES_MAX and may("read", "service", problem.name):
+            group.services.add(problem.name)
+
+    def result(self) -> tuple[ProblemGroup, ...]:
+        """The groups, by code and name."""
+        return tuple(
+            ProblemGroup(
+                code=code,
+                name=name,
+                nodes=tuple(sorted(group.nodes)),
+                count=group.count,
+                services=tuple(sorted(group.services)),
+                figure=group.figure,
+                since=group.since,
+            )
+            for (code, name), group in sorted(self._groups.items())
+        )

@@ -1,0 +1,211 @@
+"""
+Reports the problems of a client agent to the servers, for as long as they last.
+
+A healthy agent sends one empty report after its start and after its clock was set, since only the reply shows a wrong
+clock. If reports fail, the agent says why in a gossip tag. Only a member itself can set its tags, so a caller without
+permission cannot make a healthy agent look like that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from math import inf
+from typing import NamedTuple
+
+from msgspec.structs import replace
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred
+from twisted.logger import Logger
+
+from txconsul.agent.doctor.own_problems import OwnProblems
+from txconsul.agent.doctor.waiting import raise_own_class, within
+from txconsul.agent.pools.pools import Pools
+from txconsul.agent.requests.routing import Routing
+from txconsul.agent.timers import cancel, in_background
+from txconsul.endpoints.operator.cluster import report_problems
+from txconsul.endpoints.operator.diagnosis_rules.agents import CLOCK_MAX
+from txconsul.errors import CallLost, CallTimedOut, PermissionDenied, ServerUnreachable, TxconsulError, Unavailable
+from txconsul.language.duration import SECOND
+from txconsul.metrics.jobs import NoJob
+from txconsul.records.operator.client_problems import (
+    CLOCK_SKEW,
+    PROBLEMS_MAX,
+    REFUSED_CERTIFICATE,
+    REFUSED_TOKEN,
+    UNREACHABLE_SERVERS,
+    UNREPORTED_TAG,
+    ClientProblem,
+    ReportProblemsReply,
+    ReportProblemsRequest,
+)
+from txconsul.rpc.router import RoutableServer
+from txconsul.serf.server_members import PROBLEM_REPORTS
+
+#: Seconds between two looks at the agent's state, and between two measurements of its disk.
+CHECK_SECONDS, DISK_SECONDS = 3.0, 20.0
+#: The least seconds until a report is repeated, and the most repeated reports a second if all members have a problem.
+REPEAT_SECONDS, REPEAT_RATE = 15.0, 100.0
+#: Seconds for a server's reply.
+REPLY_SECONDS = 3.0
+#: A failed report is tried again after this share of that time, unless its reason is in the tag already.
+RETRY_SHARE = 1 / 3
+#: The clocks are compared again if the time of day has moved by so many nanoseconds against the reactor's clock.
+_JUMP = SECOND // 2
+
+
+def repeat_seconds(members: int) -> float:
+    """
+    The seconds after which an agent repeats its report.
+
+    >>> repeat_seconds(10), repeat_seconds(5000)
+    (15.0, 50.0)
+    """
+    return max(REPEAT_SECONDS, members / REPEAT_RATE)
+
+
+def obstacle_of(errors: Sequence[BaseException]) -> str:
+    """Why an agent's calls fail, from the error of each server; empty if the servers are at fault."""
+    if any(isinstance(error, PermissionDenied) for error in errors):
+        return REFUSED_TOKEN
+    if not errors or not all(isinstance(error, ServerUnreachable | CallLost | CallTimedOut) for error in errors):
+        return ""
+    return REFUSED_CERTIFICATE if any("tls: " in str(error) for error in errors) else UNREACHABLE_SERVERS
+
+
+class _Report(NamedTuple):
+    """
+    What a report was made of. Another one is sent if any of it changes.
+
+    @ivar kinds: the code and name of each problem.
+    @ivar failed_at: see L{OwnProblems.find}.
+    @ivar servers: the names of those that take reports; empty without a problem.
+    """
+
+    kinds: frozenset[tuple[str, str]]
+    failed_at: int
+    servers: frozenset[str]
+
+
+class ProblemSender(Service):
+    """It has no timer: it looks at the agent when a gossip probe ends, so that an idle agent does not wake for it."""
+
+    jobs = NoJob("its failures are in a gossip tag, which the doctor reports")
+    _log = Logger("txconsul.agent")
+
+    def __init__(
+        self, own: OwnProblems, pools: Pools, routing: Routing, token: Callable[[], str], wall_ns: Callable[[], int]
+    ) -> None:
+        """@param token: returns the agent's own."""
+        self._own = own
+        self._pools = pools
+        self._routing = routing
+        self._token = token
+        self._wall_ns = wall_ns
+        self._clock = pools.lan.clock
+        self._checked_at = self._measured_at = -inf
+        self._first_seen: dict[tuple[str, str], float] = {}
+        #: The last report that a server has taken, and when the next one is due even if it is the same.
+        self._sent: _Report | None = None
+        self._due_at = inf
+        self._sending: Deferred[None] | None = None
+        #: Why the last report has failed, and with which token; None if it has not.
+        self._obstacle: str | None = None
+        self._failed_token = ""
+        #: Nanoseconds by which this clock is ahead of the servers' clocks, and the clock's offset at that comparison.
+        self._ahead = self._offset = 0
+        pools.lan.on_probed = self._check
+
+    def stopService(self) -> None:
+        """Stop reporting. The servers drop the last report when gossip shows that the agent is gone."""
+        super().stopService()
+        cancel(self._sending)
+
+    def _check(self) -> None:
+        now = self._clock.seconds()
+        if not self.running or now < self._checked_at + CHECK_SECONDS or self._pools.lan.core.is_leaving:
+            return
+        self._checked_at = now
+        servers = self._servers()
+        if not servers:
+            self._sent = self._obstacle = None
+            self._pools.set_lan_tag(UNREPORTED_TAG, "")
+        elif self._sending is None or self._sending.called:
+            if now >= self._measured_at + DISK_SECONDS:
+                self._measured_at = now
+                self._own.disk_usage.refresh()
+            problems, report = self._find(servers)
+            if self._is_due(report):
+                self._sending = in_background(self._send(problems, report, servers), self._log, "Cannot report")
+
+    def _servers(self) -> list[RoutableServer]:
+        """The living servers that take reports. The first is the one to which the agent has a connection."""
+        return [server for server in self._routing.router.locals() if PROBLEM_REPORTS in server.flags]
+
+    def _find(self, servers: Sequence[RoutableServer]) -> tuple[list[ClientProblem], _Report]:
+        problems, failed_at = self._own.find(self._ahead / SECOND)
+        if abs(self._ahead) > CLOCK_MAX:
+            problems.insert(0, ClientProblem(code=CLOCK_SKEW, figure=self._ahead * 1000 // SECOND))
+        now, seen = self._clock.seconds(), self._first_seen
+        by_kind = {(problem.code, problem.name): problem for problem in problems[:PROBLEMS_MAX]}
+        self._first_seen = {kind: seen.get(kind, now - problem.age) for kind, problem in by_kind.items()}
+        aged = [replace(problem, age=int(now - self._first_seen[kind])) for kind, problem in by_kind.items()]
+        return aged, _Report(frozenset(by_kind), failed_at, frozenset(server.name for server in servers if aged))
+
+    def _is_due(self, report: _Report) -> bool:
+        if self._clock.seconds() >= self._due_at:
+            return True
+        if self._obstacle is not None:
+            return self._token() != self._failed_token
+        sent = self._sent
+        if sent is None or abs(self._present_offset() - self._offset) > _JUMP:
+            return True
+        return report != (sent if report.failed_at else sent._replace(failed_at=0))
+
+    def _present_offset(self) -> int:
+        return self._wall_ns() - round(self._clock.seconds() * SECOND)
+
+    async def _send(self, problems: list[ClientProblem], report: _Report, servers: Sequence[RoutableServer]) -> None:
+        """One server passes the report on. The clock counts as wrong only if it differs from that of each server."""
+        router, token, offset = self._routing.router, self._token(), self._present_offset()
+        request = ReportProblemsRequest(
+            datacenter=router.datacenter, node=self._pools.lan.core.name, problems=tuple(problems)
+        )
+        errors: list[BaseException] = []
+        differences: list[int] = []
+        for server in servers:
+            try:
+                differences.append(await self._send_to(server, request, token))
+            except TxconsulError as error:
+                refusal = self._routing.refusal(server.address)
+                errors.append(ServerUnreachable(refusal) if refusal and isinstance(error, Unavailable) else error)
+            if not self.running:
+                return
+            if differences and abs(differences[-1]) <= CLOCK_MAX:
+                break
+        if not differences:
+            self._on_failure(obstacle_of(errors), token)
+            return
+        self._ahead, self._offset = min(differences, key=abs), offset
+        self._sent, self._obstacle = report, None
+        self._due_at = self._clock.seconds() + self._repeat_seconds() if problems else inf
+        self._pools.set_lan_tag(UNREPORTED_TAG, "")
+
+    async def _send_to(self, server: RoutableServer, request: ReportProblemsRequest, token: str) -> int:
+        """@return: the nanoseconds by which this clock is at least ahead of the server's; negative for behind."""
+        before = self._wall_ns()
+        call = self._routing.forwarder.ask(server, report_problems.name, request, token).addErrback(raise_own_class)
+        reply: ReportProblemsReply = await within(REPLY_SECONDS, self._clock, call)
+        return max(before - reply.time, 0) or min(self._wall_ns() - reply.time, 0)
+
+    def _on_failure(self, obstacle: str, token: str) -> None:
+        """The tag is set at the second failure with the same reason."""
+        is_confirmed = obstacle in ("", self._obstacle)
+        self._obstacle, self._failed_token = obstacle, token
+        self._due_at = self._clock.seconds() + self._repeat_seconds() * (
+            1 if obstacle and is_confirmed else RETRY_SHARE
+        )
+        if is_confirmed:
+            self._pools.set_lan_tag(UNREPORTED_TAG, obstacle)
+
+    def _repeat_seconds(self) -> float:
+        return repeat_seconds(len(self._pools.lan.core.members))

@@ -1,0 +1,333 @@
+"""
+Rules about all members: what client agents report, why some cannot, and their gossip keys.
+
+Agents send only codes, names and figures. All words and commands are from here.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from txconsul.endpoints.operator.diagnosis_rules import conditions
+from txconsul.endpoints.operator.diagnosis_rules.agents import service_token_advice
+from txconsul.endpoints.operator.diagnosis_rules.certificates import check_certificates
+from txconsul.endpoints.operator.diagnosis_rules.network import witnesses_of_clients
+from txconsul.endpoints.operator.diagnosis_rules.wording import format_size, join_names
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import pack_time
+from txconsul.metrics.jobs import KINDS
+from txconsul.records.operator import client_problems as codes
+from txconsul.records.operator.client_problems import FIGURE_MAX, GROUP_NAMES_MAX, ClientProblem, ProblemGroup
+from txconsul.records.operator.doctor import (
+    AGENT_CERTIFICATE,
+    AUTHORITY,
+    CERTIFICATES,
+    CRITICAL,
+    ISSUED_CERTIFICATE,
+    LISTENER_AUTHORITY,
+    NODES,
+    WARNING,
+    AgentReport,
+    CertificateSummary,
+    Examination,
+    Finding,
+)
+from txconsul.records.operator.jobs import AGENT
+
+#: The purposes of a client agent's certificates, by their names in reports.
+CERTIFICATE_NAMES = {
+    "agent": AGENT_CERTIFICATE,
+    "authority": AUTHORITY,
+    **{protocol.lower(): f"{protocol} certificate" for protocol in ("HTTPS", "gRPC")},
+    **{f"{protocol.lower()}-authority": LISTENER_AUTHORITY.format(protocol) for protocol in ("HTTPS", "gRPC")},
+}
+_OF_CERTIFICATES = (codes.EXPIRING_CERTIFICATE, codes.EXPIRED_CERTIFICATE)
+_USE_TOKEN = "txconsul acl set-agent-token agent SECRET_ID"
+_RENEW = (
+    "The agent renews it by itself. Check its clock, and read in its log why the renewal fails. In a secured cluster, "
+    "it may need a new invitation."
+)
+_LIST_KEYS, _INSTALL_KEY = "txconsul keyring -list", "txconsul keyring -install KEY"
+
+#: For the codes whose words have no figure: title, cause and action. The first two get the names of the agents.
+_WORDS = {
+    codes.HANGING_DISK: (
+        "The disk of {} hangs",
+        "The data directory of {} does not respond. New registrations and tokens cannot be stored.",
+        "Repair the disk, or restart the machine.",
+    ),
+    codes.REFUSED_CERTIFICATE: (
+        "TLS fails between {} and the servers",
+        "The servers refuse the certificate of {}, or theirs is refused there. Changes of services and checks do not "
+        "reach the catalog.",
+        "Check the clock there, and that the certificate is valid and from the servers' authority. Correct cert_file "
+        "or ca_file in tls.internal_rpc, and reload the agent.",
+    ),
+    codes.UNREACHABLE_SERVERS: (
+        "No server can be reached from {}",
+        "Gossip works at {}, but no server responds to its calls. Changes of services and checks do not reach the "
+        "catalog.",
+        "Allow TCP from there to the servers' RPC port (8300 by default), and compare tls.internal_rpc with theirs.",
+    ),
+    codes.WRONG_GOSSIP_KEY: (
+        "The gossip key of {} is wrong",
+        "The agent runs at {}, but with another gossip key than the other members. So it counts as failed.",
+        "Stop the agent, delete serf/*.keyring in its data directory, set encrypt to the key that the servers use, and "
+        "start it.",
+    ),
+}
+
+
+def is_known_problem(problem: ClientProblem) -> bool:
+    """Whether a client agent of this release can report it. That limits the number of findings."""
+    if problem.code in _OF_CERTIFICATES:
+        return problem.name in CERTIFICATE_NAMES and 0 <= problem.figure <= FIGURE_MAX
+    if problem.code == codes.FAILING_JOB:
+        return problem.name in KINDS
+    if problem.code in (codes.CLOCK_SKEW, codes.FULL_DISK, codes.HANGING_DISK):
+        return not problem.name
+    return problem.code in codes.OF_SERVICES
+
+
+def worst_figure(code: str, one: int, other: int) -> int:
+    """The larger difference of clocks, the earlier end of a certificate, or the less free space."""
+    return max(one, other, key=abs) if code == codes.CLOCK_SKEW else min(one, other)
+
+
+def with_member_findings(findings: Sequence[Finding], examination: Examination, datacenter: str) -> list[Finding]:
+    """
+    Add one finding for each kind of problem that members have.
+
+    Other rules may have found the same kind. If it is only at the asked client agent, it becomes a part of the new
+    finding. A job or certificate that fails at servers too takes the new finding as a consequence.
+    """
+    own, result = examination.reports[0], list(findings)
+    for group in _merge_groups(examination):
+        new = _to_finding(group, own.time, datacenter)
+        if group.code in (codes.REFUSED_CERTIFICATE, codes.UNREACHABLE_SERVERS):  # the servers may be at fault
+            servers = [report.node for report in examination.reports if report.address]
+            links = [conditions.link(new.subject, server) for server in servers]
+            new = replace(new, needs=(*new.needs, *map(conditions.reachable, servers), *links))
+        kind = f"kind {group.code} {group.name}"
+        for index, old in enumerate(findings):
+            if not _is_same_kind(old, new):
+                continue
+            if old.nodes != (own.node,) or own.address:
+                if old.job or old.area == CERTIFICATES:
+                    result[index] = replace(result[index], breaks=(*result[index].breaks, kind))
+                    new = replace(new, needs=(*new.needs, kind))
+            elif group.count == 1 and group.nodes in ((), (own.node,)):
+                break
+            else:
+                result[index] = replace(result[index], needs=(*result[index].needs, kind))
+                new = replace(new, breaks=(*new.breaks, kind))
+        else:
+            result.append(new)
+    return result + [finding for report in examination.reports for finding in check_obstacle(report)]
+
+
+def _is_same_kind(one: Finding, other: Finding) -> bool:
+    if (one.problem, one.job) != (other.problem, other.job):
+        return False
+    return one.problem != codes.EXPIRING_CERTIFICATE or one.title == other.title
+
+
+def check_obstacle(report: AgentReport) -> Iterator[Finding]:
+    """Report an agent that has found out by itself why the servers do not accept it."""
+    if report.obstacle in _WORDS:
+        yield _to_finding(ProblemGroup(code=report.obstacle, nodes=(report.node,), count=1), report.time, "")
+
+
+def check_cut_off_agent(report: AgentReport) -> Iterator[Finding]:
+    """Report what keeps an agent from the servers. It needs no other agent's report."""
+    for life in report.certificates:
+        if life.name in (AGENT_CERTIFICATE, AUTHORITY, ISSUED_CERTIFICATE) and life.ends * SECOND <= report.time:
+            ends = pack_time(life.ends * SECOND)
+            expired = CertificateSummary(name=life.name, nodes=(report.node,), ends=ends, expiring=True)
+            for finding in check_certificates([expired], report.time):
+                found = replace(finding, breaks=(conditions.reachable(report.node),))
+                yield replace(found, action=_RENEW, commands=()) if life.name == ISSUED_CERTIFICATE else found
+    yield from check_obstacle(report)
+
+
+def _merge_groups(examination: Examination) -> list[ProblemGroup]:
+    """Each server has all reports, unless it has just started. Agents that name their own obstacle are left out."""
+    merged: dict[tuple[str, str], ProblemGroup] = {}
+    named = {(report.obstacle, report.node) for report in examination.reports}
+    for report in witnesses_of_clients(examination):
+        for group in report.members.groups if report.members and not report.obstacle else ():
+            if group.count == len(group.nodes) and all((group.code, node) in named for node in group.nodes):
+                continue
+            other = merged.get((group.code, group.name), group)
+            nodes = sorted({*group.nodes, *other.nodes})
+            merged[group.code, group.name] = replace(
+                group,
+                nodes=tuple(nodes[:GROUP_NAMES_MAX]),
+                count=max(group.count, other.count, len(nodes)),
+                services=tuple(sorted({*group.services, *other.services})[:GROUP_NAMES_MAX]),
+                figure=worst_figure(group.code, group.figure, other.figure),
+                since=min(group.since or other.since, other.since or group.since),
+            )
+    return list(merged.values())
+
+
+def _to_finding(group: ProblemGroup, now: int, datacenter: str) -> Finding:
+    """@param now: in nanoseconds since 1970."""
+    only = group.nodes[0] if group.count == len(group.nodes) == 1 else ""
+    counted = "1 agent" if group.count == 1 else f"{group.count} agents"
+    names = join_names(group.nodes, group.count) if group.nodes else f"{counted} (names need node:read)"
+    if group.code in _OF_CERTIFICATES:
+        finding = _certificate(group, names, now)
+    elif group.code in (*codes.OF_SERVICES, codes.REFUSED_TOKEN):
+        finding = _token(group, only or counted, names, f"{only or 'NODE'}:{datacenter}")
+    elif group.code == codes.FAILING_JOB:
+        finding = _job(group, only or counted, names)
+    else:
+        finding = _other(group, only or counted, names)
+    return replace(
+        finding,
+        problem=finding.problem or group.code,
+        severity=finding.severity or WARNING,
+        area=finding.area or NODES,
+        subject=only,
+        nodes=group.nodes,
+        since=finding.since or (pack_time(group.since * SECOND) if group.since else None),
+        # The fault of one agent does not explain the problem of the others.
+        needs=(*finding.needs, *(_needs(group, only) if only else ())),
+    )
+
+
+def _needs(group: ProblemGroup, node: str) -> tuple[str, ...]:
+    if group.code == codes.FAILING_JOB:
+        return conditions.reachable(node), conditions.registers(node), conditions.disk(node), conditions.clock(node)
+    if group.code in (codes.REFUSED_CERTIFICATE, codes.UNREACHABLE_SERVERS):
+        return conditions.reachable(node), conditions.clock(node)
+    return ()
+
+
+def _certificate(group: ProblemGroup, names: str, now: int) -> Finding:
+    purpose, ends = CERTIFICATE_NAMES.get(group.name, "certificate"), pack_time(group.figure * SECOND)
+    [finding] = check_certificates([CertificateSummary(name=purpose, nodes=(names,), ends=ends, expiring=True)], now)
+    first = " That is the earliest end." if group.count > 1 else ""
+    breaks = tuple(map(conditions.reachable, group.nodes)) if finding.breaks else ()
+    return replace(finding, cause=finding.cause + first, breaks=breaks)
+
+
+def _token(group: ProblemGroup, who: str, names: str, identity: str) -> Finding:
+    if group.code == codes.REFUSED_TOKEN:
+        create = f"txconsul acl token create -node-identity {shlex.quote(identity)}"
+        finding = Finding(
+            title=f"The agent token of {who} is refused",
+            cause=f"The agent token of {names} does not exist, or lacks node:write. Changes of services and checks may "
+            "not reach the catalog, and other problems are not reported.",
+            action=f"Create a token with {create}, then run on that agent: {_USE_TOKEN}",
+            commands=(create, _USE_TOKEN),
+        )
+    else:
+        fault = "does not exist" if group.code == codes.UNKNOWN_TOKEN else "lacks a permission"
+        what = join_names(group.services) or "a service or check"
+        action, commands = service_token_advice()
+        finding = Finding(
+            problem=codes.MISSING_PERMISSION,
+            title=f"The token of a service or check at {who} {fault}",
+            cause=f"The catalog does not get the registration or the checks of {what} from {names}: the token {fault}.",
+            action=action,
+            commands=commands,
+        )
+    return replace(finding, breaks=tuple(map(conditions.registers, group.nodes)), needs=(conditions.PRIMARY,))
+
+
+def _job(group: ProblemGroup, who: str, names: str) -> Finding:
+    kind = KINDS.get(group.name)
+    title = "Something that this release does not know" if kind is None else kind.title
+    advice = "" if kind is None else f"{kind.action} "
+    is_renewal = kind is not None and kind.area == CERTIFICATES
+    needs = () if kind is None or kind.area == AGENT else (conditions.COMMITS,)
+    return Finding(
+        title=f"{title} is failing at {who}",
+        cause=f"{title} is failing at {names}.",
+        action=f"{advice}The doctor of such an agent, and its log, have the error.",
+        severity=CRITICAL if is_renewal else WARNING,
+        area=CERTIFICATES if is_renewal else NODES,
+        job=group.name,
+        breaks=tuple(map(conditions.registers, group.nodes)) if group.name == "anti_entropy" else (),
+        needs=(*needs, conditions.SIGNING) if is_renewal else needs,
+    )
+
+
+def _other(group: ProblemGroup, who: str, names: str) -> Finding:
+    several = group.count > 1
+    if group.code == codes.CLOCK_SKEW:
+        direction = "ahead of" if group.figure > 0 else "behind"
+        return Finding(
+            title=f"The clock of {who} differs",
+            cause=f"The clock of {names} is {'up to ' if several else ''}{abs(group.figure) / 1000:.1f} s {direction} "
+            "those of the servers.",
+            action="Synchronize the clocks with NTP. Certificates and logins depend on them.",
+            breaks=tuple(map(conditions.clock, group.nodes)),
+        )
+    if group.code == codes.FULL_DISK:
+        state = "nearly full" if group.figure > 0 else "full"
+        left = f": {'as little as ' if several else ''}{format_size(group.figure)} are free" if group.figure > 0 else ""
+        return Finding(
+            title=f"The disk of {who} is {state}",
+            cause=f"The disk of {names} is {state}{left}.",
+            action="Make space on the disk of the data directory. No restart is needed.",
+            breaks=tuple(map(conditions.disk, group.nodes)),
+        )
+    if group.code == codes.MISSING_GOSSIP_KEY:
+        return _missing_key(group, who, names)
+    title, cause, action = _WORDS.get(group.code, ("A problem at {}", "A newer server reports {}.", "Ask that server."))
+    broken = {codes.HANGING_DISK: conditions.disk, codes.UNREACHABLE_SERVERS: conditions.registers}
+    return Finding(
+        title=title.format(who),
+        cause=cause.format(names),
+        action=action,
+        area=CERTIFICATES if group.code == codes.REFUSED_CERTIFICATE else NODES,
+        breaks=tuple(map(broken.get(group.code, conditions.reachable), group.nodes)),
+    )
+
+
+def _missing_key(group: ProblemGroup, who: str, names: str) -> Finding:
+    title = f"A gossip key is missing at {who}"
+    if group.name.endswith(codes.FETCHED_KEYS):
+        return Finding(
+            title=title,
+            cause=f"The present keys of the {group.name.removesuffix(codes.FETCHED_KEYS)} pool have not arrived at "
+            f"{names}. An agent without them is cut off when a rotation goes on.",
+            action="Agents fetch the keys from the servers. Check that each of these reaches a server's port, and that "
+            "its disk has space. Its own doctor names the error.",
+            needs=(conditions.COMMITS, conditions.reachable(who), conditions.registers(who), conditions.disk(who)),
+        )
+    return Finding(
+        title=title,
+        cause=f"A gossip key that other members of the {group.name} pool have is missing at {names} "
+        f"({group.count} of {group.figure} members). Using that key would cut them off.",
+        action=f"Find the key that not all members have with {_LIST_KEYS}. Then remove it, or install it on all: "
+        f"{_INSTALL_KEY}",
+        commands=(_LIST_KEYS, _INSTALL_KEY),
+    )
+
+
+def checked_members(examination: Examination) -> Iterator[str]:
+    """What is known of the other members, in words."""
+    known = [report.members for report in witnesses_of_clients(examination) if report.members]
+    if count := max([members.reporting for members in known], default=0):
+        yield f"problems that {count} client {'agent reports' if count == 1 else 'agents report'}"
+    if any(members.keys_compared for members in known):
+        yield "gossip keys of all members"
+
+
+def unchecked_members(examination: Examination) -> Iterator[str]:
+    """What is not, each with its reason."""
+    witnesses = witnesses_of_clients(examination)
+    known = [report.members for report in witnesses if report.members]
+    if witnesses and not known:
+        yield "problems and gossip keys of client agents: no server takes their reports"
+    if count := max([members.not_reporting for members in known], default=0):
+        yield f"problems of {count} client agent{'' if count == 1 else 's'} of Consul or of an older release"
+    if any(members.encrypted for members in known) and not any(members.keys_compared for members in known):
+        yield "gossip keys: no leader has compared them yet"
