@@ -171,7 +171,8 @@ class CatalogTests(BrowserTestCase):
         """A node has its checks and services, and its sessions can be ended."""
         self.register("api", "warning", "slow")
         self.open("dc1/nodes")
-        self.sees("slow", "1 with failing services")
+        self.sees("slow", "1 with failing services", "txconsul 0.")
+        self.assertNotIn("Consul 1.", self.text())
         self.click("n1")
         self.sees("check of api", "slow", "an external node")
         self.click_at(".tabs a:nth-child(2)")

@@ -8,7 +8,7 @@ from typing import Any
 
 from tests.browser.browser import task
 from tests.browser.meshes import MeshBrowserTestCase
-from tests.browser.scripts import AXE, FAULTS
+from tests.browser.scripts import AXE, FAULTS, refusing
 from tests.mesh.harness.agent import certificate_files
 from txconsul.records.config_entry.kinds import KINDS
 
@@ -86,6 +86,20 @@ class GraphTests(MeshBrowserTestCase):
         self.become_reader()  # who may read no nodes
         self.says("Health is not known. Your token may not read all instances.")
         self.draws("open")
+
+    def test_agreesWithHeading(self) -> None:
+        """An instance that fails behind a passing sidecar is not healthy, also with servers that run Consul."""
+        for node in ("n1", "n2", "n3"):
+            self.instance("api", node=node)
+        self.open("dc1/services/api/topology")
+        self.says("3 instances, all healthy", "3 of 3 healthy")
+        check = {"CheckID": "own", "Name": "own", "ServiceID": "api", "Status": "critical"}
+        self.api("PUT", "/v1/catalog/register", {"Node": "n2", "SkipNodeUpdate": True, "Check": check})
+        texts = "1 of 3 instances needs attention", "2 of 3 healthy", "3 still get requests"
+        self.says(*texts)
+        self.run_first(refusing("/health/failing", 404))
+        self.open("dc1/services/api/routing")
+        self.says(*texts)
 
     def test_gatewaysAndOtherClusters(self) -> None:
         """Services behind gateways and in other clusters are drawn as such. Without an agent, health is not known."""

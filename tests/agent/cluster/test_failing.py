@@ -110,6 +110,25 @@ class FailingTests(SynchronousTestCase):
         self.assertEqual(columns(self.failing("node=a")["Checks"], "CheckID"), [("db",), ("web-proxy",)])
         self.assertEqual(ask(self.client, "GET", f"{ROUTE}?limit=1001").status, 400)
 
+    def test_instances(self) -> None:
+        """A service and a node list the same status for an instance, whatever the limit."""
+        for node, own, sidecar in (
+            ("a", "passing", "critical"),
+            ("b", "warning", "passing"),
+            *[(n, "passing", "passing") for n in "cde"],
+        ):
+            self.register(node, "web", own)
+            self.sidecar(node, "web", sidecar)
+        self.node_check("c", "serfHealth")
+        self.node_check("d", "_node_maintenance")
+        statuses = {"a": "critical", "b": "warning", "c": "critical", "d": "maintenance"}
+        rows = [{"Node": n, "ServiceID": "web", "Status": s, "Sidecars": ["web-proxy"]} for n, s in statuses.items()]
+        self.assertEqual(self.failing("service=web&limit=0")["Instances"], rows)
+        self.assertEqual([row for node in "abcde" for row in self.failing(f"node={node}")["Instances"]], rows)
+        self.assertEqual(columns(self.failing("service=web-proxy&node=a")["Instances"], "ServiceID"), [("web-proxy",)])
+        self.assertEqual(self.failing("service=web", secret="")["Instances"], [])
+        self.assertIsNone(self.failing()["Instances"])
+
     def test_aliasCheck(self) -> None:
         """If an instance and its sidecar fail, the instance's check is the cause, whichever was written first."""
         self.sidecar("a", "web", "critical")

@@ -2,7 +2,7 @@
 Health.Failing: the services and nodes that are not passing, and since when. Consul has no such method.
 
 It starts from the checks that are not passing, so it costs little while most are. For one service or node, it reads
-only their rows. The web UI applies the same rules to the instances of one service: see C{instances.js}.
+only their rows. The web UI takes the status of each instance from here.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from txconsul.records.catalog.failing import (
     ROWS_MAX,
     Failing,
     FailingCheck,
+    FailingInstance,
     FailingNode,
     FailingRequest,
     FailingService,
@@ -157,9 +158,10 @@ class _Search:
 
     @ivar causes: all that were found.
     @ivar shown: the first cause of each C{(node, service id)}; the id is empty for the checks of the node.
+    @ivar instances: those that were counted and are not passing; None if they are not listed.
     """
 
-    def __init__(self, store: Store, authorizer: Authorizer) -> None:
+    def __init__(self, store: Store, authorizer: Authorizer, lists_instances: bool) -> None:
         self._store = store
         self._tables = store.tables
         self._authorizer = authorizer
@@ -167,6 +169,7 @@ class _Search:
         self._in_mesh: Callable[[str], list[Pair]] = store.tables.services_by_mesh_name.unsorted_keys
         self.causes: list[_Cause] = []
         self.shown: dict[Pair, _Cause] = {}
+        self.instances: list[FailingInstance] | None = [] if lists_instances else None
 
     def limit_to_node(self, node: str) -> Steps[None]:
         """From now on, a service has only its instances on this node."""
@@ -274,9 +277,20 @@ class _Search:
                     cause = other
             if cause:
                 counts.add(cause, only_sidecar=not own)
+                if self.instances is not None:
+                    self.instances.append(self._instance_record(key, cause, members))
             if position % STEP_ROWS == 0:
                 yield
         return [counts] if counts.cause or counts.pause else []
+
+    def _instance_record(self, key: Pair, cause: _Cause, members: _Members) -> FailingInstance:
+        proxies = map(self._tables.services.rows.get, members.sidecars.get(key, ()))
+        return FailingInstance(
+            node=cause.check.node,
+            service_id=members.instances[key].id,
+            status=CRITICAL if cause.status == FAILED else cause.status,
+            sidecars=tuple([proxy.id for proxy in proxies if proxy]),
+        )
 
     def node(self, cause: _Cause) -> Steps[FailingNode]:
         """The record of a node."""
@@ -324,6 +338,10 @@ def _listed_name(service: NodeService) -> str:
     return (service.proxy.destination_service_name if service.kind == _PROXY else service.service).lower()
 
 
+def _place(instance: FailingInstance) -> Pair:
+    return instance.node, instance.service_id
+
+
 def _check_record(cause: _Cause) -> FailingCheck:
     check = cause.check
     return FailingCheck(node=check.node, check_id=check.check_id, since=cause.since, at_least=cause.at_least)
@@ -341,7 +359,7 @@ def failing(store: Store, request: FailingRequest, authorizer: Authorizer) -> lo
     limit, is_whole = request.limit, not (request.service or request.node)
     if not 0 <= limit <= ROWS_MAX:
         raise InvalidRequest(f"limit: expected a whole number from 0 to {ROWS_MAX}, got {limit}")
-    index, search = store.catalog.everything_index(), _Search(store, authorizer)
+    index, search = store.catalog.everything_index(), _Search(store, authorizer, lists_instances=not is_whole)
     services = yield from search.services(request.service.lower(), request.node.lower())
     services = yield from long_reads.sort_rows(services, _Counts.order)
     nodes = [cause for (_, id), cause in search.shown.items() if not id]
@@ -350,6 +368,7 @@ def failing(store: Store, request: FailingRequest, authorizer: Authorizer) -> lo
     for cause in nodes[:limit]:
         listed_nodes.append((yield from search.node(cause)))
     checks = [] if is_whole else (yield from long_reads.sort_rows(search.causes, lambda cause: cause.key))
+    instances = search.instances and (yield from long_reads.sort_rows(search.instances, _place))
     failing_services = sum([counts.cause is not None for counts in services])
     failing_nodes = sum([cause.status != MAINTENANCE for cause in nodes])
     maintenance_checks = sum([cause.status == MAINTENANCE for cause in search.causes])
@@ -358,6 +377,7 @@ def failing(store: Store, request: FailingRequest, authorizer: Authorizer) -> lo
         services=tuple((yield from long_reads.map_rows(_Counts.record, services[:limit]))),
         nodes=tuple(listed_nodes),
         checks=tuple((yield from long_reads.map_rows(_check_record, checks[:limit]))),
+        instances=None if instances is None else tuple(instances),
         failing_services=failing_services,
         failing_nodes=failing_nodes,
         failing_checks=len(search.causes) - maintenance_checks,

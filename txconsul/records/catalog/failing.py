@@ -39,6 +39,20 @@ class FailingCheck(Record, frozen=True):
     at_least: bool = False
 
 
+class FailingInstance(Record, frozen=True):
+    """
+    An instance that is not passing, by its own checks or by those of its node or its sidecars.
+
+    @ivar status: C{critical}, C{warning} or C{maintenance}.
+    @ivar sidecars: their service IDs.
+    """
+
+    node: str = ""
+    service_id: str = ""
+    status: str = ""
+    sidecars: tuple[str, ...] = ()
+
+
 class FailingNode(Record, frozen=True):
     """
     A node with a check of its own that is not passing.
@@ -82,6 +96,7 @@ class Failing(Record, frozen=True):
     What is not passing in a datacenter, the worst first. The numbers do not depend on the limit.
 
     @ivar checks: only if the request names a service or a node.
+    @ivar instances: likewise, and without a limit: all others are passing. None from the servers of older releases.
     @ivar total_services: without proxies; None if the token may not read the whole catalog, or if the request names a
         service or a node. C{total_nodes} and C{total_checks} likewise.
     @ivar failing_checks: without those that stand for maintenance, which C{total_checks} lacks too.
@@ -90,6 +105,7 @@ class Failing(Record, frozen=True):
     services: tuple[FailingService, ...] = ()
     nodes: tuple[FailingNode, ...] = ()
     checks: tuple[FailingCheck, ...] = ()
+    instances: tuple[FailingInstance, ...] | None = None
     failing_services: int = 0
     failing_nodes: int = 0
     failing_checks: int = 0
@@ -101,4 +117,4 @@ class Failing(Record, frozen=True):
 
     def __len__(self) -> int:
         """Its size in rows, for the cache of responses."""
-        return 1 + len(self.services) + len(self.nodes) + len(self.checks)
+        return 1 + len(self.services) + len(self.nodes) + len(self.checks) + len(self.instances or ())

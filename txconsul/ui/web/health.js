@@ -21,7 +21,7 @@ const MAINTENANCE = /^_(node_maintenance$|service_maintenance:)/;
 export const statusOfCheck = (check) =>
   check.Status !== "passing" && MAINTENANCE.test(check.CheckID) ? "maintenance" : check.Status;
 
-// The status of something with these checks. Maintenance explains all other failures. No checks count as passing.
+// The worst of some checks. Maintenance explains all other failures. No checks count as passing.
 export function worst(checks) {
   const statuses = (checks || []).map(statusOfCheck);
   return ["maintenance", "critical", "warning"].find((status) => statuses.includes(status)) || "passing";
@@ -31,10 +31,17 @@ export function worst(checks) {
 export const statusOf = (service) =>
   service.ChecksCritical ? "critical" : service.ChecksWarning ? "warning" : "passing";
 
+export const ROWS_MAX = 1000; // of /v1/txconsul/health/failing
+
+// The parameters that limit a request to a service, a node, or both.
+export const onlyOf = ({ service, node }) =>
+  (service ? url`&service=${service}` : "") + (node ? url`&node=${node}` : "");
+
 // The services and nodes that are not passing: see "Failing services and nodes" in docs/http.md. data is null if the
-// servers cannot tell. With a service or a node, it has the times of their checks. options: those of useLive.
+// servers cannot tell. With a service or a node, it has their instances and the times of their checks.
+// options: those of useLive.
 export function useFailing(dc, { limit = 100, service = "", node = "", ...options } = {}) {
-  const only = service ? url`&service=${service}` : node ? url`&node=${node}` : "";
+  const only = onlyOf({ service, node });
   return useLive(dc && url`/v1/txconsul/health/failing?dc=${dc}&limit=${limit}` + only, { polls: true, ...options });
 }
 

@@ -1,7 +1,7 @@
-// Instances with their sidecars. The rules are those by which the servers count for /v1/txconsul/health/failing.
+// Instances with their sidecars. The servers decide their status: see endpoints/catalog/failing.py.
 import { useMemo } from "./vendor/preact-htm.js";
 import { url } from "./data/api.js";
-import { statusOfCheck, worst } from "./health.js";
+import { ROWS_MAX, statusOfCheck, useFailing, worst } from "./health.js";
 import { useLive } from "./data/live.js";
 
 export const isProxy = (service) => service.Kind === "connect-proxy";
@@ -14,7 +14,7 @@ export const hostAndPort = (host, port) => (port ? `${host.includes(":") ? `[${h
 export const addressOf = ({ Node, Service }) =>
   Service.SocketPath || hostAndPort(Service.Address || Node.Address, Service.Port);
 
-const keyOf = (...names) => JSON.stringify(names).toLowerCase();
+export const keyOf = (...names) => JSON.stringify(names).toLowerCase();
 
 function groupBy(items, key) {
   const groups = new Map();
@@ -29,12 +29,12 @@ function groupBy(items, key) {
 function instanceOf({ Node, Service, Checks }, sidecars = []) {
   const ofSidecars = sidecars.flatMap((sidecar) => sidecar.Checks || []).filter((check) => check.ServiceID);
   const checks = [...(Checks || []), ...ofSidecars.map((check) => ({ ...check, ofSidecar: true }))];
-  return { Node, Service, checks, status: worst(checks), sidecars: sidecars.map((sidecar) => sidecar.Service) };
+  return { Node, Service, checks, sidecars: sidecars.map((sidecar) => sidecar.Service) };
 }
 
-// entries, proxies: as in /v1/health/service. The result: [{Node, Service, checks, status, sidecars}].
+// entries, proxies: as in /v1/health/service. The result: [{Node, Service, checks, sidecars}].
 // A proxy that names no instance is the sidecar of all on its node. One without any is an instance itself.
-function withSidecars(entries, proxies) {
+export function withSidecars(entries, proxies) {
   const byDestination = groupBy(proxies, ({ Node, Service: { Proxy: proxy } }) =>
     keyOf(Node.Node, proxy.DestinationServiceName, proxy.DestinationServiceID || ""),
   );
@@ -48,24 +48,53 @@ function withSidecars(entries, proxies) {
   return [...instances, ...[...alone].map((proxy) => instanceOf(proxy))];
 }
 
-// The instances of a service, as a result of useLive. node: only those on this node.
+// In the place of "Instances" of useFailing, where no server sends them: for a peer's services, and with servers that run
+// Consul or an older release. It only names the worst of the checks that are shown.
+export const failingByChecks = (instances) =>
+  instances
+    .map(({ Node, Service, checks, sidecars }) => ({
+      Node: Node.Node,
+      ServiceID: Service.ID,
+      Status: worst(checks),
+      Sidecars: sidecars.map((sidecar) => sidecar.ID),
+    }))
+    .filter((row) => row.Status !== "passing");
+
+// Add the status to the instances in a result of useLive. only: {service, node}. dc is null for a peer.
+function useStatuses(dc, only, result) {
+  const failing = useFailing(dc, { ...only, limit: ROWS_MAX, polls: false });
+  return useMemo(() => {
+    if (result.data === undefined) return result;
+    if (dc && failing.data === undefined) return failing;
+    const rows = failing.data?.Instances || failingByChecks(result.data);
+    const statuses = new Map(rows.map((row) => [keyOf(row.Node, row.ServiceID), row.Status]));
+    const data = result.data.map((instance) => ({
+      ...instance,
+      status: statuses.get(keyOf(instance.Node.Node, instance.Service.ID)) || "passing",
+    }));
+    return { ...result, stale: result.stale || failing.stale, data };
+  }, [result, failing]);
+}
+
+// The instances of a service with their status, as a result of useLive. node: only those on this node.
 export function useInstances(dc, peer, name, node) {
   const query = url`?dc=${dc}` + (node ? url`&filter=${`Node.Node == ${JSON.stringify(node)}`}` : "");
   const own = useLive(url`/v1/health/service/${name}` + query + (peer ? url`&peer=${peer}` : ""));
   const mesh = useLive(peer ? null : url`/v1/health/connect/${name}` + query);
-  return useMemo(() => {
+  const result = useMemo(() => {
     if (own.data === undefined) return own;
     if (!peer && mesh.data === undefined && mesh.error?.status !== 403) return mesh; // a sidecar may be failing
     const proxies = (mesh.data || []).filter(({ Service }) => isProxy(Service) && Service.Service !== name);
     const filtered = own.filtered || mesh.filtered || Boolean(mesh.error);
     return { filtered, stale: own.stale || mesh.stale, data: withSidecars(own.data || [], proxies) };
   }, [own, mesh]);
+  return useStatuses(peer ? null : dc, { service: name, node }, result);
 }
 
 // node: as in /v1/internal/ui/node.
 export const ownChecks = (node) => (node.Checks || []).filter((check) => !check.ServiceID);
 
-export function instancesOfNode(node) {
+function instancesOfNode(node) {
   const checks = groupBy(node.Checks || [], (check) => keyOf(check.ServiceID || ""));
   const entries = (node.Services || []).map((Service) => ({
     Node: node,
@@ -76,6 +105,12 @@ export function instancesOfNode(node) {
     entries.filter((entry) => !isProxy(entry.Service)),
     entries.filter((entry) => isProxy(entry.Service)),
   );
+}
+
+// Like useInstances, for those on a node.
+export function useInstancesOfNode(dc, node) {
+  const result = useMemo(() => ({ data: instancesOfNode(node) }), [node]);
+  return useStatuses(dc, { node: node.Node }, result);
 }
 
 // What runs a node, by its checks: an agent that is "alive" or has "failed", or "none" for an external node.

@@ -18,8 +18,8 @@ const TOO_MANY_REQUESTS = 429;
 // The agent may be able to respond to these without servers.
 const OF_THE_AGENT = /^\/v1\/(agent|txconsul)\//;
 // A server of Consul logs an error for each such request, so after a 404 it is repeated only rarely.
-const NOT_OF_CONSUL = "/v1/txconsul/health/failing";
-const NOT_OF_CONSUL_SECONDS = 600;
+const NOT_OF_CONSUL = /^\/v1\/txconsul\/(health\/|timeline|datacenters)/;
+export const NOT_OF_CONSUL_SECONDS = 600;
 
 const queryOf = (path) => new URLSearchParams(path.split("?")[1]);
 
@@ -197,7 +197,7 @@ export class LiveQuery {
     if (error.status === 404) {
       const seconds = this.#onResponse(error.headers, () => null, during);
       this.#index = 0;
-      return Math.max(seconds, this.path.startsWith(NOT_OF_CONSUL) ? NOT_OF_CONSUL_SECONDS : this.#every);
+      return Math.max(seconds, NOT_OF_CONSUL.test(this.path) ? NOT_OF_CONSUL_SECONDS : this.#every);
     }
     const isRefusal = error.status >= 400 && error.status < 500 && error.status !== TOO_MANY_REQUESTS;
     if (isRefusal) this.result.set({ error });

@@ -1,12 +1,11 @@
 // What the lists of services, instances and nodes have in common.
 import { html, useMemo } from "../../vendor/preact-htm.js";
-import { Since, Status, rank, statusOfCheck, useFailing } from "../../health.js";
+import { ROWS_MAX, Since, Status, rank, statusOfCheck, useFailing } from "../../health.js";
 import { addressOf, agentState, isGossipCheck, isProxy, maintenanceOf, ports } from "../../instances.js";
 import { Filters, List, byText, select } from "../../list.js";
 import { Nothing, Tags, plural } from "../../parts.js";
 import { serviceAddress, useRoute } from "../../router.js";
 
-export const ROWS_MAX = 1000; // of /v1/txconsul/health/failing
 const SHOWN = 2; // failing checks in a row
 
 // has(item, status): whether an item has a status, or is "empty": without checks.
@@ -99,7 +98,7 @@ export const Reasons = ({ checks, whereOf, noOutput = "no output" }) =>
     .map((check) => html`<${CheckReason} check=${check} where=${whereOf(check)} noOutput=${noOutput} />`)}
     ${checks.length > SHOWN && html`<div class="soft">and ${plural(checks.length - SHOWN, "more failing check")}</div>`}`;
 
-// A function that gives the time of a failing check, for Since. only: {service} or {node}. dc is null for a peer.
+// A function that gives the time of a failing check, for Since. only: {service, node}. dc is null for a peer.
 export function useCheckTimes(dc, only) {
   const { data } = useFailing(dc, { ...only, limit: ROWS_MAX, polls: false });
   return useMemo(() => {

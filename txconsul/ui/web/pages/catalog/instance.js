@@ -81,7 +81,7 @@ function Details({ dc, peer, name, instance, tab, timeOf }) {
 
 export function Instance({ dc, peer, name, node, id, tab }) {
   const result = useInstances(dc, peer, name, node);
-  const timeOf = useCheckTimes(peer ? null : dc, { node });
+  const timeOf = useCheckTimes(peer ? null : dc, { service: name, node });
   const instance = result.data?.find(({ Service: service }) => service.ID === id);
   const actions = instance && !peer ? actionsOfInstance(dc, instance) : [];
   const others = serviceAddress(peer, dc, name, "instances");

@@ -1,9 +1,10 @@
 // One node: checks, services, lock sessions, round-trip times, metadata.
-import { html, useMemo } from "../../vendor/preact-htm.js";
+import { html } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
 import { ServiceHealth, Since, Status } from "../../health.js";
-import { agentState, instancesOfNode, ownChecks, proportions, statusOfNode } from "../../instances.js";
+import { agentState, ownChecks, proportions, statusOfNode, useInstancesOfNode } from "../../instances.js";
 import { useLive } from "../../data/live.js";
+import { useVersions } from "../../data/members.js";
 import { options } from "../../options.js";
 import { Empty, Facts, Heading, Loaded, Nothing, Pairs, Tabs } from "../../parts.js";
 import { address } from "../../router.js";
@@ -16,9 +17,10 @@ import { Sessions } from "./sessions.js";
 const AGENTS = { alive: "alive", failed: "does not respond", none: "none: an external node" };
 
 const Services = ({ dc, result, instances, timeOf }) =>
-  instances.length
-    ? html`<${InstanceList} dc=${dc} instances=${instances} timeOf=${timeOf} onNode />`
-    : html`<${Nothing} result=${result} title="No services">Nothing is registered on this node.<//>`;
+  html`<${Loaded} of=${instances} what="Instances">${(all) =>
+    all.length
+      ? html`<${InstanceList} dc=${dc} instances=${all} timeOf=${timeOf} onNode />`
+      : html`<${Nothing} result=${result} title="No services">Nothing is registered on this node.<//>`}<//>`;
 
 const Metadata = ({ node }) =>
   html`${
@@ -35,14 +37,15 @@ const TABS = [
   ["metadata", "Metadata", Metadata],
 ];
 
-function Summary({ node, instances, timeOf }) {
+function Summary({ dc, node, instances: { data: instances = [] }, timeOf }) {
+  const versionOf = useVersions(dc);
   const checks = ownChecks(node);
   const facts = [
     ["Status", html`<${Status} status=${statusOfNode(node)} /> <${Since} of=${timeOf(causesOf(checks)[0])} />`],
     ["Instances", instances.length ? html`<${ServiceHealth} service=${proportions(instances)} />` : ""],
     ["Address", node.Address],
     ["Agent", AGENTS[agentState(checks)]],
-    ["Consul version", node.Meta?.["consul-version"]],
+    ["Version", versionOf(node)],
   ];
   return html`<${Facts} across facts=${facts} />`;
 }
@@ -50,7 +53,7 @@ function Summary({ node, instances, timeOf }) {
 function Details({ dc, result, tab }) {
   const node = result.data;
   const timeOf = useCheckTimes(dc, { node: node.Node });
-  const instances = useMemo(() => instancesOfNode(node), [node]);
+  const instances = useInstancesOfNode(dc, node);
   const page = { dc, result, node, instances, timeOf };
   const [at, , Content] = TABS.find(([part]) => part === tab) || TABS[0];
   return html`<${Notices} node=${node.Node} checks=${ownChecks(node)} /><${Summary} ...${page} />

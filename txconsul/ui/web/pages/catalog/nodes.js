@@ -1,15 +1,15 @@
 // All nodes, unhealthy ones first.
 import { html, useMemo } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
-import { Status, attention, isFailing, rank, statusOfCheck, useFailing, worst } from "../../health.js";
+import { ROWS_MAX, Status, attention, isFailing, rank, statusOfCheck, useFailing, worst } from "../../health.js";
 import { agentState, isProxy, ownChecks, statusOfNode } from "../../instances.js";
 import { byText } from "../../list.js";
 import { useLive } from "../../data/live.js";
+import { useVersions } from "../../data/members.js";
 import { Heading, Loaded, Nothing, plural } from "../../parts.js";
 import { address, useRoute } from "../../router.js";
 import {
   FilteredList,
-  ROWS_MAX,
   Reasons,
   Row,
   byStatus,
@@ -19,8 +19,10 @@ import {
   valueChoices,
 } from "./catalog_rows.js";
 
-const versionOf = (node) => node.Meta?.["consul-version"] || "";
-const minorVersions = (node) => versionOf(node).match(/^\d+\.\d+/) || [];
+const minorVersions = (node) => node.version.match(/^\D*\d+\.\d+/) || [];
+// A bookmark of Consul's UI has only the numbers.
+const hasVersion = (node, value) =>
+  minorVersions(node).includes(value) || node.Meta?.["consul-version"]?.startsWith(`${value}.`);
 
 // As in Consul, a filter also finds the nodes whose services have a status.
 function hasStatus(node, status) {
@@ -42,7 +44,7 @@ const groupOf = (node) => (isFailing(node.status) ? 0 : isFailing(node.ofService
 const ORDERS = {
   Status: (a, b) => groupOf(a) - groupOf(b) || byStatus(a, b) || rank(a.ofServices) - rank(b.ofServices),
   Node: byText((node) => node.Node),
-  Version: byText(versionOf),
+  Version: byText((node) => node.version),
 };
 
 // status: that of the node itself. causes: its own, or else those of its services; ofServices: the worst of these.
@@ -70,7 +72,7 @@ function NodeRow({ dc, node, leader, since }) {
     title=${node.Node} mark=${role} detail=${`${node.Address} · ${plural(services.length, "service")}`}
     since=${node.status !== "passing" && since}>
     <${Reasons} checks=${node.causes} whereOf=${(check) => check.ServiceName} />
-    ${!node.causes.length && versionOf(node) && html`<span class="soft">Consul ${versionOf(node)}</span>`}<//>`;
+    ${!node.causes.length && html`<span class="soft">${node.version}</span>`}<//>`;
 }
 
 function headingNote(nodes, result) {
@@ -89,8 +91,13 @@ export function Nodes({ dc }) {
   const leader = String(useLive(url`/v1/status/leader?dc=${dc}`).data || "").replace(/^\[|\]?:\d+$/g, "");
   const failing = useFailing(dc, { limit: ROWS_MAX, polls: false }).data;
   const times = new Map((failing?.Nodes || []).map((row) => [row.Name, row]));
-  const nodes = useMemo(() => (result.data || []).map(withHealth), [result.data]);
-  const choices = [STATUS, ...valueChoices("version", "Version", nodes, minorVersions, query), SORT];
+  const versionOf = useVersions(dc);
+  const nodes = useMemo(
+    () => (result.data || []).map((node) => ({ ...withHealth(node), version: versionOf(node) })),
+    [result.data, versionOf],
+  );
+  const versions = valueChoices("version", "Version", nodes, minorVersions, query);
+  const choices = [STATUS, ...versions.map((choice) => ({ ...choice, test: hasVersion })), SORT];
   const row = (node) =>
     html`<${NodeRow} key=${node.Node} dc=${dc} node=${node} leader=${leader} since=${times.get(node.Node) || (failing === null && {})} />`;
   return html`<${Heading} title="Nodes" note=${nodes.length ? headingNote(nodes, result) : ""} />

@@ -1,22 +1,21 @@
 // All services, those that need attention first, with the reason beside them.
 import { html, useMemo } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
-import { GOSSIP_CHECK, ServiceHealth, attention, healthByChecks, statusOf, useFailing } from "../../health.js";
+import {
+  GOSSIP_CHECK,
+  ROWS_MAX,
+  ServiceHealth,
+  attention,
+  healthByChecks,
+  statusOf,
+  useFailing,
+} from "../../health.js";
 import { isProxy } from "../../instances.js";
 import { byText } from "../../list.js";
 import { useLive } from "../../data/live.js";
 import { Heading, Loaded, Nothing, Tags, plural } from "../../parts.js";
 import { serviceAddress, useRoute } from "../../router.js";
-import {
-  FilteredList,
-  ROWS_MAX,
-  Reason,
-  Row,
-  byStatus,
-  sortChoice,
-  statusChoice,
-  valueChoices,
-} from "./catalog_rows.js";
+import { FilteredList, Reason, Row, byStatus, sortChoice, statusChoice, valueChoices } from "./catalog_rows.js";
 
 const GATEWAYS = {
   "api-gateway": "API gateway",

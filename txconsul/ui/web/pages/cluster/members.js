@@ -1,8 +1,7 @@
 // The members of the gossip pools, with their versions.
 import { html, useState } from "../../vendor/preact-htm.js";
-import { url } from "../../data/api.js";
 import { Filters, matches } from "../../list.js";
-import { useLive } from "../../data/live.js";
+import { usePool, versionsOf } from "../../data/members.js";
 import { homeDatacenter as home } from "../../options.js";
 import { Empty, Heading, Loaded, Nothing, Tabs, plural } from "../../parts.js";
 import { address, useRoute } from "../../router.js";
@@ -35,14 +34,6 @@ const CHOICES = [
   },
   { name: "role", label: "Role", options: [["", "Any role"], ...["server", "client"].map((role) => [role, role])] },
 ];
-
-// A build is "1.21.4:txconsul-0.2.0+features", or Consul's version with its commit.
-function versionsOf(build = "") {
-  const [consul, rest = ""] = build.split(":");
-  const own = rest.match(/^txconsul-([^+]+)/);
-  if (own) return { version: `txconsul ${own[1]}`, compatible: `Consul ${consul}` };
-  return { version: consul ? `Consul ${consul}` : "not known" };
-}
 
 function describe({ Name, Addr, Port, Status, Tags }) {
   const [status, sign, place] = STATUSES[Status] || ["not known", "unknown", 2];
@@ -98,25 +89,9 @@ function MemberTable({ members, ...properties }) {
     }`;
 }
 
-// The agent knows its own pools. For the others it asks a server.
-function usePool(dc, wan) {
-  const options = { polls: true, every: POLL_SECONDS };
-  const own = useLive(wan ? "/v1/agent/members?wan=1" : dc === home ? "/v1/agent/members" : null, options);
-  const isMember = wan ? own.data !== null : dc === home;
-  const remote = useLive(isMember ? null : url`/v1/txconsul/members?dc=${dc}` + (wan ? "&wan" : ""), options);
-  if (isMember) return { ...own, isMember };
-  if (/can't find method/.test(remote.error?.message)) {
-    return {
-      error: new Error("A server of Consul or of an older release does not tell them. Run txconsul members there."),
-    };
-  }
-  const filtered = remote.filtered || remote.data?.Filtered;
-  return { ...remote, filtered, data: remote.data && (remote.data.Members || []) };
-}
-
 export function Members({ dc, pool = "lan" }) {
   const wan = pool === "wan";
-  const result = usePool(dc, wan);
+  const result = usePool(dc, wan, POLL_SECONDS);
   const members = (result.data || []).map(describe);
   const note = countsOf(members, "status").map(([status, count]) => `${count.toLocaleString("en")} ${status}`);
   const present = members.filter((member) => member.status !== "left");

@@ -107,7 +107,7 @@ const CONTENTS = { start: Start, route: Route, splitter: Splitter, resolver: Tar
 
 // What the health of its target means for an edge: [kind, words].
 function stateOf(step, healthOf) {
-  const isDown = (target) => healthOf(target).healthy === 0;
+  const isDown = (target) => healthOf(target).usable === 0;
   if (step.type === "failover") {
     if (!step.before.every(isDown)) return ["standby", "failover"];
     return isDown(step.target) ? ["failing", "failing"] : ["open", "in use"];
@@ -116,7 +116,7 @@ function stateOf(step, healthOf) {
   return step.failovers.every(isDown) ? ["failing", "failing"] : ["partial", "fails over"];
 }
 
-function Picture({ dc, chain }) {
+function Picture({ dc, chain, instances }) {
   const { roots, steps, edges: plain } = graphOf(chain);
   const targetOf = ({ Service: service, Datacenter, Peer: peer, Subset: subset, External: withoutProxy }) => ({
     withoutProxy,
@@ -128,7 +128,10 @@ function Picture({ dc, chain }) {
   });
   // Another datacenter may be slow to respond, so it is asked last.
   const targets = Object.entries(chain.Targets).sort(([, a], [, b]) => (b.Datacenter === dc) - (a.Datacenter === dc));
-  const healthOf = useTargetHealth(Object.fromEntries(targets.map(([id, target]) => [id, targetOf(target)])));
+  const healthOf = useTargetHealth(
+    Object.fromEntries(targets.map(([id, target]) => [id, targetOf(target)])),
+    instances,
+  );
   const edges = plain.map((edge) => {
     const step = steps.get(edge.to);
     const isOutsideMesh = chain.Default && healthOf(step.target).all === 0;
@@ -162,11 +165,11 @@ function Picture({ dc, chain }) {
       arrange=${arrange} /><${Legend} entries=${LEGEND} /></div>`;
 }
 
-export function Routing({ dc, name }) {
+export function Routing({ dc, name, instances }) {
   const result = useLive(url`/v1/discovery-chain/${name}?dc=${dc}`);
   return html`<${Loaded} of=${result} what="The routing">${(found) =>
     found
-      ? html`<${Picture} dc=${dc} chain=${found.Chain} />`
+      ? html`<${Picture} dc=${dc} chain=${found.Chain} instances=${instances} />`
       : html`<p>The routing of ${name} is not known.</p>`}<//>`;
 }
 

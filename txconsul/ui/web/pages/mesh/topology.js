@@ -34,7 +34,7 @@ function edgeOf({ Intention: intention, isOutside }, health) {
   if (health.routed && !health.all) return ROUTED; // the intentions of the targets count
   if (intention && !intention.Allowed && !partial) return { kind: "denied", label: "denied" };
   if (health.routed) return ROUTED;
-  if (health.healthy === 0) return { kind: "failing", label: partial ? "failing, partly allowed" : "failing" };
+  if (health.usable === 0) return { kind: "failing", label: partial ? "failing, partly allowed" : "failing" };
   if (isOutside) return { kind: "open", label: "linked", quiet: true }; // intentions name the services, not their gateway
   if (!intention) return { kind: "unknown", label: "unknown" };
   return partial ? { kind: "partial", label: "partly allowed" } : { kind: "open", label: "allowed", quiet: true };
@@ -101,10 +101,10 @@ function sideOf({ title, column, all, shown, more, none }, { dc, name, rows, hea
 }
 
 // links: the services of a gateway.
-function Picture({ dc, name, kind, topology, links, filtered }) {
+function Picture({ dc, name, kind, topology, links, filtered, instances }) {
   const { query } = useRoute();
   const [counts, setCounts] = useState([SHOWN, SHOWN]);
-  const own = useTargetHealth({ self: targetOf({ Name: name, Datacenter: dc, Kind: kind }) })("self");
+  const own = useTargetHealth({ self: targetOf({ Name: name, Datacenter: dc, Kind: kind }) }, instances)("self");
   const named = [...registered(own.upstreams), ...linked(links)];
   const lists = [inDatacenter(topology.Downstreams, dc), upstreamsOf(topology, named, dc)];
   const sides = SIDES.map((side, i) => {
@@ -141,7 +141,7 @@ function Picture({ dc, name, kind, topology, links, filtered }) {
       <${Legend} entries=${LEGEND} /></div>`;
 }
 
-function Neighbours({ dc, name, kind }) {
+function Neighbours({ dc, name, kind, instances }) {
   const asked = kind === "ingress-gateway" || kind === "api-gateway" ? kind : "";
   const result = useLive(url`/v1/internal/ui/service-topology/${name}?dc=${dc}&kind=${asked}`);
   const hasLinks = kind === "ingress-gateway" || kind === "terminating-gateway";
@@ -149,12 +149,12 @@ function Neighbours({ dc, name, kind }) {
   if (result.error?.message.includes("not an APIGateway"))
     return html`<${Empty} title="No routes">This gateway needs an api-gateway config entry of its name.<//>`;
   const picture = (topology) => html`<${Picture} dc=${dc} name=${name} kind=${kind} topology=${topology || {}}
-    links=${links.data} filtered=${result.filtered || links.filtered} />`;
+    instances=${instances} links=${links.data} filtered=${result.filtered || links.filtered} />`;
   return html`<${Loaded} of=${hasLinks ? [result, links] : result} what="The topology">${picture}<//>`;
 }
 
-export const Topology = ({ dc, name, kind }) =>
+export const Topology = ({ dc, name, kind, instances }) =>
   kind === "mesh-gateway"
     ? html`<${Empty} title="No topology">A mesh gateway carries the connections of all services to other datacenters and
       ${" "}peers.<//>`
-    : html`<${Neighbours} dc=${dc} name=${name} kind=${kind} />`;
+    : html`<${Neighbours} dc=${dc} name=${name} kind=${kind} instances=${instances} />`;

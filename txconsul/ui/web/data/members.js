@@ -1,0 +1,46 @@
+// The members of the gossip pools, and the programs that they run.
+import { useMemo } from "../vendor/preact-htm.js";
+import { url } from "./api.js";
+import { useLive } from "./live.js";
+import { homeDatacenter as home } from "../options.js";
+
+const VERSIONS_SECONDS = 60;
+
+// A build is "1.21.4:txconsul-0.2.0+features", or Consul's version with its commit.
+export function versionsOf(build = "") {
+  const [consul, rest = ""] = build.split(":");
+  const own = rest.match(/^txconsul-([^+]+)/);
+  if (own) return { version: `txconsul ${own[1]}`, compatible: `Consul ${consul}` };
+  return { version: consul ? `Consul ${consul}` : "not known" };
+}
+
+// The agent knows its own pools. For the others it asks a server. every: the seconds between two polls.
+export function usePool(dc, wan, every) {
+  const options = { polls: true, every };
+  const own = useLive(wan ? "/v1/agent/members?wan=1" : dc === home ? "/v1/agent/members" : null, options);
+  const isMember = wan ? own.data !== null : dc === home;
+  const remote = useLive(isMember ? null : url`/v1/txconsul/members?dc=${dc}` + (wan ? "&wan" : ""), options);
+  if (isMember) return { ...own, isMember };
+  if (/can't find method/.test(remote.error?.message)) {
+    return {
+      error: new Error("A server of Consul or of an older release does not tell them. Run txconsul members there."),
+    };
+  }
+  const filtered = remote.filtered || remote.data?.Filtered;
+  return { ...remote, filtered, data: remote.data && (remote.data.Members || []) };
+}
+
+// A function from a node of the catalog to its version, such as "txconsul 0.2.0". The catalog alone cannot tell: there
+// an agent of txconsul has the version of Consul that it is compatible with.
+export function useVersions(dc) {
+  const { data: members, error } = usePool(dc, false, VERSIONS_SECONDS);
+  return useMemo(() => {
+    const builds = new Map((members || []).map((member) => [member.Name.toLowerCase(), member.Tags?.build]));
+    return (node) => {
+      const build = !node.PeerName && builds.get(node.Node.toLowerCase());
+      if (build) return versionsOf(build).version;
+      const compatible = (members !== undefined || error) && node.Meta?.["consul-version"];
+      return compatible ? `compatible with Consul ${compatible}` : "";
+    };
+  }, [members, Boolean(error)]);
+}
