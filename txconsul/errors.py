@@ -343,3 +343,8 @@ def invalid_as(prefix: str) -> Iterator[None]:
         yield
     except InvalidRequest as error:
         raise InvalidRequest(f"{prefix}: {error}") from None
+
+
+def is_outage(error: object) -> bool:
+    """Whether a request failed by no fault of its client. Errors that another server has returned count there."""
+    return not isinstance(error, RequestRefused | Cancelled | RemoteError)

@@ -24,7 +24,7 @@ from txconsul.api.route_definition import Route
 from txconsul.api.service_instance_cache import RenderedInstances
 from txconsul.api.settings import HTTPSettings
 from txconsul.door.agent_context import Parser
-from txconsul.errors import Forbidden, TxconsulError
+from txconsul.errors import Forbidden, TxconsulError, is_outage
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.interfaces import ICaller
@@ -91,7 +91,9 @@ class APIDispatcher(API):
         )
         self._seconds = seconds
         self._compress = responses.Compressor(budget).compress
-        resolver = RequestResolver(self, routes, metrics or Metrics())
+        metrics = metrics or Metrics()
+        self._failed = metrics.counter("requests.failed")
+        resolver = RequestResolver(self, routes, metrics)
         self._resolve = resolver.resolve
         self.path_of = resolver.path_of
         #: For requests without a token. A L{RouteCall} that a head keeps is valid while this is the same object.
@@ -177,6 +179,8 @@ class APIDispatcher(API):
         if isinstance(error, Misdirected):
             head = self.settings.index_head if error.with_headers else b""
             return responses.no_route_response(error, head, request.method)
+        if is_outage(error):
+            self._failed.add()
         if call is not None and call.errors is not None:
             call.errors.add()
         has_meta = call is not None and call.action.meta_on_error and not isinstance(error, BadCacheControl)
@@ -201,6 +205,7 @@ class APIDispatcher(API):
         return self._internal_error(Failure(), request)
 
     def _internal_error(self, reason: Failure, request: Request) -> HTTPResponse:
+        self._failed.add()
         self.log.failure("Request failed: method={method}", reason, method=request.method)
         return responses.error_response(self.settings, TxconsulError())
 

@@ -9,7 +9,7 @@ from txconsul.api.catalog import coordinates, failing, nodes_and_services, prepa
 from txconsul.api.kv import browsing, extensions, keys, sessions
 from txconsul.api.kv import events as kv_events
 from txconsul.api.mesh import ca, config_entries, config_validation, discovery_chain, federation, intentions
-from txconsul.api.operator import cluster, diagnosis, keyring, replication_sources, snapshot
+from txconsul.api.operator import cluster, diagnosis, keyring, replication_sources, snapshot, timeline
 from txconsul.api.secure import agents as secured_agents
 from txconsul.api.secure import datacenters, invitations
 
@@ -38,6 +38,7 @@ _ALWAYS = [
     *services.ROUTES,
     *cluster.ROUTES,
     *diagnosis.ROUTES,
+    *timeline.ROUTES,
     *replication_sources.ROUTES,
     *peering.ROUTES,
     *keyring.ROUTES,

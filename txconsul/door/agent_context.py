@@ -25,6 +25,7 @@ from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.operator.client_problems import ReportProblemsReply, ReportProblemsRequest
 from txconsul.records.operator.doctor import AgentReport, Diagnosis, RequestCounts
 from txconsul.records.operator.promotion import PromotionCheck, PromotionCheckRequest
+from txconsul.records.operator.timeline import ServerTimeline, Timeline, TimelineRequest
 from txconsul.serf.keyring_queries import KeyResults
 
 
@@ -286,6 +287,20 @@ class AgentExaminer(Protocol):
         """Do that on all servers that respond, and return whether any has reported it."""
 
 
+class TimelineSource(Protocol):
+    """L{txconsul.agent.timeline.collector.TimelineCollector} implements it."""
+
+    def own(self, authorizer: Authorizer, limit: int) -> Deferred[ServerTimeline]:
+        """What this server has recorded, as far as a token may read it."""
+
+    async def collect(self, request: TimelineRequest) -> Timeline:
+        """
+        The timeline of a datacenter, from all its servers that respond.
+
+        @raise NotFound: none of them has one.
+        """
+
+
 class Introduction(msgspec.Struct, frozen=True):
     """
     The TLS settings with which a client agent verifies servers.
@@ -338,6 +353,7 @@ class AgentContext:
     @ivar synced: a Deferred that fires when its last changes are in the catalog, or cannot be written soon; None where
         they are there already.
     @ivar examiner: examines the datacenter for a diagnosis.
+    @ivar timeline: what has happened in a datacenter.
     @ivar check_promotion: finds what would be lost if this datacenter became the primary.
     @ivar count_requests: counts the HTTP requests of so many seconds.
     @ivar parse_in_thread: for long texts of users.
@@ -358,6 +374,7 @@ class AgentContext:
     intention_policy: str = ""
     synced: Callable[[], Deferred[None] | None] = lambda: None
     examiner: AgentExaminer | None = None
+    timeline: TimelineSource | None = None
     check_promotion: Callable[[PromotionCheckRequest], Awaitable[PromotionCheck]] | None = None
     count_requests: Callable[[int], Deferred[RequestCounts]] | None = None
     parse_in_thread: Parser = maybeDeferred

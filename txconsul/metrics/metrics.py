@@ -185,6 +185,10 @@ class Metrics:
         """See L{IMetricSink}."""
         self._gauges.append(read)
 
+    def count_of(self, name: str) -> int:
+        """The number of events or values in the current interval, of all instruments with a name."""
+        return sum([entry.instrument.count for identity, entry in self._instruments.items() if identity.name == name])
+
     def reports(self, name: str) -> bool:
         """Whether the present rules report a counter or sample with this name."""
         return self.rules(self._prefix + name)

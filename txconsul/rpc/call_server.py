@@ -23,7 +23,7 @@ from zope.interface import implementer
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.driver import FairQueue
-from txconsul.errors import Cancelled, NoLeader, RequestRefused, TakesTooLong, TxconsulError, UnknownMethod
+from txconsul.errors import Cancelled, NoLeader, RequestRefused, TakesTooLong, TxconsulError, UnknownMethod, is_outage
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.fair_quota import FairQuota
 from txconsul.net.interfaces import IStreamTransport
@@ -100,6 +100,7 @@ class CallServer:
         self.queue = FairQueue(clock)
         self.requests = metrics.counter("rpc.request")
         self.errors = metrics.counter("rpc.request_error")
+        self._failed = metrics.counter("requests.failed")
         self.active: set[object] = set()
         self._pending = 0
 
@@ -140,6 +141,8 @@ class CallServer:
         """Count a failed call, log it if it is not an ordinary error, and return the text for its client."""
         error = Cancelled() if failure.check(CancelledError) else failure.value
         self.requests.add()
+        if is_outage(error):
+            self._failed.add()
         if not isinstance(error, TxconsulError):
             self.warnings.failure("call of {method} failed", failure, method=method)
             return TxconsulError.text

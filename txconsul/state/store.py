@@ -14,6 +14,7 @@ from txconsul.records.txn import TxnOp, TxnResponse
 from txconsul.state.acl.auth_methods import ACLLogins
 from txconsul.state.acl.policies import ACLPolicies
 from txconsul.state.acl.tokens import ACLTokens
+from txconsul.state.catalog.check_history import CheckHistory
 from txconsul.state.catalog.coordinates import Coordinates
 from txconsul.state.catalog.failure_times import FailureTimes
 from txconsul.state.catalog.list_cache import Listings
@@ -63,6 +64,7 @@ class Store:
     @ivar virtual_ips: virtual addresses of services in the mesh.
     @ivar listings: cached lists of all nodes and of all services.
     @ivar failure_times: since when checks are not passing. The server fills it; it is not replicated.
+    @ivar check_history: the last changes of checks, likewise.
     @ivar config_entries: config entries.
     @ivar intentions: intentions.
     @ivar connect_ca: the mesh's certificate authority.
@@ -118,7 +120,8 @@ class Store:
         self.registrations = CatalogWriter(tables, self.sessions, self.virtual_ips)
         self.catalog = Catalog(tables)
         self.listings = Listings(tables, self.catalog)
-        self.failure_times = FailureTimes(tables)
+        self.check_history = CheckHistory()
+        self.failure_times = FailureTimes(tables, self.check_history)
         self.coordinates = Coordinates(tables)
         self.config_entries = ConfigEntries(tables, self.virtual_ips, self.registrations)
         self.intentions = Intentions(tables, self.config_entries)
@@ -192,8 +195,9 @@ class Store:
         @return: remaining work, in steps, each with the seconds after which it may start: calling all watches, and
             freeing the old state. Unfinished responses from the old state have that time to end.
         """
-        old = [*vars(self).values()]
+        old, recent = [*vars(self).values()], self.check_history.recent
         self._use_tables(other.tables)
+        self.check_history.recent += recent  # the timeline keeps what happened before
         freeing = [(steps, 0.0) for cache in self.caches if cache for steps in cache.invalidate(None)]
         self.derived.wake_all()
         return [(self.watches.wake_all_in_steps(), 0.0), *freeing, (clear_in_steps(old), FREED_AFTER_SECONDS)]

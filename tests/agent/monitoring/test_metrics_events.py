@@ -111,6 +111,14 @@ class RequestTests(MetricsTestCase):
         self.cluster.result(waiting)
         self.assertEqual(self.value("rpc.queries_blocking"), before)
 
+    @changes("requests.failed")
+    def test_failed_requests(self) -> None:
+        """A request for an unknown datacenter counts, and a malformed one does not."""
+        before = self.value("requests.failed")
+        for path in ("kv/a?dc=nowhere", "kv/a?wait=soon"):
+            self.cluster["server1"].ask("GET", f"/v1/{path}")
+        self.assertEqual(self.value("requests.failed"), before + 1)
+
     @changes("rpc.request rpc.request_error rpc.accept_conn")
     def test_rpc(self) -> None:
         """A client agent asks the server; another program sends nonsense."""

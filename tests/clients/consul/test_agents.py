@@ -73,6 +73,7 @@ _OURS = frozenset(
         "Catalog.ReverseLookup",
         "ConfigEntry.ResolvedExportedServices",
         "ConfigEntry.Validate",
+        "Health.Changes",
         "Health.Failing",
         "KVS.ApplyExpiring",
         "KVS.ApplyKeepingExpiry",
@@ -88,6 +89,8 @@ _OURS = frozenset(
         "Operator.DismissServer",
         "Operator.Members",
         "Operator.ReportProblems",
+        "Operator.ServerTimeline",
+        "Operator.Timeline",
         "Operator.TransferLeader",
         "Status.ReadIndex",
     }

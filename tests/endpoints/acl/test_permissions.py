@@ -38,6 +38,7 @@ from txconsul.records.agent import (
 )
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch, CoordinateUpdateRequest
 from txconsul.records.catalog.dns_lookups import NameSuffixRequest, ReverseLookupRequest
+from txconsul.records.catalog.failing import FailingRequest
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.prepared_queries import (
     PreparedQuery,
@@ -176,6 +177,7 @@ REQUESTS: dict[str, Any] = {
     "Coordinate.Update": CoordinateUpdateRequest(datacenter="dc1", node="hush-node", coord=ORIGIN),
     "DiscoveryChain.Get": DiscoveryChainRequest(datacenter="dc1", name="hush"),
     "Health.ChecksInState": ChecksInStateRequest(datacenter="dc1", state="any"),
+    "Health.Changes": FailingRequest(datacenter="dc1", node="hush-node"),
     "Health.NodeChecks": _NODE,
     "Health.ServiceChecks": _OF_SERVICE,
     "Health.ServiceNodes": _OF_SERVICE,
@@ -260,6 +262,7 @@ FREE = {
     "Event.Fire": "it asks Internal.EventFire with the asker's token",
     "Operator.CheckPromotion": "it checks the token itself, without waiting for the primary; see test_check_promotion",
     "Operator.Diagnose": "it checks the token itself, without waiting for a failed server; see test_doctor_outages",
+    "Operator.Timeline": "it asks Operator.ServerTimeline with the asker's token",
     "Operator.Usage": "it asks Operator.UsageHere with the asker's token",
     "Peering.ExchangeSecret": "the secret of a token is all the right that it takes",
     "Status.Identity": "servers ask each other for their node IDs, which gossip has too",
@@ -348,6 +351,7 @@ class RightsTests(SynchronousTestCase):
         served.write(
             Command.REGISTER, RegisterRequest(datacenter="dc1", node="hush-node", address="10.0.0.1", check=failing)
         )
+        served.store.check_history.add(("hush-node", "hush-disk"), failing, 1)
         served.write(Command.KVS, KVSRequest(op="set", dir_ent=DirEntry(key=b"hush/key", value=b"v")))
         served.write(Command.SESSION, SessionRequest(op="create", session=Session(id=SESSION, node="hush-node")))
         peering = Peering(id=an_id(9), name="hush-peer")

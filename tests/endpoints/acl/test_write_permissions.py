@@ -42,6 +42,7 @@ NOT_SAMPLED = {
         *("Agent.ServicesHealth", "Agent.Version", "Event.List", "Operator.Diagnose", "Operator.RequestCounts"),
         *("ACL.Explain", "Agent.AuthorizeLarge", "UI.MayReadMetrics", "UI.Versions"),
         "Operator.CheckPromotion",
+        "Operator.Timeline",
     ),
     "they change the agent, gossip or Raft itself, with one permission that test_rights checks": (
         *("Agent.ForceLeave", "Agent.Join", "Agent.Leave", "Agent.Reload", "Agent.Token", "Event.Fire"),

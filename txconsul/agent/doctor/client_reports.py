@@ -8,6 +8,7 @@ a server that has restarted gets them again.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -116,6 +117,10 @@ class ClientReports:
             self._unreported_since.pop(name, None)
         if not is_present:
             self._reports.pop(name, None)
+
+    def troubled(self, count: int) -> list[str]:
+        """The client agents that have last reported a problem or been unable to; at most C{count} of each."""
+        return [name for names in (self._reports, self._unreported_since) for name in islice(reversed(names), count)]
 
     async def summarize(self, authorizer: Authorizer) -> MemberProblems:
         """The problems of all members, with the names that a token may read."""

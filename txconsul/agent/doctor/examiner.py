@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from math import inf
 from typing import Any
 
 from msgspec.structs import replace
@@ -30,7 +31,7 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import is_waiting_replica
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.tokens import AgentTokens
-from txconsul.door.authorizer import Authorizer
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server
 from txconsul.endpoints.operator.cluster import diagnose_datacenter, dismiss_server
@@ -62,6 +63,9 @@ SHARED_SECONDS = 2.0
 CALL_SECONDS = 1.5
 #: Seconds for the diagnosis of another datacenter. A client agent waits a little longer than its servers.
 REMOTE_SECONDS = 5.5
+
+#: For so many seconds, a diagnosis counts as a sign of trouble.
+_ASKED_SECONDS = 30
 
 _OLDER = "Consul and older releases of txconsul cannot examine another datacenter: ask an agent of {} itself"
 
@@ -96,12 +100,23 @@ class Examiner:
         self._wall_ns = wall_ns
         self._ignored_settings = IgnoredSettings(context)
         self._start_times = StartTimes()
+        self._asked_at = -inf
         self._diagnoses: SharedResults[Diagnosis] = SharedResults(
             self._clock, lambda _: SHARED_SECONDS, REPORT_SECONDS + SHARED_SECONDS
         )
 
     def report(self, authorizer: Authorizer) -> Deferred[AgentReport]:
+        self._asked_at = self._clock.seconds()
         return Deferred.fromCoroutine(self._reporter.report(authorizer))
+
+    def signs(self) -> list[tuple[str, ...]]:
+        """The reasons to examine for the timeline. Some faults have no sign, but an operator's diagnosis is one."""
+        was_asked = self._clock.seconds() - self._asked_at < _ASKED_SECONDS
+        return self._reporter.signs_of_trouble() + ([("asked",)] if was_asked else [])
+
+    async def examine_alone(self) -> Diagnosis:
+        """Examine without a request, and so without a token: all of this server, and what others say to any caller."""
+        return await self._examine(None, ALLOW_ALL)
 
     async def diagnose(self, datacenter: str, token: str) -> Diagnosis:
         if datacenter not in ("", self._datacenter):
@@ -115,7 +130,7 @@ class Examiner:
             if authorizer is None or limited.findings[0].problem != UNCHECKED_TOKEN:
                 return limited
         authorizer.require("read", "operator")
-        key = (token, authorizer.decision)
+        key, self._asked_at = (token, authorizer.decision), self._clock.seconds()
         return await self._diagnoses.get(key, lambda: Deferred.fromCoroutine(self._examine(token, authorizer)))
 
     def take_report(self, request: ReportProblemsRequest, token: str) -> ReportProblemsReply:
@@ -153,7 +168,7 @@ class Examiner:
 
     # ---- this datacenter ----
 
-    async def _examine(self, token: str, authorizer: Authorizer) -> Diagnosis:
+    async def _examine(self, token: str | None, authorizer: Authorizer) -> Diagnosis:
         """Collect the reports of this agent and of all servers, and evaluate them."""
         servers, members = self._reporter.servers(), list(self._pools.lan.core.members)
         clocks = {self._context.own_name: 0}
@@ -166,7 +181,8 @@ class Examiner:
         reports = ServerReports(self._routing, self._clock, servers, token)
         others = [server for server in servers if server.name != self._context.own_name]
         requests = [reports.request(server).addCallback(compare_clock) for server in others]
-        searching = Deferred.fromCoroutine(self._ignored_settings.ignoring_agents(token, members))
+        searched = () if token is None else members
+        searching = Deferred.fromCoroutine(self._ignored_settings.ignoring_agents(token or "", searched))
         ignoring = within(REPORT_SECONDS, self._clock, searching).addErrback(_to_message)
         own = await self._reporter.report(authorizer)
         responses = [response for _, response in await DeferredList(requests)]
@@ -182,7 +198,8 @@ class Examiner:
             servers=tuple([known_server(server) for server in servers]),
             primary=self._reporter.primary,
         )
-        return self._start_times.add_to(diagnose(examination, self._datacenter), self._clock.seconds())
+        diagnosis = diagnose(examination, self._datacenter)
+        return diagnosis if token is None else self._start_times.add_to(diagnosis, self._clock.seconds())
 
     async def _diagnose_without_token(self, is_own: bool) -> Diagnosis:
         """@param is_own: the caller has this agent's own token or its recovery token, and may know its faults."""

@@ -23,16 +23,20 @@ from txconsul.agent.stored.items import StoredItems
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server
+from txconsul.endpoints.catalog.check_changes import changed_checks
 from txconsul.endpoints.operator.diagnosis_rules.agents import SLOW_SYNC
 from txconsul.endpoints.operator.diagnosis_rules.links import PINGS_MIN
 from txconsul.errors import NO_SPACE
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
+from txconsul.records.catalog.check_changes import ChangedChecks
+from txconsul.records.catalog.failing import FailingRequest
 from txconsul.records.operator.doctor import (
     ISSUED_CERTIFICATE,
     AgentReport,
     CertificateLife,
     FailedClient,
+    FlappingCheck,
     GroupMember,
     PrimaryChoice,
 )
@@ -135,6 +139,7 @@ class Reporter:
             [server for server in servers if server.name != name and server.status is MemberStatus.ALIVE]
         )
         space = await measuring
+        flapping = await self._flapping(authorizer)
         await pinging
         unanswered = self._silent_members(authorizer, {server.name for server in servers})
         obstacle, members = await searching, None if summarizing is None else await summarizing
@@ -162,6 +167,13 @@ class Reporter:
                 ]
             ),
             failed_client_count=len(failed),
+            flapping=tuple(
+                [
+                    FlappingCheck(node=one.node, check_id=one.check_id, service=one.service_name, status=one.status)
+                    for one in flapping.checks
+                ]
+            ),
+            flapping_count=flapping.total,
             lost_servers=self.history.lost_servers(),
             unadmitted=tuple(islice(self._unadmitted(authorizer), ROWS_MAX)),
             members=members,
@@ -194,6 +206,32 @@ class Reporter:
             is_other = member.status is MemberStatus.ALIVE and member.name != self._configuration.node_name
             if is_other and not server.secure.is_admitted(member) and authorizer.may("read", "node", member.name):
                 yield member.name
+
+    async def _flapping(self, authorizer: Authorizer) -> ChangedChecks:
+        server, now = self._server, self._wall_ns()
+        if server is None or not server.store.check_history.flapping(now):
+            return ChangedChecks()
+        return await server.slices.run(changed_checks(server.store, FailingRequest(limit=ROWS_MAX), authorizer, now))
+
+    def signs_of_trouble(self) -> list[tuple[str, ...]]:
+        """What a server can see of findings without a call, for its timeline. A healthy one has none."""
+        server = self._server
+        assert server is not None
+        states = {
+            "no leader": not server.status.leader_known,
+            "errors": server.metrics.counter("requests.failed").count,
+            "obstacle": server.consensus.obstacle,
+            "refused": self._refused,
+            "pings": self._pools.lan.core.swim.unanswered,
+        }
+        return [
+            *[(name,) for name, is_present in states.items() if is_present],
+            *[("client", node) for node in islice(reversed(self.history.failed_clients), ROWS_MAX)],
+            *[("server", lost.node) for lost in self.history.lost_servers() if not lost.dismissed],
+            *[("job", job.name, job.subject) for job in self._jobs() if job.is_failing],
+            *[("report", node) for node in (self.clients.troubled(ROWS_MAX) if self.clients else ())],
+            *[("datacenter", name) for name in self._failed_datacenters()],
+        ]
 
     def _group(self) -> Sequence[Server]:
         return () if self._server is None else self._server.consensus.configuration.servers

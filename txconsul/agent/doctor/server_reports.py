@@ -36,12 +36,18 @@ def runs_txconsul(server: ServerParts) -> bool:
 class ServerReports:
     """The requests of one examination."""
 
-    def __init__(self, routing: Routing, clock: IReactorTime, servers: Sequence[ServerParts], token: str) -> None:
-        """@param servers: all of the datacenter."""
+    def __init__(
+        self, routing: Routing, clock: IReactorTime, servers: Sequence[ServerParts], token: str | None
+    ) -> None:
+        """
+        @param servers: all of the datacenter.
+        @param token: None to ask only what needs none.
+        """
         self._routing = routing
         self._clock = clock
         self._replicas = {server.address for server in servers if server.read_replica}
-        self._token = token
+        self._token = token or ""
+        self._has_token = token is not None
 
     def request(self, server: ServerParts) -> Deferred[AgentReport | SilentServer]:
         """The report of one server, or why there is none."""
@@ -52,7 +58,7 @@ class ServerReports:
             error = error_message(reason, server.address)
             return SilentServer(node=server.short_name, address=server.address, alive=alive, error=error)
 
-        if runs_txconsul(server):
+        if self._has_token and runs_txconsul(server):
             reporting = Deferred.fromCoroutine(self._full_report(server, seconds))
         else:
             reporting = within(seconds, self._clock, Deferred.fromCoroutine(self._partial_report(server)))

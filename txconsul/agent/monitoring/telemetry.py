@@ -53,6 +53,7 @@ class Telemetry(Service):
     Ends an interval at each multiple of ten seconds of the wall clock, and sends it to all streams and sinks.
 
     @ivar metrics: the instruments.
+    @ivar listeners: called just before each interval ends, with that time in seconds since 1970.
     """
 
     def __init__(
@@ -72,6 +73,7 @@ class Telemetry(Service):
         self._sinks = sinks
         self.jobs = [sink.job for sink in sinks]
         self.metrics = metrics
+        self.listeners: list[Callable[[int], object]] = []
         self._clock = clock
         self._now_utc = now_utc
         self._collector_callbacks = [] if collector_callbacks is None else collector_callbacks
@@ -114,6 +116,8 @@ class Telemetry(Service):
             reported = tuple(self.metrics.statsd_metrics())
             for sink in self._sinks:
                 sink.send(reported)
+        for listener in self.listeners:
+            listener(start)
         finished = self.metrics.roll(start)
         if self._followers:
             text = (json.indent(json.encode(finished)) + b"\n").decode()

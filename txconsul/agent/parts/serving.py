@@ -26,6 +26,8 @@ from txconsul.agent.parts.local import LocalParts
 from txconsul.agent.parts.requests import RequestParts
 from txconsul.agent.reloading import Reloading
 from txconsul.agent.requests.default_token import with_token
+from txconsul.agent.timeline.collector import TimelineCollector
+from txconsul.agent.timeline.recorder import TimelineRecorder
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.dns.server import DNSServer
 from txconsul.door.agent_context import AgentContext
@@ -76,6 +78,7 @@ class ServingParts:
         )
         self.introspection = self._make_introspection(reloading)
         self.listeners = self._make_listeners(self.api, self.auditing, self.introspection)
+        examiner = self._make_examiner(self.listeners)
         context.agent = AgentContext(
             pools=cluster.pools,
             services=local.registrations,
@@ -89,7 +92,8 @@ class ServingParts:
             introduction=cluster.tls.introduction if configuration.auto_encrypt.allow_tls else None,
             intention_policy=configuration.default_intention_policy,
             synced=local.catalog.when_synced,
-            examiner=self._make_examiner(self.listeners),
+            examiner=examiner,
+            timeline=self._make_timeline(examiner),
             check_promotion=self._check_promotion,
             count_requests=lambda seconds: Deferred.fromCoroutine(
                 requests.delegate.rate_limiters.add_limited(self.listeners.count_requests(seconds))
@@ -232,6 +236,21 @@ class ServingParts:
             return basic.tokens.agent if basic.configuration.acl.sends_tokens else ""
 
         ProblemSender(own, cluster.pools, cluster.routing, token, environment.wall_ns).setServiceParent(basic.parent)
+
+    def _make_timeline(self, examiner: Examiner) -> TimelineCollector:
+        """Only servers record."""
+        basic, cluster, server = self._basic, self._cluster, self._requests.server
+        recorder = None
+        if server is not None:
+            recorder = TimelineRecorder(
+                server.context, server.consensus, cluster.pools.lan, examiner.signs, examiner.examine_alone
+            )
+            recorder.setServiceParent(server)
+            server.restored = recorder.snapshot_restored
+            cluster.pools.listen(recorder.on_event)
+            basic.telemetry.listeners.append(recorder.on_interval)
+        context = self._requests.context
+        return TimelineCollector(recorder, cluster.pools, cluster.routing, context, basic.environment.wall_ns)
 
     async def _check_promotion(self, request: PromotionCheckRequest) -> PromotionCheck:
         """This is rarely needed, so its code is loaded only now."""

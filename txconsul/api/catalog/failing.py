@@ -1,6 +1,8 @@
-"""C{/v1/txconsul/health/failing}: the services and nodes that are not passing. Consul has no such path."""
+"""C{/v1/txconsul/health/}: what is not passing, and the last changes of checks. Consul has no such paths."""
 
 from __future__ import annotations
+
+from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
@@ -8,35 +10,49 @@ from twisted.python.failure import Failure
 from txconsul.api.actions import API, Action, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import Route, call_door, datacenter, options_of, prepared_record, render_value
+from txconsul.door.method_registry import Method
+from txconsul.endpoints.catalog.check_changes import check_changes
 from txconsul.endpoints.catalog.failing import failing
 from txconsul.errors import BadRequest, NotFound, TxconsulError
 from txconsul.http.request import Request
 from txconsul.records.catalog.failing import ROWS_DEFAULT, ROWS_MAX, FailingRequest
 
 
-def _prepare(api: API, target: RequestTarget, rest: bytes) -> FailingRequest:
+def limit_of(target: RequestTarget) -> int:
+    """The value of C{?limit}. @raise BadRequest: it is not valid."""
     limit = target.get("limit") or str(ROWS_DEFAULT)
     if not (limit.isascii() and limit.isdigit() and len(limit) < 5 and int(limit) <= ROWS_MAX):
         raise BadRequest(f"limit: expected a whole number from 0 to {ROWS_MAX}, got {limit[:20]!r}")
+    return int(limit)
+
+
+def _prepare(api: API, target: RequestTarget, rest: bytes) -> FailingRequest:
     return FailingRequest(
         datacenter=datacenter(api, target),
         options=options_of(api, target),
-        limit=int(limit),
+        limit=limit_of(target),
         node=target.get("node"),
         service=target.get("service"),
     )
 
 
-def _serve(api: API, call: RouteCall, request: Request) -> object:
-    result = call_door(api.door, failing, prepared_record(api, call, request), call.context)
-    return result.addErrback(_explain_missing_method) if isinstance(result, Deferred) else result
+def _action(method: Method[FailingRequest, Any], what: str) -> Action:
+    """@param what: names the result, for the error about a server without the method."""
+
+    def explain_missing_method(failure: Failure) -> Failure:
+        """Respond as an agent without this path does. A status 500 would look like an outage."""
+        if failure.check(TxconsulError) and str(failure.value).endswith(f"can't find method {method.name}"):
+            raise NotFound(f"The server has no {what}: it runs Consul or an older txconsul")
+        return failure
+
+    def serve(api: API, call: RouteCall, request: Request) -> object:
+        result = call_door(api.door, method, prepared_record(api, call, request), call.context)
+        return result.addErrback(explain_missing_method) if isinstance(result, Deferred) else result
+
+    return Action(serve, _prepare, render=render_value)
 
 
-def _explain_missing_method(failure: Failure) -> Failure:
-    """Respond as an agent without this path does. A status 500 would look like an outage."""
-    if failure.check(TxconsulError) and str(failure.value).endswith(f"can't find method {failing.name}"):
-        raise NotFound("The server has no summary of failing checks: it runs Consul or an older txconsul")
-    return failure
-
-
-ROUTES = [Route(b"/v1/txconsul/health/failing", {"GET": Action(_serve, _prepare, render=render_value)})]
+ROUTES = [
+    Route(b"/v1/txconsul/health/failing", {"GET": _action(failing, "summary of failing checks")}),
+    Route(b"/v1/txconsul/health/changes", {"GET": _action(check_changes, "history of checks")}),
+]

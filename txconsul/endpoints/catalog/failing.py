@@ -347,6 +347,12 @@ def _check_record(cause: _Cause) -> FailingCheck:
     return FailingCheck(node=check.node, check_id=check.check_id, since=cause.since, at_least=cause.at_least)
 
 
+def require_limit(limit: int) -> None:
+    """@raise InvalidRequest: a request asks for too many rows."""
+    if not 0 <= limit <= ROWS_MAX:
+        raise InvalidRequest(f"limit: expected a whole number from 0 to {ROWS_MAX}, got {limit}")
+
+
 @read(
     "Health.Failing",
     FailingRequest,
@@ -357,8 +363,7 @@ def _check_record(cause: _Cause) -> FailingCheck:
 def failing(store: Store, request: FailingRequest, authorizer: Authorizer) -> long_reads.Rows[Failing]:
     """The services and nodes that are not passing, as far as the token may read them."""
     limit, is_whole = request.limit, not (request.service or request.node)
-    if not 0 <= limit <= ROWS_MAX:
-        raise InvalidRequest(f"limit: expected a whole number from 0 to {ROWS_MAX}, got {limit}")
+    require_limit(limit)
     index, search = store.catalog.everything_index(), _Search(store, authorizer, lists_instances=not is_whole)
     services = yield from search.services(request.service.lower(), request.node.lower())
     services = yield from long_reads.sort_rows(services, _Counts.order)

@@ -133,6 +133,15 @@ class PrimaryChoice(Record, frozen=True):
     has_acls: bool = False
 
 
+class FlappingCheck(Record, frozen=True):
+    """A check whose status changes again and again. @ivar service: its name; empty for a check of the node."""
+
+    node: str = ""
+    check_id: str = ""
+    service: str = ""
+    status: str = ""
+
+
 class AgentReport(Record, frozen=True):
     """
     What one agent knows of itself and of its connections.
@@ -161,6 +170,7 @@ class AgentReport(Record, frozen=True):
     @ivar failed_datacenters: those of which this server sees failed servers in the WAN pool, and no living one.
     @ivar primaries: those of the servers in the WAN pool, if they are not all the same.
     @ivar unadmitted: at a secured leader: some alive members without a record, that the token may read.
+    @ivar flapping: some checks of the catalog, of C{flapping_count} that the token may read.
     @ivar stored_items: how many stored items a client agent uses that no server has confirmed.
     @ivar stored_age: the time since its last contact with a server then, and C{stored_max_age} the limit for that.
     @ivar members: what a server knows of the other members; None if it takes no reports.
@@ -202,6 +212,8 @@ class AgentReport(Record, frozen=True):
     unadmitted: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
     members: Annotated[MemberProblems | None, OMIT_JSON, OMIT_WIRE] = None
     obstacle: Annotated[str, OMIT_JSON, OMIT_WIRE] = ""
+    flapping: Annotated[tuple[FlappingCheck, ...], OMIT_JSON, OMIT_WIRE] = ()
+    flapping_count: Annotated[int, OMIT_JSON, OMIT_WIRE] = 0
 
 
 class SilentServer(Record, frozen=True):

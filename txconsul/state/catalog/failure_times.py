@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from txconsul.records.health import PASSING
+from txconsul.state.catalog.check_history import CheckHistory
 from txconsul.state.db import watches
 from txconsul.state.schema.tables import Pair, Tables
 
@@ -22,12 +23,18 @@ _BUSY = ("checks", "coordinates", "kvs", "nodes", "services", "sessions")
 
 
 class FailureTimes:
-    """The times of the checks of one store."""
+    """
+    The times of the checks of one store.
 
-    def __init__(self, tables: Tables) -> None:
+    @ivar first_entry: the time of the first entry that it has applied; None before that.
+    """
+
+    def __init__(self, tables: Tables, history: CheckHistory) -> None:
+        """@param history: gets each change of a check's status."""
         self._tables = tables
+        self._history = history
         self._times: dict[Pair, Since] = {}
-        self._first_entry: Since | None = None
+        self.first_entry: Since | None = None
 
     def note(self, index: int, time_of: Callable[[int], Since]) -> None:
         """
@@ -38,20 +45,27 @@ class FailureTimes:
         """
         tables = self._tables
         checks, indexes = tables.checks, tables.indexes
-        if self._first_entry is None:  # after a restart, one batch may have the entries of days
+        if self.first_entry is None:  # after a restart, one batch may have the entries of days
             written = (after for table, key, _, after in tables.journal if table is indexes and key in _BUSY)
-            self._first_entry = time_of(next(filter(None, written), index))[0], True
+            self.first_entry = time_of(next(filter(None, written), index))[0], True
             tables.note(watches.table("checks"))  # cached responses lack this time
         session_index = 0  # a check that follows a session keeps its own index
         for table, key, before, after in tables.journal:
             if table is checks:
-                if after is None or after.status == PASSING:
+                if after is None:
                     self._times.pop(key, None)
-                elif before is None or before.status != after.status:
-                    self._times[key] = time_of(max(after.modify_index, session_index))
+                    self._history.remove(key)
+                elif (PASSING if before is None else before.status) != after.status:
+                    since = time_of(max(after.modify_index, session_index))
+                    if after.status == PASSING:
+                        self._times.pop(key, None)
+                    else:
+                        self._times[key] = since
+                    if before is not None:
+                        self._history.add(key, after, since[0])
             elif table is indexes and key == "sessions":
                 session_index = after
 
     def since(self, check: Pair) -> Since | None:
         """When a failing check got its status; None if that is not known."""
-        return self._times.get(check, self._first_entry)
+        return self._times.get(check, self.first_entry)

@@ -7,6 +7,8 @@ garbage collector finds them.
 
 from __future__ import annotations
 
+from collections import OrderedDict
+
 from txconsul.state.db.ordered_table import PartedDict
 from txconsul.state.db.sorted_rows import OrderedRows
 from txconsul.state.db.watches import Watches
@@ -32,7 +34,7 @@ def clear_in_steps(parts: list[object]) -> Steps[None]:
         seen.add(id(part))
         if type(part) is PartedDict:
             todo += part.parts
-        elif type(part) is dict:
+        elif type(part) is dict or type(part) is OrderedDict:
             while part:
                 for _ in range(min(STEP_ROWS, len(part))):
                     _, value = part.popitem()

@@ -9,6 +9,7 @@ from txconsul.endpoints.operator.diagnosis_rules.agents import check_agents, che
 from txconsul.endpoints.operator.diagnosis_rules.certificates import check_certificates, summarize_certificates
 from txconsul.endpoints.operator.diagnosis_rules.clients import check_cut_off_agent, with_member_findings
 from txconsul.endpoints.operator.diagnosis_rules.coverage import checked, not_checked
+from txconsul.endpoints.operator.diagnosis_rules.flapping import check_flapping
 from txconsul.endpoints.operator.diagnosis_rules.grouping import group_by_cause
 from txconsul.endpoints.operator.diagnosis_rules.jobs import check_jobs, summarize_jobs
 from txconsul.endpoints.operator.diagnosis_rules.links import check_links, check_tls
@@ -51,6 +52,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_certificates(summary.certificates, own.time),
         *check_jobs(examination, summary.jobs),
         *check_network(examination),
+        *check_flapping(examination),
     ]
     findings += [*check_links(examination, findings, summary.failure_tolerance)]
     findings = with_member_findings(findings, examination, datacenter)

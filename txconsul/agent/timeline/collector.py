@@ -1,0 +1,123 @@
+"""Responds to requests for the timeline. It needs no leader, and waits only briefly for a silent server."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, DeferredList
+
+from txconsul.agent.doctor.reporter import servers_in
+from txconsul.agent.doctor.server_reports import runs_txconsul
+from txconsul.agent.doctor.waiting import HEAD_START_SECONDS, AllFailed, first_result, raise_own_class, within
+from txconsul.agent.pools.pools import Pools
+from txconsul.agent.requests.routing import Routing
+from txconsul.agent.timeline.merging import merge
+from txconsul.agent.timeline.recorder import TimelineRecorder
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.door_context import DoorContext
+from txconsul.door.method_registry import as_server, call_method
+from txconsul.endpoints.operator.timeline import datacenter_timeline, server_timeline
+from txconsul.errors import NoPathToDatacenter, NotFound, PermissionDenied, Unavailable
+from txconsul.records.operator.timeline import ServerTimeline, Timeline, TimelineRequest
+from txconsul.records.query import Context
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.server_members import ServerParts
+
+#: Seconds for the record of one server.
+RECORD_SECONDS = 1.5
+#: Seconds for the timeline of another datacenter. A client agent waits a little longer than its servers.
+REMOTE_SECONDS = 3.5
+NO_TIMELINE = "The servers have no timeline: they run Consul or an older txconsul"
+
+
+class TimelineCollector:
+    """See L{txconsul.door.agent_context.TimelineSource}."""
+
+    def __init__(
+        self,
+        recorder: TimelineRecorder | None,
+        pools: Pools,
+        routing: Routing,
+        context: DoorContext,
+        wall_ns: Callable[[], int],
+    ) -> None:
+        """@param recorder: None in a client agent."""
+        self._recorder = recorder
+        self._pools = pools
+        self._routing = routing
+        self._context = context
+        self._datacenter = context.status.datacenter
+        self._wall_ns = wall_ns
+
+    def own(self, authorizer: Authorizer, limit: int) -> Deferred[ServerTimeline]:
+        assert self._recorder is not None
+        return self._context.slices.run(self._recorder.read(authorizer, limit))
+
+    async def collect(self, request: TimelineRequest) -> Timeline:
+        request = replace(request, datacenter=request.datacenter or self._datacenter)
+        servers, own = servers_in(self._pools.lan.core.members, self._datacenter), as_server(self._context)
+        if own is None:
+            return await self._forward(servers, request, REMOTE_SECONDS + 2 * HEAD_START_SECONDS)
+        if request.datacenter == self._datacenter:
+            return await self._ask_all(servers, request)
+        wan = self._pools.wan
+        servers = [] if wan is None or wan.node is None else servers_in(wan.node.members, request.datacenter)
+        if not servers:
+            raise NoPathToDatacenter()
+        if request.token and not own.status.caught_up:
+            raise Unavailable("This server cannot check yet whether the token may leave its datacenter")
+        if (stored := own.store.tables.acl.tokens.rows.get(request.token)) is not None and stored.local:
+            request = replace(request, token="")  # as for other requests: it is valid only here
+        return await self._forward(servers, request, REMOTE_SECONDS)
+
+    def _ask(self, server: ServerParts, method: str, request: TimelineRequest) -> Deferred[Any]:
+        return self._routing.forwarder.ask(server, method, request, request.token).addErrback(raise_own_class)
+
+    async def _forward(self, servers: Sequence[ServerParts], request: TimelineRequest, seconds: float) -> Timeline:
+        ours = sorted(filter(runs_txconsul, servers), key=lambda server: server.status is not MemberStatus.ALIVE)
+        if servers and not ours:
+            raise NotFound(NO_TIMELINE)
+        attempts = [partial(self._ask, server, datacenter_timeline.name, request) for server in ours]
+        try:
+            result: Timeline = await first_result(attempts, seconds, self._context.clock, HEAD_START_SECONDS)
+        except AllFailed as failure:
+            raise _explain(failure.errors) from None
+        return result
+
+    async def _ask_all(self, servers: Sequence[ServerParts], request: TimelineRequest) -> Timeline:
+        """Each server checks the token itself. So one that has just restarted, and cannot yet, still responds."""
+        context = self._context
+        others = [server for server in servers if server.name != context.own_name]
+        calls: list[Deferred[Any]] = [
+            call_method(context.ask, server_timeline, request, Context(token=request.token, source="timeline"))
+        ]
+        calls += [
+            self._ask(server, server_timeline.name, request)
+            for server in others
+            if runs_txconsul(server) and server.status is MemberStatus.ALIVE
+        ]
+        results = await DeferredList([within(RECORD_SECONDS, context.clock, one) for one in calls], consumeErrors=True)
+        records = [result for succeeded, result in results if succeeded]
+        errors = [result.value for succeeded, result in results if not succeeded]
+        if not results[0][0] and isinstance(errors[0], PermissionDenied):
+            raise errors[0]
+        if not records:
+            raise _explain(errors)
+        merged = merge(records, request.limit, self._wall_ns())
+        missing = [server.name for server in servers if server.name not in merged.servers]
+        return replace(merged, datacenter=self._datacenter, missing_servers=tuple(missing))
+
+
+def _explain(errors: Sequence[BaseException]) -> BaseException:
+    """The error to respond with, of those of all servers."""
+    lacking = [error for error in errors if "can't find method" in str(error) or NO_TIMELINE in str(error)]
+    if errors and len(lacking) == len(errors):
+        return NotFound(NO_TIMELINE)
+    for error in errors:
+        if isinstance(error, PermissionDenied | NoPathToDatacenter):
+            return error
+    causes = [str(error) for error in errors if error not in lacking]
+    return Unavailable("No server has responded with its timeline" + (f": {causes[0]}" if causes else ""))

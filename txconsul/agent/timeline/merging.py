@@ -1,0 +1,80 @@
+"""Combines the records of the servers, so that the restart of one loses little, and all agents respond alike."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from txconsul.agent.timeline.load import to_series
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import pack_time, unpack_time
+from txconsul.records.operator import timeline
+from txconsul.records.operator.timeline import FindingPeriod, ServerTimeline, Timeline, TimelineEvent
+
+
+def merge(records: Sequence[ServerTimeline], limit: int, now: int) -> Timeline:
+    """
+    Members and checks are those of the server that has run longest. The rest is from all servers.
+
+    @param records: at least one.
+    @param limit: the most events of each group.
+    @param now: in ns since 1970.
+    """
+    oldest = min(records, key=lambda record: (record.since, record.node))
+    own = _by_time([event for record in records for event in record.own])
+    leading = {record.leads for record in records} - {0}  # one server may miss a leader that the others have
+    own = [event for event in own if event.kind != timeline.LEADER_LOST or event.term not in leading]
+    groups = {
+        timeline.LEADERS: _elections([event for event in own if event.kind != timeline.RESTORE]),
+        timeline.RESTORES: [event for event in own if event.kind == timeline.RESTORE],
+        timeline.FINDINGS: _findings([period for record in records for period in record.findings]),
+    }
+    events, truncated = list(oldest.shared), set(oldest.truncated)
+    for group, found in groups.items():
+        events += found[max(0, len(found) - limit) :]
+        if len(found) > limit or any(group in record.truncated for record in records):
+            truncated.add(group)
+    return Timeline(
+        time=pack_time(now),
+        since=pack_time(max(oldest.since, now - timeline.TIMELINE_SECONDS * SECOND)),
+        servers=tuple(sorted(record.node for record in records)),
+        truncated=tuple(sorted(truncated)),
+        events=tuple(reversed(_by_time(events))),
+        series=to_series([point for record in records for point in record.load], now),
+    )
+
+
+def _by_time(events: Iterable[TimelineEvent]) -> list[TimelineEvent]:
+    return sorted(events, key=lambda event: unpack_time(event.time))
+
+
+def _elections(events: Sequence[TimelineEvent]) -> list[TimelineEvent]:
+    """The first notice of each election, and of each loss of a leader before the next election."""
+    first: dict[tuple[str, int], TimelineEvent] = {}
+    term = 0
+    for event in events:
+        if event.kind == timeline.LEADER_ELECTED or event.term >= term:
+            first.setdefault((event.kind, event.term), event)
+            term = max(term, event.term)
+    return list(first.values())
+
+
+def _findings(periods: Sequence[FindingPeriod]) -> list[TimelineEvent]:
+    """The start and end of each finding. Overlapping periods of several servers are one."""
+    joined: list[FindingPeriod] = []
+    last: dict[str, int] = {}
+    for period in sorted(periods, key=lambda period: (unpack_time(period.start.time), period.start.seen_by)):
+        earlier = joined[last[period.key]] if period.key in last else None
+        if earlier is None or 0 < earlier.ended < unpack_time(period.start.time):
+            last[period.key] = len(joined)
+            joined.append(period)
+        else:
+            ended = earlier.ended and period.ended and max(earlier.ended, period.ended)
+            joined[last[period.key]] = replace(earlier, ended=ended)
+    return _by_time([period.start for period in joined] + [_end_of(period) for period in joined if period.ended])
+
+
+def _end_of(period: FindingPeriod) -> TimelineEvent:
+    start, time = period.start, pack_time(period.ended)
+    return replace(start, time=time, kind=timeline.FINDING_ENDED, title=f"Ended: {start.title}", severity=timeline.GOOD)
