@@ -43,6 +43,7 @@ class Durability:
     Carries out a core's outputs for the disk, and sends the messages that depend on it.
 
     @ivar full: whether the disk was full at the last write.
+    @ivar syncing_since: since when a sync of the log runs; None if none does.
     @ivar held_since: since when term and vote wait for the disk, and all later outputs with them; None if they do not.
     """
 
@@ -86,6 +87,8 @@ class Durability:
         self._changed = False
         self._refused = False
         self.held_since: float | None = None
+        self.syncing_since: float | None = None
+        self._open_syncs = 0
         self._storing = False  # the worker is writing them
         self._outcome: list[Failure | None] = []  # of that write, until the held output is carried out again
         self._term = core.term  # the newest stored term; the core may have a newer one
@@ -187,17 +190,23 @@ class Durability:
         self._sends = []
         self._changed = False
         started_at = self._clock.seconds()
+        if not self._open_syncs:
+            self.syncing_since = started_at
+        self._open_syncs += 1
         done = self._log_store.sync()
         done.addBoth(self._on_sync_ended, newest, sends, self._era, started_at)
 
     def _on_sync_ended(
         self, outcome: int | Failure, newest: Entry | None, sends: list[Send], era: int, started_at: float
     ) -> None:
+        now = self._clock.seconds()
+        self._open_syncs -= 1
+        self.syncing_since = now if self._open_syncs else None
         try:
             if isinstance(outcome, Failure):
                 self._sync_failed(outcome, sends, era)
             else:
-                self._timed(started_at, self._clock.seconds())
+                self._timed(started_at, now)
                 self._sync_done(newest, sends, era)
         except Exception:
             self._failed("syncing the log", Failure())

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from math import inf
 
 from txconsul.metrics.metrics import Metrics
 from txconsul.raft.messages import Role
@@ -57,6 +58,7 @@ class RaftMetrics:
         self.restoring_for_user = metrics.sample("raft.restoreUserSnapshot")
         self._states = {role: metrics.counter(f"raft.state.{name}") for role, name in _STATES.items()}
         self._dispatched: deque[tuple[int, float]] = deque()
+        self._committed_at = -inf
         self.syncs: deque[tuple[float, float]] = deque(maxlen=_RECENT_SYNCS)
 
     def record_dispatch(self, index: int, count: int, proposed_at: float) -> None:
@@ -68,9 +70,14 @@ class RaftMetrics:
         """Record the commit time of the batches up to this index."""
         dispatched = self._dispatched
         if dispatched and dispatched[0][0] <= index:
-            now = self._seconds()
+            now = self._committed_at = self._seconds()
             while dispatched and dispatched[0][0] <= index:
                 self._commits.add((now - dispatched.popleft()[1]) * 1000)
+
+    def has_committed_within(self, seconds: float) -> bool:
+        """Whether this leader has committed a command in the last seconds, and none has waited for longer."""
+        since = self._seconds() - seconds
+        return self._committed_at >= since and not (self._dispatched and self._dispatched[0][1] < since)
 
     def record_wait(self, seconds: float) -> None:
         """Record how long committed entries have waited for the state machine."""
@@ -79,6 +86,7 @@ class RaftMetrics:
     def record_role(self, role: Role) -> None:
         """The role changed. Entries dispatched in an earlier role may never be committed."""
         self._dispatched.clear()
+        self._committed_at = -inf
         self._leads = role is Role.LEADER
         if role in self._states:
             self._states[role].add()

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 
 from txconsul.consensus.applier import Applier
 from txconsul.consensus.disk_writes import Durability
+from txconsul.consensus.raft_metrics import RaftMetrics
 from txconsul.consensus.snapshot_transfer import SnapshotTransfer
 from txconsul.driver import Driver
 from txconsul.errors import NO_SPACE, TxconsulError
@@ -36,6 +37,7 @@ class ConsensusStatus:
     _driver: Driver | None
     _durability: Durability
     _log_store: ILogStore
+    _measures: RaftMetrics
     _oldest: tuple[int, Time] = 0, NO_TIME  # index and time of the oldest log entry
     _releases: Callable[[], Mapping[str, tuple[int, int, int]]] | None
     _seconds: Callable[[], float]
@@ -83,6 +85,11 @@ class ConsensusStatus:
     def last_index(self) -> int:
         """The index of the newest log entry."""
         return self.core.log.last if self._driver is not None else 0
+
+    @property
+    def durable_index(self) -> int:
+        """The index of the newest log entry that is on this server's disk."""
+        return self.core.log.durable if self._driver is not None else 0
 
     @property
     def commit_index(self) -> int:
@@ -145,6 +152,21 @@ class ConsensusStatus:
             contact = min(contact, held_since)
         seconds = self._seconds() - contact
         return seconds if seconds < float("inf") else None
+
+    def has_committed_within(self, seconds: float) -> bool:
+        """Whether this leader has committed a command in the last seconds, and nothing hinders the next one."""
+        return self._measures.has_committed_within(seconds) and not self.obstacle and not self.core.no_space
+
+    def unfinished_writes(self) -> dict[str, float]:
+        """For how many seconds each kind of write has waited for the disk, by its name in words."""
+        if self._driver is None:
+            return {}
+        disk, now = self._durability, self._seconds()
+        starts = {
+            "a sync of the Raft log": disk.syncing_since,
+            "the write of Raft's term and vote": None if disk.full else disk.held_since,
+        }
+        return {work: now - start for work, start in starts.items() if start is not None}
 
     def follower_delays(self) -> list[float]:
         """Seconds that the leader waits for each voting follower; empty if this server does not lead."""

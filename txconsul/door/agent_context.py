@@ -24,6 +24,7 @@ from txconsul.records.health import HealthCheck
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.operator.client_problems import ReportProblemsReply, ReportProblemsRequest
 from txconsul.records.operator.doctor import AgentReport, Diagnosis, RequestCounts
+from txconsul.records.operator.probes import CommittedEntry
 from txconsul.records.operator.promotion import PromotionCheck, PromotionCheckRequest
 from txconsul.records.operator.timeline import ServerTimeline, Timeline, TimelineRequest
 from txconsul.serf.keyring_queries import KeyResults
@@ -279,6 +280,9 @@ class AgentExaminer(Protocol):
 
         @raise PermissionDenied: the token lacks C{operator:read}, or does not exist.
         """
+
+    def probe_commit(self) -> Deferred[CommittedEntry]:
+        """At the leader: commit an entry that changes nothing, unless another one has just been committed."""
 
     def dismiss(self, node: str) -> str:
         """Stop reporting a failed server here, and return its ID; empty if it was not reported."""

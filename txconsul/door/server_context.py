@@ -173,6 +173,14 @@ class MeshAuthority(Protocol):
         @raise InvalidRequest: the authority is not initialized yet.
         """
 
+    async def probe(self, seconds: float) -> bool:
+        """
+        On the leader: show that a leaf certificate can be signed, without a change of the state.
+
+        @param seconds: a signature that is not older is evidence enough.
+        @return: whether that was one for a user.
+        """
+
     def configure(self, configuration: CAConfiguration) -> Deferred[None]:
         """Change the configuration. That may make a new root certificate."""
 

@@ -92,6 +92,7 @@ _OURS = frozenset(
         "Operator.ServerTimeline",
         "Operator.Timeline",
         "Operator.TransferLeader",
+        "Status.Commit",
         "Status.ReadIndex",
     }
 ) | {name for name in CALLED if name.startswith("Peering.")}

@@ -53,6 +53,7 @@ from txconsul.records.operator.doctor import (
     Examination,
     SilentServer,
 )
+from txconsul.records.operator.probes import CommittedEntry
 from txconsul.records.secrets import same_secret
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of, without_replica_support
@@ -136,6 +137,9 @@ class Examiner:
     def take_report(self, request: ReportProblemsRequest, token: str) -> ReportProblemsReply:
         assert self._reporter.clients is not None, "only servers have the method"
         return self._reporter.clients.take(request, token)
+
+    def probe_commit(self) -> Deferred[CommittedEntry]:
+        return self._reporter.outcomes.commit()
 
     def dismiss(self, node: str) -> str:
         return self._reporter.history.dismiss(node)

@@ -71,13 +71,16 @@ class PrimaryComparison(PeriodicService):
 
     def choices(self) -> tuple[PrimaryChoice, ...]:
         """The known primaries of the living servers, by datacenter. Empty if they all have the same."""
+        choices = self.all_choices()
+        return choices if len({choice.primary for choice in choices}) > 1 else ()
+
+    def all_choices(self) -> tuple[PrimaryChoice, ...]:
+        """The known primaries of the living servers, by datacenter."""
         groups: dict[tuple[str, str], list[ServerParts]] = {}
         for server in self._living_servers():
             reply = self._replies.get(server.datacenter, _PrimaryReply())
             if primary := server.primary_datacenter or (reply.primary if reply.confirmed else ""):
                 groups.setdefault((server.datacenter, primary), []).append(server)
-        if len({primary for _, primary in groups}) < 2:
-            return ()
         return tuple(
             PrimaryChoice(
                 datacenter=datacenter,

@@ -16,6 +16,7 @@ from txconsul.agent.doctor.certificates import file_certificates, lifetime, mesh
 from txconsul.agent.doctor.member_history import MemberHistory
 from txconsul.agent.doctor.own_obstacle import find_obstacle
 from txconsul.agent.doctor.port_probes import PortProbes
+from txconsul.agent.doctor.probes import Probes
 from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.agent.pools.pools import Pools
@@ -69,6 +70,7 @@ class Reporter:
     """
     Describes this agent. A report has only the names that its token may read; C{operator:read} shows those of servers.
 
+    @ivar outcomes: tries what users need.
     @ivar history: the members that have failed.
     @ivar clients: in a server, the reports of client agents.
     """
@@ -81,6 +83,7 @@ class Reporter:
         wall_ns: Callable[[], int],
         *,
         probes: PortProbes,
+        outcomes: Probes,
         tls: InternalTLS,
         listener_certificates: Callable[[], Iterator[ListenerCertificates]],
         refused: Mapping[str, str],
@@ -105,6 +108,7 @@ class Reporter:
         self._server = as_server(context)
         self._wall_ns = wall_ns
         self._probes = probes
+        self.outcomes = outcomes
         self._tls = tls
         self._listener_certificates = listener_certificates
         self._refused = refused
@@ -128,19 +132,21 @@ class Reporter:
         return servers_in(self._pools.lan.core.members, self._configuration.datacenter)
 
     async def report(self, authorizer: Authorizer) -> AgentReport:
-        """Try the ports of all servers, then describe this agent."""
+        """Make the probes and try the ports of all servers, then describe this agent."""
         configuration, servers = self._configuration, self.servers()
         name = configuration.node_name
         measuring = self._disk_usage.measure()
         pinging = self._ping_again()
         searching = Deferred.fromCoroutine(find_obstacle(self._pools))
         summarizing = None if self.clients is None else Deferred.fromCoroutine(self.clients.summarize(authorizer))
+        probing = self.outcomes.run()
         closed = await self._probes.closed_ports(
             [server for server in servers if server.name != name and server.status is MemberStatus.ALIVE]
         )
         space = await measuring
         flapping = await self._flapping(authorizer)
         await pinging
+        outcomes = await probing
         unanswered = self._silent_members(authorizer, {server.name for server in servers})
         obstacle, members = await searching, None if summarizing is None else await summarizing
         failed = self.history.failed_clients
@@ -152,6 +158,8 @@ class Reporter:
             disk_total=space["total"] if space else 0,
             certificates=tuple(self.certificates()),
             closed=tuple(closed),
+            probes=outcomes,
+            unfinished=self.outcomes.unfinished(),
             unanswered=unanswered,
             unanswered_since=self._unanswered_since(unanswered),
             refused=self._refused_writes(authorizer),

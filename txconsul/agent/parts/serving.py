@@ -10,8 +10,9 @@ from twisted.internet.defer import Deferred
 from txconsul.agent.doctor.examiner import Examiner
 from txconsul.agent.doctor.own_problems import OwnProblems
 from txconsul.agent.doctor.port_probes import PortProbes
+from txconsul.agent.doctor.probes import Probes
 from txconsul.agent.doctor.problem_sender import ProblemSender
-from txconsul.agent.doctor.reporter import Reporter
+from txconsul.agent.doctor.reporter import Reporter, servers_in
 from txconsul.agent.graceful_leave import GracefulLeave
 from txconsul.agent.introspection.agent_self import Introspection, agent_info, agent_stats
 from txconsul.agent.introspection.profiles import Profiles
@@ -76,6 +77,7 @@ class ServingParts:
             basic.environment,
             stores.audit,
         )
+        self._probes = self._make_probes()
         self.introspection = self._make_introspection(reloading)
         self.listeners = self._make_listeners(self.api, self.auditing, self.introspection)
         examiner = self._make_examiner(self.listeners)
@@ -193,6 +195,17 @@ class ServingParts:
         services.add_to(server.grpc)
         return server
 
+    def _make_probes(self) -> Probes:
+        basic, cluster, server = self._basic, self._cluster, self._requests.server
+        return Probes(
+            self._requests.context,
+            None if server is None else server.consensus,
+            cluster.routing,
+            basic.environment.wall_ns,
+            servers=lambda: servers_in(cluster.pools.lan.core.members, basic.configuration.datacenter),
+            primaries=cluster.primaries.all_choices,
+        )
+
     def _make_examiner(self, listeners: Listeners) -> Examiner:
         basic, cluster, context, server = self._basic, self._cluster, self._requests.context, self._requests.server
         reporter = Reporter(
@@ -201,6 +214,7 @@ class ServingParts:
             context,
             basic.environment.wall_ns,
             probes=PortProbes(cluster.links.lan, cluster.dialer),
+            outcomes=self._probes,
             tls=cluster.tls,
             listener_certificates=listeners.configured_certificates,
             refused=self._local.catalog.anti_entropy.refused,

@@ -10,10 +10,12 @@ from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
 
+from txconsul.door.agent_context import require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import server
 from txconsul.errors import NotReadyForConsistentReads
 from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.operator.probes import CommittedEntry
 from txconsul.records.raft.status import RaftStats, ReadIndex, ReadIndexRequest, ServerIdentity
 
 if TYPE_CHECKING:
@@ -57,6 +59,15 @@ def raft_stats(server: ServerContext, request: DCSpecificRequest, authorizer: Au
         last_index=int(stats["last_log_index"]),
         last_term=int(stats["last_log_term"]),
     )
+
+
+@server("Status.Commit", DCSpecificRequest, checks_token=False, reply=CommittedEntry)
+def commit(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> Deferred[CommittedEntry]:
+    """
+    Show that this leader commits entries, for the probes of its followers. This changes no state, and all callers
+    share at most one barrier each second.
+    """
+    return require_part(server.agent.examiner, "The agent is still starting").probe_commit()
 
 
 @server("Status.ReadIndex", ReadIndexRequest, checks_token=False, reply=ReadIndex)

@@ -404,6 +404,9 @@ class CertificateAuthority(Service):
     async def vouch(self, id: SpiffeID, name: str) -> tuple[str, str]:
         return await self._signer.vouch(id, name)
 
+    async def probe(self, seconds: float) -> bool:
+        return await self._signer.probe(seconds)
+
     async def sign_intermediate(self, csr: str) -> str:
         await self._state.wait_until_initialized()
         root = None

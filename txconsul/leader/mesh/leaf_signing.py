@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from math import inf
 
 from cryptography import x509
 from twisted.internet.interfaces import IReactorTime
@@ -34,6 +35,8 @@ from txconsul.storage.disk_thread import Worker
 SIGNING_MAX = 16
 #: The longest time in seconds that a request waits because of the signing rate limit.
 TURN_SECONDS_MAX = 0.5
+#: The service in the certificate of a probe.
+_PROBE = "txconsul-probe"
 _CERTIFICATE = re.compile("-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----")
 
 
@@ -64,6 +67,9 @@ class LeafSigner:
         self._entropy = entropy
         self._now = now
         self._check_provider = check_provider
+        self._clock = clock
+        #: When the last attempt to sign has succeeded, and whether it was for a user.
+        self._signed_at, self._for_user = -inf, False
         self._rate_limit = SigningRateLimit(clock)
         self._parsing = ConcurrencyLimit(SIGNING_MAX, clock)
         self._signing = ConcurrencyLimit(SIGNING_MAX, clock)
@@ -95,6 +101,7 @@ class LeafSigner:
         configuration, root = self._state.configuration(), self._state.active_root()
         if root is None:
             raise NotInitialized()
+        self._signed_at = -inf
         check_not_expired(root, self._now())
         provider, pem = await self._state.signer(configuration), ""
         try:
@@ -104,7 +111,19 @@ class LeafSigner:
                 signer = pem and authority_key_id(read_certificate(pem))
                 if signer != root.signing_key_id:  # others may have changed the certificates in its service
                     self._check_provider()
+        self._signed_at, self._for_user = self._clock.seconds(), True
         return with_chain(pem, root)
+
+    async def probe(self, seconds: float) -> bool:
+        """See L{txconsul.door.server_context.MeshAuthority.probe}. The certificate and its key are discarded."""
+        await self._state.wait_until_initialized()
+        if (root := self._state.active_root()) is not None:
+            check_not_expired(root, self._now())
+        if self._clock.seconds() - self._signed_at > seconds:
+            trust_domain = self._state.trust_domain()
+            await self.vouch(ServiceID(trust_domain, self._datacenter, _PROBE), f"{_PROBE}.{trust_domain}")
+            self._signed_at, self._for_user = self._clock.seconds(), False
+        return self._for_user
 
     async def vouch(self, id: SpiffeID, name: str) -> tuple[str, str]:
         """

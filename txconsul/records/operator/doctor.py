@@ -8,10 +8,13 @@ from typing import Annotated
 from txconsul.records.base import HIDE_JSON, OMIT_JSON, OMIT_WIRE, TIME, Duration, Record, Time
 from txconsul.records.operator.client_problems import MemberProblems
 from txconsul.records.operator.jobs import JobStatus
+from txconsul.records.operator.probes import ProbeResult, ProbeSummary, UnfinishedWork
 from txconsul.records.raft.log import NO_TIME
 
 #: The severities of findings: something does not work now, or needs attention soon.
 CRITICAL, WARNING = "critical", "warning"
+#: The verdicts without a finding: all probes have succeeded, or some could not be made. Otherwise it is a severity.
+HEALTHY, INCOMPLETE = "healthy", "incomplete"
 #: The areas of findings. Some jobs have their own.
 SERVERS, NODES, AGENT, CERTIFICATES, MESH, JOBS = "servers", "nodes", "agent", "certificates", "mesh", "jobs"
 #: The purposes of the certificates that are not those of one agent.
@@ -171,6 +174,8 @@ class AgentReport(Record, frozen=True):
     @ivar primaries: those of the servers in the WAN pool, if they are not all the same.
     @ivar unadmitted: at a secured leader: some alive members without a record, that the token may read.
     @ivar flapping: some checks of the catalog, of C{flapping_count} that the token may read.
+    @ivar probes: empty if it makes none: it is Consul, or an older txconsul.
+    @ivar unfinished: the writes to its disk that hang.
     @ivar stored_items: how many stored items a client agent uses that no server has confirmed.
     @ivar stored_age: the time since its last contact with a server then, and C{stored_max_age} the limit for that.
     @ivar members: what a server knows of the other members; None if it takes no reports.
@@ -206,6 +211,8 @@ class AgentReport(Record, frozen=True):
     lost_servers: tuple[LostServer, ...] = ()
     failed_datacenters: Annotated[tuple[str, ...], OMIT_JSON] = ()
     primaries: Annotated[tuple[PrimaryChoice, ...], OMIT_JSON, OMIT_WIRE] = ()
+    probes: Annotated[tuple[ProbeResult, ...], OMIT_JSON, OMIT_WIRE] = ()
+    unfinished: Annotated[tuple[UnfinishedWork, ...], OMIT_JSON, OMIT_WIRE] = ()
     stored_items: Annotated[int, OMIT_JSON, OMIT_WIRE] = 0
     stored_age: Annotated[Duration, OMIT_JSON, OMIT_WIRE] = 0
     stored_max_age: Annotated[Duration, OMIT_JSON, OMIT_WIRE] = 0
@@ -316,7 +323,7 @@ class ServerSummary(Record, frozen=True):
     @ivar version: its release, such as C{txconsul 0.2.0} or C{Consul 1.21.4}; empty if it is not known.
     @ivar role: L{LEADER}, L{VOTER}, L{NON_VOTER}, L{READ_REPLICA}, L{REMOVED}, or L{UNKNOWN} if no server reports.
     @ivar status: L{ALIVE} if it reports, L{FAILED} if gossip says so, or else L{SILENT}.
-    @ivar healthy: it reports, has a leader, and keeps up with it.
+    @ivar healthy: it reports, has a leader, keeps up with it, and its disk stores new entries.
     @ivar last_contact: nanoseconds since it heard from the leader; None if that is not known.
     @ivar failed_at, removed_at: None if it has not happened, or the time is not known.
     """
@@ -368,6 +375,7 @@ class Summary(Record, frozen=True):
     servers: tuple[ServerSummary, ...] = ()
     jobs: tuple[JobSummary, ...] = ()
     certificates: tuple[CertificateSummary, ...] = ()
+    probes: tuple[ProbeSummary, ...] = ()
 
 
 class Diagnosis(Record, frozen=True):
@@ -377,6 +385,8 @@ class Diagnosis(Record, frozen=True):
     @ivar agent: the name of the agent that examined.
     @ivar time: when it did so, by its clock.
     @ivar checked, not_checked: in words.
+    @ivar retrying: the jobs whose last attempt has failed, but which do not count as failing yet; in words.
+    @ivar verdict: L{HEALTHY}, L{INCOMPLETE}, L{WARNING} or L{CRITICAL}.
     @ivar limited: no server could check the token, or none of another datacenter responds. So there is only what needs
         no permission.
     """
@@ -390,6 +400,8 @@ class Diagnosis(Record, frozen=True):
     not_checked: tuple[str, ...] = ()
     summary: Summary = Summary()
     limited: bool = False
+    retrying: tuple[str, ...] = ()
+    verdict: str = ""
 
 
 class DiagnosisRequest(Record, frozen=True):

@@ -8,7 +8,7 @@ from txconsul.endpoints.operator.diagnosis_rules.clients import checked_members,
 from txconsul.endpoints.operator.diagnosis_rules.network import witnesses_of_clients
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report
 from txconsul.endpoints.operator.diagnosis_rules.wording import join_names, plain_error
-from txconsul.records.operator.doctor import PEERING_JOB, Examination, Summary
+from txconsul.records.operator.doctor import PEERING_JOB, Examination, JobSummary, Summary
 from txconsul.records.operator.jobs import BACKUPS, RETRYING, WAITING
 
 _OF_AGENTS = "disk, clock, certificate files, connections, jobs and permissions"
@@ -61,6 +61,18 @@ def not_checked(examination: Examination, summary: Summary) -> Iterator[str]:
     yield from unchecked_members(examination)
     if examination.ignoring_error:
         yield f"mesh settings that older agents ignore: {examination.ignoring_error}"
+
+
+def retrying(summary: Summary) -> Iterator[str]:
+    """The jobs whose last attempt has failed, and that do not count as failing yet. Each is named once."""
+    same: dict[str, list[JobSummary]] = {}
+    for job in summary.jobs:
+        if job.state == RETRYING:
+            same.setdefault(job.title, []).append(job)
+    for title, jobs in same.items():
+        subjects = join_names(sorted({job.subject for job in jobs if job.subject}))
+        nodes = join_names(sorted({job.node for job in jobs}))
+        yield f"{title}{f' ({subjects})' if subjects else ''} at {nodes}: {plain_error(jobs[0].last_error)}"
 
 
 def _undecided_jobs(summary: Summary) -> Iterator[str]:

@@ -8,13 +8,14 @@ from txconsul.endpoints.operator.diagnosis_rules import conditions
 from txconsul.endpoints.operator.diagnosis_rules.agents import check_agents, check_stored_data
 from txconsul.endpoints.operator.diagnosis_rules.certificates import check_certificates, summarize_certificates
 from txconsul.endpoints.operator.diagnosis_rules.clients import check_cut_off_agent, with_member_findings
-from txconsul.endpoints.operator.diagnosis_rules.coverage import checked, not_checked
+from txconsul.endpoints.operator.diagnosis_rules.coverage import checked, not_checked, retrying
 from txconsul.endpoints.operator.diagnosis_rules.flapping import check_flapping
 from txconsul.endpoints.operator.diagnosis_rules.grouping import group_by_cause
 from txconsul.endpoints.operator.diagnosis_rules.jobs import check_jobs, summarize_jobs
 from txconsul.endpoints.operator.diagnosis_rules.links import check_links, check_tls
 from txconsul.endpoints.operator.diagnosis_rules.network import check_datacenters, check_network
 from txconsul.endpoints.operator.diagnosis_rules.primaries import check_primaries
+from txconsul.endpoints.operator.diagnosis_rules.probes import check_probes, commits_nothing, summarize_probes, verdict
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import failure_tolerance, summarize_servers
 from txconsul.endpoints.operator.diagnosis_rules.servers import START_MISSING_SERVERS, START_SERVERS, check_servers
 from txconsul.language.go.time import pack_time
@@ -38,10 +39,11 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     own, servers = examination.reports[0], summarize_servers(examination)
     summary = Summary(
         leader=next((server.name for server in servers if server.role == LEADER), ""),
-        failure_tolerance=failure_tolerance(servers),
+        failure_tolerance=0 if commits_nothing(examination) else failure_tolerance(servers),
         servers=tuple(servers),
         jobs=tuple(summarize_jobs(examination)),
         certificates=tuple(summarize_certificates(examination)),
+        probes=tuple(summarize_probes(examination)),
     )
     findings = [
         *check_tls(examination),
@@ -53,6 +55,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_jobs(examination, summary.jobs),
         *check_network(examination),
         *check_flapping(examination),
+        *check_probes(examination, summary),
     ]
     findings += [*check_links(examination, findings, summary.failure_tolerance)]
     findings = with_member_findings(findings, examination, datacenter)
@@ -65,6 +68,8 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         checked=tuple(checked(examination, summary)),
         not_checked=tuple(not_checked(examination, summary)),
         summary=summary,
+        retrying=tuple(retrying(summary)),
+        verdict=verdict(findings, summary.probes),
     )
 
 
@@ -121,4 +126,5 @@ def _limited(findings: tuple[Finding, ...], datacenter: str, now: int) -> Diagno
         time=pack_time(now),
         not_checked=("everything else: no server has checked the token",),
         limited=True,
+        verdict=CRITICAL,
     )

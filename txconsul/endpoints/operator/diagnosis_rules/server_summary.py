@@ -21,6 +21,7 @@ from txconsul.records.operator.doctor import (
     LostServer,
     ServerSummary,
 )
+from txconsul.records.operator.probes import PROBE_FAILED, STORE
 
 #: A server that autopilot finds unhealthy lags if it lacks more entries than this, autopilot's default.
 TRAILING_MAX = 250
@@ -46,6 +47,12 @@ def lags(report: AgentReport, leader: AgentReport) -> bool:
     return unhealthy and report.jobs is not None and leader.last_index - report.last_index > TRAILING_MAX
 
 
+def _stores(report: AgentReport) -> bool:
+    """Whether a server can store a new entry, as far as that is known. Otherwise it adds nothing to a majority."""
+    failed = any(probe.name == STORE and probe.state == PROBE_FAILED for probe in report.probes)
+    return not (failed or report.unfinished or report.disk_full)
+
+
 def summarize_servers(examination: Examination) -> list[ServerSummary]:
     """All servers by name, then those that have failed and were removed."""
     best = best_report(examination)
@@ -67,7 +74,7 @@ def summarize_servers(examination: Examination) -> list[ServerSummary]:
                 version=server.version,
                 role=_role(server, best, status),
                 status=status,
-                healthy=report is not None and bool(report.leader) and not lags(report, best),
+                healthy=report is not None and bool(report.leader) and not lags(report, best) and _stores(report),
                 last_contact=None if report is None else report.last_contact,
                 failed_at=lost[server.node].failed_at if status == FAILED and server.node in lost else None,
             )

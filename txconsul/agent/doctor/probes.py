@@ -1,0 +1,292 @@
+"""Tries what users need of this agent: a write, a read, a certificate, and the other datacenters."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, DeferredList
+from twisted.internet.task import deferLater
+from twisted.python.failure import Failure
+
+from txconsul.agent.doctor.commit_probe import CommitProbe
+from txconsul.agent.doctor.waiting import SharedResults, error_message, raise_own_class, within
+from txconsul.agent.requests.routing import Routing
+from txconsul.door.door_context import DoorContext
+from txconsul.door.method_registry import as_server, call_method
+from txconsul.endpoints.catalog.reads import node_services
+from txconsul.endpoints.operator import status
+from txconsul.endpoints.operator.diagnosis_rules.primaries import NO_COMMON_PRIMARY, compare_primaries
+from txconsul.endpoints.operator.diagnosis_rules.wording import join_names
+from txconsul.errors import (
+    LeadershipLost,
+    NoKnownServers,
+    NoLeader,
+    PermissionDenied,
+    RetryLater,
+    TooManyRequests,
+    Unavailable,
+)
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import pack_time
+from txconsul.metrics.jobs import public_text
+from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest
+from txconsul.records.operator.doctor import PrimaryChoice
+from txconsul.records.operator.probes import (
+    COMMIT,
+    DATACENTER,
+    PROBE_FAILED,
+    PROBE_OK,
+    PROBE_UNKNOWN,
+    READ,
+    SAME_LEADER,
+    SAME_PRIMARY,
+    SIGN,
+    STORE,
+    CommittedEntry,
+    ProbeResult,
+    UnfinishedWork,
+)
+from txconsul.records.query import Context, QueryOptions
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.server_members import ServerParts
+
+if TYPE_CHECKING:
+    from txconsul.consensus.consensus import Consensus
+
+#: A probe without a result after so many seconds has failed. A server's report must not take much longer.
+PROBE_SECONDS = 2.5
+#: A write to the disk hangs after so many seconds.
+HANGING_SECONDS = 2.0
+#: Seconds for which a result is used again.
+RESULT_SECONDS = 1.5
+#: The same for a signature that has succeeded. It may be the work of another service, such as Vault.
+SIGNATURE_SECONDS = 10.0
+#: Failures count as one series if at most so many seconds are between them.
+_SERIES_SECONDS = 300.0
+#: Seconds before the second attempt, if the leader has just changed.
+_RETRY_SECONDS = 0.4
+#: Seconds for a server to name its leader.
+_LEADER_SECONDS = 1.0
+#: Seconds between two looks at this server's log.
+_LOOK_SECONDS = 0.02
+#: The first release whose leader commits a barrier on request.
+_BARRIER_RELEASE = (0, 3, 0)
+#: A consistent read of a node that does not exist. It needs no permission, and Consul's servers have it.
+_READ = NodeSpecificRequest(node="txconsul probe", options=QueryOptions(require_consistent=True))
+_ANONYMOUS = Context(source="probe")
+
+
+class _CannotProbe(Unavailable):
+    """A probe cannot be made, so its result is not known."""
+
+
+class _Latest(NamedTuple):
+    """The last result of a probe, and its time by the reactor's clock."""
+
+    result: ProbeResult
+    at: float
+
+
+class Probes:
+    """
+    The probes of one agent. They run only on request, and all requests share them.
+
+    A client agent only reads and compares leaders. A follower has the leader commit an entry, and waits until it has
+    stored that itself, so a disk that hangs shows at once, even in an idle cluster.
+    """
+
+    def __init__(
+        self,
+        context: DoorContext,
+        consensus: Consensus | None,
+        routing: Routing,
+        wall_ns: Callable[[], int],
+        *,
+        servers: Callable[[], list[ServerParts]],
+        primaries: Callable[[], tuple[PrimaryChoice, ...]],
+    ) -> None:
+        """
+        @param consensus: None in a client agent.
+        @param servers: returns those of this datacenter.
+        @param primaries: returns those that the servers of all datacenters are known to have.
+        """
+        self._context = context
+        self._clock = context.clock
+        self._consensus = consensus
+        self._routing = routing
+        self._wall_ns = wall_ns
+        self._servers = servers
+        self._primaries = primaries
+        self._commits = None if consensus is None else CommitProbe(consensus, self._clock)
+        self._rounds: SharedResults[tuple[ProbeResult, ...]] = SharedResults(
+            self._clock, lambda _: RESULT_SECONDS, 2 * PROBE_SECONDS
+        )
+        self._latest: Mapping[tuple[str, str], _Latest] = {}
+
+    def run(self) -> Deferred[tuple[ProbeResult, ...]]:
+        """Make all probes. This takes at most L{PROBE_SECONDS}, and does not fail."""
+        return self._rounds.get(None, lambda: Deferred.fromCoroutine(self._run()))
+
+    def commit(self) -> Deferred[CommittedEntry]:
+        """At the leader: see L{CommitProbe.commit}."""
+        assert self._commits is not None
+        return self._commits.commit()
+
+    def unfinished(self) -> tuple[UnfinishedWork, ...]:
+        """The writes to this server's disk that hang."""
+        ages = {} if self._consensus is None else self._consensus.unfinished_writes()
+        return tuple(
+            [UnfinishedWork(work=work, age=int(age * SECOND)) for work, age in ages.items() if age >= HANGING_SECONDS]
+        )
+
+    # ---- one round ----
+
+    async def _run(self) -> tuple[ProbeResult, ...]:
+        outcomes = await DeferredList([Deferred.fromCoroutine(probe) for probe in self._start()])
+        results = [self._with_start(result) for _, some in outcomes for result in some]
+        now = self._clock.seconds()
+        self._latest = {(result.name, result.subject): _Latest(result, now) for result in results}
+        return tuple(results)
+
+    def _start(self) -> Iterator[Coroutine[Any, Any, list[ProbeResult]]]:
+        server = as_server(self._context)
+        if self._consensus is not None:
+            yield self._probe_write(self._consensus)
+        yield self._probe(READ, self._read)
+        yield self._probe(SAME_LEADER, self._compare_leaders)
+        if server is None:
+            return
+        if server.status.is_leader and hasattr(server, "authority"):
+            yield self._probe(SIGN, partial(server.authority.probe, SIGNATURE_SECONDS))
+        choices = self._primaries()
+        for name in server.other_datacenters():
+            yield self._probe(DATACENTER, partial(self._read, name), name)
+            yield self._probe(SAME_PRIMARY, partial(self._compare_primaries, name, choices), name)
+
+    async def _probe(
+        self,
+        name: str,
+        attempt: Callable[[], Awaitable[bool | None]],
+        subject: str = "",
+        seconds: float = PROBE_SECONDS,
+    ) -> list[ProbeResult]:
+        """@param attempt: raises if the probe fails. Its result is True if requests of users were the evidence."""
+        result, started = ProbeResult(name=name, subject=subject, state=PROBE_OK), self._clock.seconds()
+        try:
+            from_traffic = await within(seconds, self._clock, Deferred.fromCoroutine(self._twice(attempt)))
+            result = replace(result, from_traffic=bool(from_traffic))
+        except (_CannotProbe, PermissionDenied, TooManyRequests, RetryLater) as error:
+            result = replace(result, state=PROBE_UNKNOWN, error=public_text(error))
+        except Exception as error:  # a user's request would fail with it, too
+            result = replace(result, state=PROBE_FAILED, error=public_text(error_message(Failure(error))))
+        return [replace(result, duration=int((self._clock.seconds() - started) * SECOND))]
+
+    async def _twice(self, attempt: Callable[[], Awaitable[bool | None]]) -> bool | None:
+        """A change of the leader is no failure."""
+        try:
+            return await attempt()
+        except (NoLeader, LeadershipLost):
+            if self._consensus is not None and not self._consensus.leader_id:
+                raise
+        await deferLater(self._clock, _RETRY_SECONDS)
+        return await attempt()
+
+    def _with_start(self, result: ProbeResult) -> ProbeResult:
+        """Add since when a probe fails."""
+        if result.state != PROBE_FAILED:
+            return result
+        last = self._latest.get((result.name, result.subject))
+        if last is not None and last.result.since and self._clock.seconds() - last.at <= _SERIES_SECONDS:
+            return replace(result, since=last.result.since)
+        return replace(result, since=pack_time(self._wall_ns() - result.duration))
+
+    # ---- the probes ----
+
+    async def _probe_write(self, consensus: Consensus) -> list[ProbeResult]:
+        """Have an entry committed, then wait until it is on this server's disk."""
+        entry, deadline = CommittedEntry(), self._clock.seconds() + PROBE_SECONDS
+
+        async def commit() -> bool:
+            nonlocal entry
+            entry = await self._commit_at_leader(consensus)
+            return entry.from_traffic
+
+        async def store() -> bool:
+            while consensus.durable_index < entry.index:
+                await deferLater(self._clock, _LOOK_SECONDS)
+            return entry.from_traffic
+
+        results = await self._probe(COMMIT, commit)
+        if not entry.index:
+            return results
+        seconds = deadline - self._clock.seconds()
+        [stored] = await self._probe(STORE, store, seconds=seconds)
+        if stored.state == PROBE_FAILED:
+            if seconds < HANGING_SECONDS:  # the commit has used up the time
+                return results
+            stored = replace(stored, error=f"a committed entry was not stored within {HANGING_SECONDS:g} s")
+        return [*results, stored]
+
+    async def _commit_at_leader(self, consensus: Consensus) -> CommittedEntry:
+        if consensus.is_leader:
+            return await self.commit()
+        leader = next((server for server in self._servers() if server.id == consensus.leader_id), None)
+        if leader is None:
+            raise NoLeader()
+        if leader.release < _BARRIER_RELEASE:
+            raise _CannotProbe("a leader of Consul or of an older txconsul commits nothing without a change of data")
+        asking = self._routing.forwarder.ask(leader, status.commit.name, DCSpecificRequest())
+        entry: CommittedEntry = await asking.addErrback(raise_own_class)
+        return entry
+
+    async def _read(self, datacenter: str = "") -> None:
+        """Read as a user does. Without a leader or a server, the door would only hold the request."""
+        own = self._context.status
+        if not datacenter and own.is_server and not own.leader_known:
+            raise NoLeader()
+        if not own.is_server and not self._servers():
+            raise NoKnownServers()
+        await call_method(self._context.ask, node_services, replace(_READ, datacenter=datacenter), _ANONYMOUS)
+
+    async def _compare_leaders(self) -> None:
+        """Servers that do not respond are left out. A difference counts if it is still there after a pause."""
+        groups = await self._servers_by_leader()
+        if len(groups) > 1:
+            await deferLater(self._clock, _RETRY_SECONDS)
+            groups = await self._servers_by_leader()
+        if not groups:
+            raise Unavailable("no server responds")
+        if len(groups) > 1 or "" in groups:
+            parts = [f"{leader or 'no leader'} at {join_names(names)}" for leader, names in sorted(groups.items())]
+            raise Unavailable("; ".join(parts))
+
+    async def _servers_by_leader(self) -> dict[str, list[str]]:
+        """The names of the servers, by that of their leader."""
+        servers, request = self._servers(), DCSpecificRequest(datacenter=self._context.status.datacenter)
+        names = {server.address: server.name for server in servers}
+        others = [one for one in servers if one.status is MemberStatus.ALIVE and one.name != self._context.own_name]
+        ask = self._routing.forwarder.ask
+        calls = [within(_LEADER_SECONDS, self._clock, ask(server, status.leader.name, request)) for server in others]
+        replies = await DeferredList(calls, consumeErrors=True)
+        leaders = {server.name: reply for server, (ok, reply) in zip(others, replies, strict=True) if ok}
+        if self._consensus is not None:
+            leaders[self._context.own_name] = self._consensus.leader_address
+        groups: dict[str, list[str]] = {}
+        for name, leader in sorted(leaders.items()):
+            groups.setdefault(names.get(leader, leader), []).append(name)
+        return groups
+
+    async def _compare_primaries(self, datacenter: str, choices: tuple[PrimaryChoice, ...]) -> None:
+        theirs = {choice.primary for choice in choices if choice.datacenter == datacenter}
+        if not theirs:
+            raise _CannotProbe("none of its servers is alive and has named its primary")
+        own = self._context.primary or self._context.status.datacenter
+        if theirs == {own}:
+            return
+        finding = compare_primaries(choices)
+        if finding is not None and finding.problem == NO_COMMON_PRIMARY:
+            raise _CannotProbe("no datacenter is configured as the primary")
+        raise Unavailable(f"its primary is {join_names(sorted(theirs - {own}))}, not {own}")

@@ -1,0 +1,210 @@
+"""Rules about outcomes: a probe has failed, or a disk has not finished its work. They need no known cause."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import asdict, replace
+
+from txconsul.endpoints.operator.diagnosis_rules import conditions
+from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report, voters_of
+from txconsul.endpoints.operator.diagnosis_rules.wording import join_names, only_name
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import pack_time, unpack_time
+from txconsul.records.operator.doctor import (
+    CERTIFICATES,
+    CRITICAL,
+    HEALTHY,
+    INCOMPLETE,
+    SERVERS,
+    WARNING,
+    AgentReport,
+    Examination,
+    Finding,
+    Summary,
+)
+from txconsul.records.operator.probes import (
+    COMMIT,
+    DATACENTER,
+    PROBE_FAILED,
+    PROBE_OK,
+    PROBE_TITLES,
+    PROBE_UNKNOWN,
+    READ,
+    SAME_LEADER,
+    SAME_PRIMARY,
+    SIGN,
+    STORE,
+    ProbeResult,
+    ProbeSummary,
+)
+
+_LOGS = "Look for errors in the logs of {nodes} and of the leader"
+#: For each probe that has failed: the title of the finding, and what to do.
+_FAILURES = {
+    COMMIT: (
+        "Writes are not committed",
+        f"{_LOGS}. A write needs a majority of the voting servers, whose disks work and which reach the leader.",
+    ),
+    STORE: (
+        "New entries are not stored at {nodes}",
+        f"{_LOGS}, at the disk and load of {{nodes}}, and whether the leader reaches its port for servers. A new "
+        "server needs time to catch up.",
+    ),
+    READ: ("Reads fail", f"{_LOGS}, and check the connection between them."),
+    SAME_LEADER: (
+        "The servers do not have the same leader",
+        "Look for lines about Raft in the servers' logs, and check the connections between them.",
+    ),
+    SIGN: (
+        "The mesh's authority cannot sign certificates",
+        "Check the provider in txconsul connect ca get-config, and the leader's log. Proxies fail when they start, or "
+        "when their certificates end.",
+    ),
+    DATACENTER: (
+        "Requests for datacenter {subject} fail",
+        "Ask an agent of {subject} itself whether it has a leader. If so, check that {nodes} can reach the port for "
+        "servers there, or the mesh gateways.",
+    ),
+    SAME_PRIMARY: (
+        "Datacenter {subject} has another primary",
+        "Set the same primary_datacenter at all servers, and restart those that change, one by one.",
+    ),
+}
+_WORST_FIRST = (PROBE_FAILED, PROBE_OK, PROBE_UNKNOWN)
+
+
+def summarize_probes(examination: Examination) -> list[ProbeSummary]:
+    """Each probe once. It has failed if it has at any agent. One that no agent could make is listed, too."""
+    results: dict[tuple[str, str], list[tuple[str, ProbeResult]]] = {}
+    for report in examination.reports:
+        for result in report.probes:
+            if result.name in PROBE_TITLES and result.state in _WORST_FIRST:  # a newer release may have more
+                results.setdefault((result.name, result.subject), []).append((report.node, result))
+    summaries = {key: _worst(same) for key, same in results.items()}
+    for summary in _missing_probes(examination):
+        summaries.setdefault((summary.name, ""), summary)
+    order = list(PROBE_TITLES)
+    return sorted(summaries.values(), key=lambda probe: (probe.subject, order.index(probe.name)))
+
+
+def _worst(same: Sequence[tuple[str, ProbeResult]]) -> ProbeSummary:
+    state = min([result.state for _, result in same], key=_WORST_FIRST.index)
+    worst = {node: result for node, result in same if result.state == state}
+    first = min(worst.values(), key=lambda result: (unpack_time(result.since) if result.since else 0, -result.duration))
+    title = PROBE_TITLES[first.name].format(first.subject)
+    return ProbeSummary(title=title, nodes=tuple(sorted(worst)), **asdict(first))
+
+
+def _missing_probes(examination: Examination) -> Iterator[ProbeSummary]:
+    """Those that only the leader makes, or only servers, if they have not reported any."""
+    best = best_report(examination)
+    if not examination.reports[0].probes or (best.probes and best.leader == best.address):
+        return
+    if best.leader and best.leader == best.address:
+        error = f"the leader's report has failed: {best.error}" if best.error else "the leader is Consul or older"
+    else:
+        error = "no leader responds"
+    for name in (COMMIT, SIGN):
+        yield ProbeSummary(name=name, title=PROBE_TITLES[name], state=PROBE_UNKNOWN, error=error)
+    if not any(report.probes for report in examination.reports if report.address):
+        error = "no server makes probes; Consul and older releases cannot"
+        yield ProbeSummary(name=DATACENTER, title="Other datacenters respond", state=PROBE_UNKNOWN, error=error)
+
+
+def check_probes(examination: Examination, summary: Summary) -> Iterator[Finding]:
+    """All rules of this module."""
+    for report in examination.reports:
+        if report.unfinished:
+            yield _hanging_disk(report, WARNING if summary.failure_tolerance else CRITICAL)
+    for probe in summary.probes:
+        if probe.state == PROBE_FAILED:
+            # Each server that does not store entries has a cause of its own.
+            parts = [replace(probe, nodes=(node,)) for node in probe.nodes] if probe.name == STORE else [probe]
+            yield from [_with_conditions(_failed_probe(part), part, examination, summary) for part in parts]
+
+
+def _hanging_disk(report: AgentReport, severity: str) -> Finding:
+    oldest, title = max(report.unfinished, key=lambda work: work.age), f"The disk of {report.node} hangs"
+    return Finding(
+        problem="hanging-disk",
+        title=title,
+        cause=f"{title}: {oldest.work} has not finished for {oldest.age // SECOND} s.",
+        action=f"Check the disk or volume of data_dir at {report.node}, and the kernel's log there. The server "
+        "continues when the disk does. Otherwise replace the server.",
+        severity=severity,
+        area=SERVERS,
+        subject=report.node,
+        since=pack_time(report.time - oldest.age),
+        nodes=(report.node,),
+        breaks=(conditions.disk(report.node),),
+    )
+
+
+def _failed_probe(probe: ProbeSummary) -> Finding:
+    nodes = join_names(probe.nodes)
+    title, action = (text.format(nodes=nodes, subject=probe.subject) for text in _FAILURES[probe.name])
+    where = "" if probe.name == STORE else f", as tried at {nodes}"
+    return Finding(
+        problem="failed-probe",
+        title=title,
+        cause=f"{title}{where}: {probe.error}.",
+        action=action,
+        severity=CRITICAL,
+        area=CERTIFICATES if probe.name == SIGN else SERVERS,
+        since=probe.since,
+    )
+
+
+def _with_conditions(finding: Finding, probe: ProbeSummary, examination: Examination, summary: Summary) -> Finding:
+    """Add where the fault is, as far as a probe shows that, and which other findings would explain it."""
+    servers = [server.name for server in summary.servers]
+    voters = [server.name for server in voters_of(summary.servers)]
+    if probe.name == STORE:
+        [node] = probe.nodes
+        links = [conditions.link(node, other) for other in servers if other != node]
+        return replace(
+            finding,
+            severity=WARNING if summary.failure_tolerance or node not in voters else CRITICAL,
+            subject=node,
+            nodes=probe.nodes,
+            breaks=(conditions.follows(node),),
+            needs=(*conditions.working([node]), *links),
+        )
+    if probe.name == SIGN:
+        return replace(finding, breaks=(conditions.SIGNING,), needs=(conditions.SIGNING, conditions.PRIMARY))
+    if probe.name == SAME_PRIMARY:
+        return replace(finding, severity=WARNING, datacenters=(probe.subject,), needs=(conditions.ONE_PRIMARY,))
+    needs = conditions.connected(dict.fromkeys([*servers, *probe.nodes]))
+    if probe.name == DATACENTER:
+        responds = conditions.responds(probe.subject)
+        needs = (responds, *map(conditions.reachable, probe.nodes))
+        return replace(finding, datacenters=(probe.subject,), breaks=(responds,), needs=needs)
+    needs += (conditions.COMMITS, *map(conditions.follows, servers))
+    if probe.name == SAME_LEADER:
+        return replace(finding, severity=WARNING, needs=needs)
+    needs += tuple(map(conditions.disk, servers))
+    if any(_has_succeeded(report, probe.name) for report in examination.reports):  # it fails only at these agents
+        title = f"{'Writes' if probe.name == COMMIT else 'Reads'} fail at {join_names(probe.nodes)}"
+        cause = f"{title}: {probe.error}."
+        return replace(
+            finding, title=title, cause=cause, subject=only_name(probe.nodes), nodes=probe.nodes, needs=needs
+        )
+    return replace(finding, breaks=(conditions.COMMITS,) if probe.name == COMMIT else (), needs=needs)
+
+
+def _has_succeeded(report: AgentReport, name: str) -> bool:
+    return any(result.name == name and result.state == PROBE_OK for result in report.probes)
+
+
+def commits_nothing(examination: Examination) -> bool:
+    """Whether a write was tried, and has succeeded at no server."""
+    states = {result.state for report in examination.reports for result in report.probes if result.name == COMMIT}
+    return PROBE_FAILED in states and PROBE_OK not in states
+
+
+def verdict(findings: Sequence[Finding], probes: Sequence[ProbeSummary]) -> str:
+    """A datacenter is healthy only if nothing was found, and all probes were made."""
+    if findings:
+        return CRITICAL if any(finding.severity == CRITICAL for finding in findings) else WARNING
+    return HEALTHY if probes and all(probe.state == PROBE_OK for probe in probes) else INCOMPLETE
