@@ -42,7 +42,7 @@ x-server: &server
     - -retry-join=txconsul-2
   # Fails while there is no leader, and while this server has none. It needs no token.
   healthcheck:
-    test: [CMD, curl, --fail, --silent, "http://127.0.0.1:8500/v1/health/service/consul"]
+    test: [CMD, curl, --fail, --silent, "http://127.0.0.1:8500/readyz"]
     interval: 10s
     timeout: 8s
 

@@ -111,10 +111,20 @@ spec:
             - {name: https, containerPort: 8501}
             - {name: dns, containerPort: 8600}
             - {name: dns-udp, containerPort: 8600, protocol: UDP}
-          # Fails while there is no leader, and while this server has none. It needs no token.
+          # Fails while this server has no leader, and while it stops.
           readinessProbe:
-            httpGet: {path: /v1/health/service/consul, port: https, scheme: HTTPS}
-            timeoutSeconds: 8
+            httpGet: {path: /readyz, port: https, scheme: HTTPS}
+            timeoutSeconds: 5
+          # A pod may wait for its invitation, or load a large snapshot. So it has a day for its first response.
+          startupProbe:
+            httpGet: {path: /livez, port: https, scheme: HTTPS}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 17280
+          livenessProbe:
+            httpGet: {path: /livez, port: https, scheme: HTTPS}
+            timeoutSeconds: 10
+            failureThreshold: 6
           resources:
             requests: {cpu: 100m, memory: 256Mi}
           volumeMounts:

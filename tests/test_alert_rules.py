@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
-from pathlib import Path
-from shutil import which
-from subprocess import run
 
 import yaml
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.alert_rules import assert_rule_tests_pass, firing
 from tests.sources import RULES
 from txconsul.metrics.jobs import KINDS
+from txconsul.records.operator.probes import PROBE_TITLES
 
 #: Series with their values in promtool's notation, one for each minute.
 Series = Mapping[str, str]
@@ -64,6 +62,10 @@ HEALTHY: Series = {
     series("consul_client_rpc_exceeded"): constant(7),
     series("consul_rpc_rate_limit_exceeded"): constant(7),
     series("consul_agent_tls_cert_expiry"): constant(15 * DAY),
+    series("consul_agent_tls_cert_renewing"): constant(0),
+    series("consul_agent_tls_cert_expiry", "client"): constant(DAY),
+    series("consul_agent_tls_cert_renewing", "client"): constant(1),
+    **{series("consul_probe_failing", name=name): constant(0) for name in PROBE_TITLES},
     series("consul_mesh_active_root_ca_expiry"): constant(31 * DAY),
     series("consul_mesh_active_signing_ca_expiry"): constant(31 * DAY),
     series("consul_data_dir_full"): constant(0),
@@ -96,6 +98,7 @@ FAULTS: dict[str, tuple[Series, str]] = {
     "client's limit": ({series("consul_client_rpc_exceeded"): "0+1x25"}, "ConsulRefusesRequests"),
     "server's limit": ({series("consul_rpc_rate_limit_exceeded"): "0+1x25"}, "ConsulRefusesRequests"),
     "certificate": ({series("consul_agent_tls_cert_expiry"): constant(13 * DAY)}, "ConsulCertificateExpires"),
+    "renewal": ({series("consul_agent_tls_cert_renewing", "client"): changing(1, 0)}, "ConsulCertificateExpires"),
     "root": ({series("consul_mesh_active_root_ca_expiry"): constant(29 * DAY)}, "ConsulMeshAuthorityExpires"),
     "signer": ({series("consul_mesh_active_signing_ca_expiry"): constant(29 * DAY)}, "ConsulMeshAuthorityExpires"),
     "full disk": ({series("consul_data_dir_full"): changing(0, 1)}, "ConsulDiskIsFull"),
@@ -115,6 +118,20 @@ JOB_ALERTS = {
     "agent": "ConsulAgentJobFails",
 }
 FAULTS |= {f"job {name}": ({job(name): changing(0, 1)}, JOB_ALERTS[kind.area]) for name, kind in KINDS.items()}
+#: The alert for each probe.
+PROBE_ALERTS = {
+    "commit": "ConsulWritesFail",
+    "store": "ConsulServerStoresNothing",
+    "read": "ConsulReadsFail",
+    "leader": "ConsulLeadersDiffer",
+    "sign": "ConsulSigningFails",
+    "datacenter": "ConsulDatacenterFails",
+    "primary": "ConsulPrimariesDiffer",
+}
+FAULTS |= {
+    f"probe {name}": ({series("consul_probe_failing", name=name): changing(0, 1)}, PROBE_ALERTS[name])
+    for name in PROBE_TITLES
+}
 
 
 def group(name: str, changed: Series, **expected: object) -> dict[str, object]:
@@ -123,24 +140,7 @@ def group(name: str, changed: Series, **expected: object) -> dict[str, object]:
     return {"name": name, "interval": "1m", "input_series": inputs, **expected}
 
 
-def firing(alerts: str) -> list[dict[str, object]]:
-    """The expectation that exactly these alerts fire."""
-    samples = [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in alerts.split()]
-    return [
-        {"expr": 'group by (alertname) (ALERTS{alertstate="firing"})', "eval_time": READ_AT, "exp_samples": samples}
-    ]
-
-
 class AlertRulesTests(SynchronousTestCase):
-    def assertPasses(self, groups: list[dict[str, object]]) -> None:
-        program = which("promtool")
-        if program is None:
-            self.skipTest("promtool is not installed")
-        path = Path(self.mktemp())
-        path.write_text(json.dumps({"rule_files": [str(RULES)], "evaluation_interval": "1m", "tests": groups}))
-        done = run([program, "test", "rules", str(path)], capture_output=True, text=True, check=False)
-        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
-
     def test_everyRuleHasFault(self) -> None:
         """Each rule is tested, and each job has a rule."""
         groups = yaml.safe_load(RULES.read_text(encoding="utf-8"))["groups"]
@@ -148,8 +148,8 @@ class AlertRulesTests(SynchronousTestCase):
         self.assertEqual(rules, {alert for _, alerts in FAULTS.values() for alert in alerts.split()})
 
     def test_faults(self) -> None:
-        self.assertPasses(
-            [group(name, changed, promql_expr_test=firing(alerts)) for name, (changed, alerts) in FAULTS.items()]
+        assert_rule_tests_pass(
+            self, [group(name, changed, promql_expr_test=firing(alerts)) for name, (changed, alerts) in FAULTS.items()]
         )
 
     def test_summary(self) -> None:
@@ -160,4 +160,6 @@ class AlertRulesTests(SynchronousTestCase):
             "exp_annotations": {"summary": "The job peering (eu) fails on s1."},
         }
         expected = [{"eval_time": READ_AT, "alertname": "ConsulPeeringFails", "exp_alerts": [alert]}]
-        self.assertPasses([group("peer", {job("peering", subject="eu"): changing(0, 1)}, alert_rule_test=expected)])
+        assert_rule_tests_pass(
+            self, [group("peer", {job("peering", subject="eu"): changing(0, 1)}, alert_rule_test=expected)]
+        )

@@ -12,6 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.sources import CONTRIB, RULES
 from txconsul.metrics.jobs import KINDS
+from txconsul.records.operator.probes import PROBE_TITLES
 from txconsul.testing import MemoryCluster
 
 DASHBOARD = CONTRIB / "grafana" / "txconsul.json"
@@ -55,6 +56,8 @@ class MonitoringFilesTests(SynchronousTestCase):
                 labels = dict(_LABELS.findall(matchers))
                 if "area" in labels:  # a server has only the jobs of its configuration
                     self.assertIn(labels.pop("area"), {kind.area for kind in KINDS.values()})
+                if name == "consul_probe_failing":  # and only the probes
+                    self.assertIn(labels.pop("name"), PROBE_TITLES)
                 self.assertTrue(
                     any(name == one and labels.items() <= its.items() for one, its in samples),
                     f"no series for {name} {labels} of {query}",

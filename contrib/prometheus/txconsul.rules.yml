@@ -70,7 +70,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} gets more requests than its limits allow."
       - alert: ConsulCertificateExpires
-        expr: consul_agent_tls_cert_expiry < 14 * 86400
+        # The servers renew the short certificates of auto_encrypt, auto_config and secured clusters.
+        expr: consul_agent_tls_cert_expiry < 14 * 86400 unless consul_agent_tls_cert_renewing == 1
         labels: {severity: warning}
         annotations:
           summary: The TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
@@ -90,6 +91,51 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The disk of {{ $labels.instance }} has only {{ $value | printf "%.0f" }} % free.
+  # One rule for each probe. A server makes them when it is scraped.
+  - name: txconsul-probes
+    rules:
+      - alert: ConsulWritesFail
+        expr: consul_probe_failing{name="commit"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A write through {{ $labels.instance }} is not committed.
+      - alert: ConsulServerStoresNothing
+        expr: consul_probe_failing{name="store"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not store new entries. Its disk hangs or is full, or it is far behind."
+      - alert: ConsulReadsFail
+        expr: consul_probe_failing{name="read"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A read at {{ $labels.instance }} fails.
+      - alert: ConsulLeadersDiffer
+        expr: consul_probe_failing{name="leader"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The servers that {{ $labels.instance }} reaches do not all have the same leader.
+      - alert: ConsulSigningFails
+        expr: consul_probe_failing{name="sign"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The mesh's authority cannot sign certificates at {{ $labels.instance }}.
+      - alert: ConsulDatacenterFails
+        expr: consul_probe_failing{name="datacenter"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Requests from {{ $labels.instance }} to the datacenter {{ $labels.subject }} fail.
+      - alert: ConsulPrimariesDiffer
+        expr: consul_probe_failing{name="primary"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The datacenter {{ $labels.subject }} has another primary than {{ $labels.instance }}.
   # One rule for each area of background jobs. `txconsul operator doctor` has the error, and what to do.
   - name: txconsul-jobs
     rules:

@@ -338,6 +338,7 @@ class Agent(ReportingMultiService):
         self._log.info("Stopped")
 
     async def _stop_parts(self) -> None:
+        self._serving.is_stopping = True
         await self.delegate.hand_over()
         await self.listeners.close()
         self._watchers.stopService()

@@ -358,6 +358,7 @@ class AgentContext:
         they are there already.
     @ivar examiner: examines the datacenter for a diagnosis.
     @ivar timeline: what has happened in a datacenter.
+    @ivar before_scrape: makes the probes whose results are metrics.
     @ivar check_promotion: finds what would be lost if this datacenter became the primary.
     @ivar count_requests: counts the HTTP requests of so many seconds.
     @ivar parse_in_thread: for long texts of users.
@@ -379,6 +380,7 @@ class AgentContext:
     synced: Callable[[], Deferred[None] | None] = lambda: None
     examiner: AgentExaminer | None = None
     timeline: TimelineSource | None = None
+    before_scrape: Callable[[], Deferred[object]] | None = None
     check_promotion: Callable[[PromotionCheckRequest], Awaitable[PromotionCheck]] | None = None
     count_requests: Callable[[int], Deferred[RequestCounts]] | None = None
     parse_in_thread: Parser = maybeDeferred

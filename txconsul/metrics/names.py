@@ -38,6 +38,7 @@ _TABLE = """
     acl.token.delete | sample | | This operation on tokens
     acl.token.upsert | sample | | This operation on tokens
     agent.tls.cert.expiry | gauge | | Seconds until the agent's certificate (C{tls.internal_rpc}) expires
+    agent.tls.cert.renewing | gauge | | 1 if the servers renew that certificate, and this is not overdue; else 0
     api.http | sample | method path | HTTP requests, errors and waiting included, by method and route
     autopilot.failure_tolerance | gauge | | Voting servers that may fail without loss of the majority
     autopilot.healthy | gauge | | On the leader: 1 if all servers are healthy, else 0
@@ -209,6 +210,7 @@ _TABLE = """
     prepared-query.execute | sample | | Executions of prepared queries, with other datacenters
     prepared-query.execute_remote | sample | | Executions of prepared queries for other datacenters
     prepared-query.explain | sample | | Explanations of prepared queries
+    probe.failing | gauge | name subject | On servers that Prometheus scrapes: 1 if a probe has failed, else 0
     raft.applied_index | gauge | | Index of the last applied log entry
     raft.apply | counter | | Commands proposed on this server
     raft.barrier | counter | | Barriers proposed on this server

@@ -34,7 +34,9 @@ class ExpiryTests(SynchronousTestCase):
         expiry.startService()
         clock.pump([CHECK_SECONDS] * (HOURS + 1))
         self.assertEqual(self.said, ["warn"] * 9 + ["error"] * 2)
-        self.assertEqual([*expiry.gauges()], [Gauge("agent.tls.cert.expiry", -3600)])
+        self.assertEqual(
+            [*expiry.gauges()], [Gauge("agent.tls.cert.expiry", -3600), Gauge("agent.tls.cert.renewing", 0)]
+        )
         expiry.stopService()
         self.assertEqual(clock.getDelayedCalls(), [])
 
@@ -44,9 +46,15 @@ class ExpiryTests(SynchronousTestCase):
         expiry.startService()
         self.assertEqual(self.said, [])
 
+    def test_renewing(self) -> None:
+        """A certificate counts as being renewed until the latest time for that has passed."""
+        for renewed, hours, value in ((True, 1, 1), (True, 0.9 * HOURS, 1), (True, 0.95 * HOURS, 0), (False, 1, 0)):
+            expiry = CertificateExpiry(lambda: SERVER[0], lambda at=hours: BEGAN + at * 3600, Clock(), renewed=renewed)
+            self.assertIn(Gauge("agent.tls.cert.renewing", value), expiry.gauges())
+
     def test_none(self) -> None:
         """Without a certificate, there is no warning."""
         expiry = CertificateExpiry(lambda: None, lambda: 0.0, Clock())
         expiry.startService()
-        self.assertTrue(all(isnan(gauge.value) for gauge in expiry.gauges()))
+        self.assertTrue(isnan(next(expiry.gauges()).value))
         self.assertEqual(self.said, [])

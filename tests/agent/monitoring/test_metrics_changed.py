@@ -14,7 +14,7 @@ from txconsul.metrics.names import METRICS
 DECLARING = [f"tests.agent.monitoring.test_metrics_{subject}" for subject in ("cluster", "events", "jobs")]
 #: Metrics that no test of a running agent changes, and the test that does.
 ELSEWHERE = {
-    "agent.tls.cert.expiry": "tests.agent.certificates.test_expiry",
+    "agent.tls.cert.*": "tests.agent.certificates.test_expiry",
     "cache.evict_expired": "tests.agent.requests.test_cache_settings.MetricTests.test_expired",
     "cache.fetch_error": "tests.agent.requests.test_cache_settings.MetricTests.test_told",
     "catalog.ingress.*": "tests.door.test_request_metrics.DoorTests.test_ingress",
@@ -26,6 +26,7 @@ ELSEWHERE = {
     "kv.replication.*": "tests.leader.kv.test_replication.KeyReplicatorTests.test_lost",
     "leader.replication.paused": "tests.leader.test_replication_sources.PauseTests",
     "memberlist.tls.*": "tests.transports.tls.test_packets.PacketTests",
+    "probe.failing": "tests.agent.cluster.test_probes.AlertTests",
     "raft.fsm.lastRestoreDuration": "tests.agent.server.test_state_machine_metrics.RestoreTests.test_duration",
     "raft.wal.*": "tests.storage.test_log_metrics",
     "rpc.follower_read.*": "tests.agent.cluster.test_follower_reads.ReadTests",

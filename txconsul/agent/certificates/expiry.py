@@ -20,6 +20,12 @@ from txconsul.metrics.metrics import Gauge
 _DAY = 86400.0
 #: Seconds between two checks.
 CHECK_SECONDS = 3600.0
+#: A renewal is overdue if less of a certificate's lifetime is left. The latest is due when a tenth is left.
+_OVERDUE_SHARE = 0.08
+
+
+def _lifetime(certificate: Certificate) -> float:
+    return (certificate.not_valid_after_utc - certificate.not_valid_before_utc).total_seconds()
 
 
 class CertificateExpiry(PeriodicService):
@@ -45,10 +51,12 @@ class CertificateExpiry(PeriodicService):
         self._now_utc = now_utc
 
     def gauges(self) -> Iterator[Gauge]:
-        """The seconds until the certificate expires; NaN without a certificate."""
+        """The seconds until the certificate expires; NaN without a certificate. And whether it needs no operator."""
         certificate = self._get_certificate()
         left = nan if certificate is None else int(certificate.not_valid_after_utc.timestamp() - self._now_utc())
         yield Gauge("agent.tls.cert.expiry", left)
+        is_in_time = certificate is not None and left > _OVERDUE_SHARE * _lifetime(certificate)
+        yield Gauge("agent.tls.cert.renewing", int(self._renewed and is_in_time))
 
     def _act(self) -> None:
         certificate = self._get_certificate()

@@ -14,24 +14,25 @@ from twisted.python.failure import Failure
 from txconsul.agent.doctor.commit_probe import CommitProbe
 from txconsul.agent.doctor.waiting import SharedResults, error_message, raise_own_class, within
 from txconsul.agent.requests.routing import Routing
-from txconsul.door.door_context import DoorContext
+from txconsul.door.door_context import DoorContext, NextHop
 from txconsul.door.method_registry import as_server, call_method
 from txconsul.endpoints.catalog.reads import node_services
 from txconsul.endpoints.operator import status
 from txconsul.endpoints.operator.diagnosis_rules.primaries import NO_COMMON_PRIMARY, compare_primaries
 from txconsul.endpoints.operator.diagnosis_rules.wording import join_names
 from txconsul.errors import (
+    CallLost,
     LeadershipLost,
-    NoKnownServers,
     NoLeader,
-    PermissionDenied,
     RetryLater,
+    ServerUnreachable,
     TooManyRequests,
     Unavailable,
 )
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.metrics.jobs import public_text
+from txconsul.metrics.metrics import Gauge
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest
 from txconsul.records.operator.doctor import PrimaryChoice
 from txconsul.records.operator.probes import (
@@ -49,7 +50,7 @@ from txconsul.records.operator.probes import (
     ProbeResult,
     UnfinishedWork,
 )
-from txconsul.records.query import Context, QueryOptions
+from txconsul.records.query import ITSELF, Context, QueryOptions
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts
 
@@ -64,9 +65,11 @@ HANGING_SECONDS = 2.0
 RESULT_SECONDS = 1.5
 #: The same for a signature that has succeeded. It may be the work of another service, such as Vault.
 SIGNATURE_SECONDS = 10.0
-#: Failures count as one series if at most so many seconds are between them.
-_SERIES_SECONDS = 300.0
-#: Seconds before the second attempt, if the leader has just changed.
+#: The longest time in seconds that a scrape of Prometheus waits for the probes.
+SCRAPE_SECONDS = 0.5
+#: An older result is no longer a metric, and a failure after it begins a new series.
+_SERIES_SECONDS = 330.0
+#: Seconds before the second attempt, if the leader has just changed, or a server has stopped.
 _RETRY_SECONDS = 0.4
 #: Seconds for a server to name its leader.
 _LEADER_SECONDS = 1.0
@@ -76,7 +79,6 @@ _LOOK_SECONDS = 0.02
 _BARRIER_RELEASE = (0, 3, 0)
 #: A consistent read of a node that does not exist. It needs no permission, and Consul's servers have it.
 _READ = NodeSpecificRequest(node="txconsul probe", options=QueryOptions(require_consistent=True))
-_ANONYMOUS = Context(source="probe")
 
 
 class _CannotProbe(Unavailable):
@@ -124,11 +126,32 @@ class Probes:
         self._rounds: SharedResults[tuple[ProbeResult, ...]] = SharedResults(
             self._clock, lambda _: RESULT_SECONDS, 2 * PROBE_SECONDS
         )
+        self._reads: SharedResults[bool] = SharedResults(self._clock, lambda _: RESULT_SECONDS, 2 * PROBE_SECONDS)
         self._latest: Mapping[tuple[str, str], _Latest] = {}
 
     def run(self) -> Deferred[tuple[ProbeResult, ...]]:
         """Make all probes. This takes at most L{PROBE_SECONDS}, and does not fail."""
         return self._rounds.get(None, lambda: Deferred.fromCoroutine(self._run()))
+
+    def can_read(self) -> Deferred[bool]:
+        """Make only the probe of a read. One that a rate limit refuses has reached a server, and counts."""
+
+        async def read() -> bool:
+            [result] = await self._probe(READ, self._read)
+            return result.state != PROBE_FAILED
+
+        return self._reads.get(None, lambda: Deferred.fromCoroutine(read()))
+
+    def refresh_gauges(self) -> Deferred[object]:
+        """Make all probes for a scrape. It does not wait for slow ones: the next scrape has their results."""
+        return self.run().addTimeout(SCRAPE_SECONDS, self._clock, lambda *_: None)  # type: ignore[return-value]
+
+    def gauges(self) -> Iterator[Gauge]:
+        """Whether each probe has failed, if it was made recently."""
+        for result, at in self._latest.values():
+            if self._clock.seconds() - at <= _SERIES_SECONDS:
+                labels = (("name", result.name), ("subject", result.subject))
+                yield Gauge("probe.failing", int(result.state == PROBE_FAILED), labels[: 2 if result.subject else 1])
 
     def commit(self) -> Deferred[CommittedEntry]:
         """At the leader: see L{CommitProbe.commit}."""
@@ -178,17 +201,17 @@ class Probes:
         try:
             from_traffic = await within(seconds, self._clock, Deferred.fromCoroutine(self._twice(attempt)))
             result = replace(result, from_traffic=bool(from_traffic))
-        except (_CannotProbe, PermissionDenied, TooManyRequests, RetryLater) as error:
+        except (_CannotProbe, TooManyRequests, RetryLater) as error:
             result = replace(result, state=PROBE_UNKNOWN, error=public_text(error))
         except Exception as error:  # a user's request would fail with it, too
             result = replace(result, state=PROBE_FAILED, error=public_text(error_message(Failure(error))))
         return [replace(result, duration=int((self._clock.seconds() - started) * SECOND))]
 
     async def _twice(self, attempt: Callable[[], Awaitable[bool | None]]) -> bool | None:
-        """A change of the leader is no failure."""
+        """A change of the leader is no failure, nor is the loss of one server."""
         try:
             return await attempt()
-        except (NoLeader, LeadershipLost):
+        except (NoLeader, LeadershipLost, ServerUnreachable, CallLost):
             if self._consensus is not None and not self._consensus.leader_id:
                 raise
         await deferLater(self._clock, _RETRY_SECONDS)
@@ -243,13 +266,19 @@ class Probes:
         return entry
 
     async def _read(self, datacenter: str = "") -> None:
-        """Read as a user does. Without a leader or a server, the door would only hold the request."""
+        """
+        Read as a user does. The door would hold the request while there is no leader, and repeat one that a rate limit
+        refuses. So it gets only those that this server can serve.
+        """
         own = self._context.status
-        if not datacenter and own.is_server and not own.leader_known:
+        request = replace(_READ, datacenter=datacenter or own.datacenter)
+        if datacenter or not own.is_server:
+            where = NextHop.DATACENTER if datacenter else NextHop.SERVER
+            await self._routing.forwarder.send(where, node_services.name, request, Context())
+        elif own.leader_known:
+            await call_method(self._context.ask, node_services, request, ITSELF)
+        else:
             raise NoLeader()
-        if not own.is_server and not self._servers():
-            raise NoKnownServers()
-        await call_method(self._context.ask, node_services, replace(_READ, datacenter=datacenter), _ANONYMOUS)
 
     async def _compare_leaders(self) -> None:
         """Servers that do not respond are left out. A difference counts if it is still there after a pause."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 
 from txconsul.agent.doctor.examiner import Examiner
 from txconsul.agent.doctor.own_problems import OwnProblems
@@ -29,6 +29,7 @@ from txconsul.agent.reloading import Reloading
 from txconsul.agent.requests.default_token import with_token
 from txconsul.agent.timeline.collector import TimelineCollector
 from txconsul.agent.timeline.recorder import TimelineRecorder
+from txconsul.api.agent.readiness import readiness_routes
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.dns.server import DNSServer
 from txconsul.door.agent_context import AgentContext
@@ -46,6 +47,7 @@ class ServingParts:
     The agent as its clients see it. Making it also gives the door its L{AgentContext}.
 
     @ivar listeners: the HTTP, DNS and gRPC ports.
+    @ivar is_stopping: set by the agent.
     """
 
     def __init__(
@@ -58,11 +60,12 @@ class ServingParts:
         leaving: GracefulLeave,
     ) -> None:
         self._basic, self._cluster, self._requests, self._local = basic, cluster, requests, local
+        self._leaving, self.is_stopping = leaving, False
         configuration, stores, context = basic.configuration, basic.stores, requests.context
         self.api = APIDispatcher(
             requests.door,
             http_settings(configuration),
-            http_routes(configuration, basic.network, stores.configuration),
+            [*http_routes(configuration, basic.network, stores.configuration), *readiness_routes(self._is_ready)],
             requests.cache,
             basic.metrics,
             do_long=context.slices.result,
@@ -78,6 +81,9 @@ class ServingParts:
             stores.audit,
         )
         self._probes = self._make_probes()
+        has_probe_metrics = configuration.server and configuration.telemetry.prometheus_retention_time > 0
+        if has_probe_metrics:
+            basic.metrics.gauges(self._probes.gauges)
         self.introspection = self._make_introspection(reloading)
         self.listeners = self._make_listeners(self.api, self.auditing, self.introspection)
         examiner = self._make_examiner(self.listeners)
@@ -96,6 +102,7 @@ class ServingParts:
             synced=local.catalog.when_synced,
             examiner=examiner,
             timeline=self._make_timeline(examiner),
+            before_scrape=self._probes.refresh_gauges if has_probe_metrics else None,
             check_promotion=self._check_promotion,
             count_requests=lambda seconds: Deferred.fromCoroutine(
                 requests.delegate.rate_limiters.add_limited(self.listeners.count_requests(seconds))
@@ -205,6 +212,10 @@ class ServingParts:
             servers=lambda: servers_in(cluster.pools.lan.core.members, basic.configuration.datacenter),
             primaries=cluster.primaries.all_choices,
         )
+
+    def _is_ready(self) -> Deferred[bool]:
+        """Whether this agent can serve reads, and will continue to."""
+        return succeed(False) if self.is_stopping or self._leaving.has_started else self._probes.can_read()
 
     def _make_examiner(self, listeners: Listeners) -> Examiner:
         basic, cluster, context, server = self._basic, self._cluster, self._requests.context, self._requests.server

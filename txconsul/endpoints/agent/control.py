@@ -56,10 +56,13 @@ def metrics(server: DoorContext, request: DCSpecificRequest, authorizer: Authori
 
 
 @server("Agent.ExposedMetrics", DCSpecificRequest, Rule.AGENT)
-def exposed_metrics(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> list[Exposed]:
-    """All metrics, for Prometheus."""
+def exposed_metrics(
+    server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer
+) -> list[Exposed] | Deferred[list[Exposed]]:
+    """All metrics, for Prometheus. A server first makes its probes."""
     authorizer.require("read", "agent", server.own_name)
-    return server.introspection.exposed_metrics()
+    exposed, prepare = server.introspection.exposed_metrics, server.agent.before_scrape
+    return exposed() if prepare is None else prepare().addCallback(lambda _: exposed())
 
 
 @server("Agent.MetricsStream", DCSpecificRequest, Rule.AGENT)

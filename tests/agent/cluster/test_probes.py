@@ -1,0 +1,253 @@
+"""The probes of whole agents: in the diagnosis, in C{/readyz}, and in the alerts of Prometheus."""
+
+from __future__ import annotations
+
+from twisted.internet.defer import Deferred
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.alert_rules import assert_rule_tests_pass, firing
+from txconsul.agent.doctor import probes
+from txconsul.agent.doctor.examiner import SHARED_SECONDS
+from txconsul.errors import InvalidRequest
+from txconsul.providers.builtin_ca import BuiltinCA
+from txconsul.state.db.watches import Watches
+from txconsul.testing import MemoryCluster
+
+TELEMETRY = {"telemetry": {"prometheus_retention_time": "1m", "disable_hostname": True}}
+ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
+ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": ROOT, "agent": ROOT}}
+HANG_SECONDS = 20
+
+
+def refuse(*arguments):
+    raise InvalidRequest("the key is sealed")
+
+
+def states(diagnosis):
+    return {probe["Name"]: probe["State"] for probe in diagnosis["Summary"]["Probes"]}
+
+
+def causes(diagnosis):
+    return [(finding["Problem"], finding.get("Nodes", [])) for finding in diagnosis["Findings"]]
+
+
+class ProbeTestCase(SynchronousTestCase):
+    token = ROOT
+
+    def start(self, servers=3, clients=0, **options):
+        self.cluster = cluster = MemoryCluster(servers, clients, **options)
+        self.addCleanup(cluster.stop)
+        cluster.start().advance(12)
+        self.leader = cluster.leader()
+        self.followers = [server for server in cluster.servers if not server.leads]
+        return cluster
+
+    def get(self, agent, path):
+        response = agent.ask("GET", f"/v1/{path}", b"", {"X-Consul-Token": self.token})
+        self.assertEqual(response.status, 200, response.text)
+        return response
+
+    def diagnosis(self, agent=None):
+        self.cluster.advance(SHARED_SECONDS)
+        return self.get(agent or self.leader, "txconsul/diagnosis").json()
+
+    def hang(self, *servers):
+        """The next sync takes long."""
+        for server in servers:
+            durations = [HANG_SECONDS]
+            server.disk.sync_seconds = lambda durations=durations: durations.pop() if durations else 0.0
+
+    def last_index(self):
+        return self.leader.agent.context.consensus.last_index
+
+
+class DiagnosisTests(ProbeTestCase):
+    def test_healthy(self):
+        """All probes succeed. Viewers at all agents share one barrier, which changes no table and wakes no query."""
+        cluster = self.start(clients=1, configuration={"acl": ACL, "disable_coordinates": True})
+        self.leader.ask("PUT", "/v1/kv/a", b"1", {"X-Consul-Token": ROOT})
+        cluster.advance(2)
+        woken, before = [], self.last_index()
+        self.patch(Watches, "_due_watches", lambda _, touched: woken.extend(touched) or {})
+        headers = {"X-Consul-Token": ROOT}
+        asking = [agent.request("GET", "/v1/txconsul/diagnosis", b"", headers) for agent in cluster.agents.values()]
+        for diagnosis in [cluster.result(one).json() for one in asking]:
+            self.assertEqual((diagnosis["Verdict"], diagnosis["Summary"]["FailureTolerance"]), ("healthy", 1))
+            self.assertEqual(states(diagnosis), dict.fromkeys(["commit", "store", "read", "leader", "sign"], "ok"))
+        self.assertEqual((self.last_index() - before, woken), (1, []))
+
+    def test_traffic(self):
+        """A user's write and certificate are evidence, so nothing is committed or signed for the probes."""
+        self.start(1)
+        self.get(self.leader, "agent/connect/ca/leaf/web")
+        self.patch(BuiltinCA, "vouch", refuse)
+        before = self.last_index()
+        results = self.get(self.leader, "txconsul/diagnosis").json()["Summary"]["Probes"]
+        self.assertEqual([probe["Name"] for probe in results if probe["FromTraffic"]], ["commit", "store", "sign"])
+        self.assertEqual(self.last_index(), before)
+
+    def test_hangingDisks(self):
+        """The first diagnosis of an idle cluster names each disk that hangs, and no server may fail then."""
+        cluster = self.start()
+        for count, commit in ((1, "ok"), (2, "failed")):
+            hung = self.followers[:count]
+            self.hang(*hung)
+            diagnosis = self.diagnosis()
+            self.assertEqual(causes(diagnosis), [("hanging-disk", [server.name]) for server in hung])
+            self.assertEqual((diagnosis["Summary"]["FailureTolerance"], states(diagnosis)["commit"]), (0, commit))
+            self.assertEqual(diagnosis["Verdict"], "critical")
+            cluster.advance(HANG_SECONDS + 15)
+            self.assertEqual(self.diagnosis()["Verdict"], "healthy")
+
+    def test_hangingLeader(self):
+        """A leader whose disk hangs is named, although it hands over."""
+        self.start()
+        self.hang(self.leader)
+        self.assertEqual(causes(self.diagnosis(self.followers[0])), [("hanging-disk", [self.leader.name])])
+
+    def test_oneBarrierWaits(self):
+        """While a barrier waits, no other one is appended. The finding keeps its start."""
+        self.start(1, configuration={"disable_coordinates": True})
+        self.hang(self.leader)
+        before = self.last_index()
+        first, second = (self.diagnosis()["Summary"]["Probes"][0] for _ in range(2))
+        self.assertEqual((self.last_index() - before, second["State"], second["Since"]), (1, "failed", first["Since"]))
+
+    def test_unknownCause(self):
+        """A probe that fails or hangs is a finding, although no rule knows why."""
+        self.start(1)
+
+        async def hang(*arguments):
+            await Deferred()
+
+        for vouch, error in ((refuse, "the key is sealed"), (hang, "no answer within 2.5 s")):
+            self.patch(BuiltinCA, "vouch", vouch)
+            [finding] = self.diagnosis()["Findings"]
+            self.assertEqual((finding["Problem"], finding["Severity"]), ("failed-probe", "critical"))
+            self.assertIn(f"cannot sign certificates, as tried at server1: {error}", finding["Cause"])
+
+    def test_olderLeader(self):
+        """If the leader cannot commit a barrier on request, its followers say so, and that is no finding."""
+        self.start()
+        self.patch(probes, "_BARRIER_RELEASE", (99, 0, 0))
+        diagnosis = self.diagnosis(self.followers[0])
+        commit = diagnosis["Examination"]["Reports"][0]["Probes"][0]
+        self.assertEqual((commit["Name"], commit["State"], diagnosis["Findings"]), ("commit", "unknown", []))
+
+    def test_datacenter(self):
+        """Another datacenter without a leader still gossips, but its probe fails."""
+        cluster = self.start(2, datacenters=("dc1", "dc2"), configuration={"primary_datacenter": "dc1"})
+        self.assertEqual([states(self.diagnosis())[name] for name in ("datacenter", "primary")], ["ok", "ok"])
+        cluster.leader("dc2").kill()
+        cluster.advance(10)
+        diagnosis = self.diagnosis()
+        self.assertEqual(states(diagnosis)["datacenter"], "failed")
+        self.assertEqual(diagnosis["Findings"][0]["Datacenters"], ["dc2"])
+
+
+class ReadinessTests(ProbeTestCase):
+    def statuses(self, path, agents=None):
+        agents = agents or [agent for agent in self.cluster.agents.values() if agent.is_up]
+        return [agent.ask("GET", path).status for agent in agents]
+
+    def test_outage(self):
+        """Without a leader, agents are alive but not ready. Neither path needs a token."""
+        cluster = self.start(2, 1, configuration={"acl": ACL})
+        self.assertEqual(self.statuses("/readyz"), [200] * 3)
+        self.followers[0].kill()
+        cluster.advance(5)
+        self.assertEqual((self.statuses("/readyz"), self.statuses("/livez")), ([503] * 2, [200] * 2))
+        self.assertEqual(cluster["client1"].ask("GET", "/readyz").text, "not ready\n")
+        self.followers[0].start()
+        cluster.until(cluster.leader)
+        cluster.advance(10)
+        self.assertEqual(self.statuses("/readyz"), [200] * 3)
+
+    def test_flood(self):
+        """Requests share one read, with any method. Rate limits and wrong tokens do not matter."""
+        limits = {"rpc_rate": 0.01, "rpc_max_burst": 1, "request_limits": {"mode": "enforcing", "read_rate": 0.01}}
+        cluster = self.start(1, 1, configuration={"acl": ACL, "limits": limits})
+        client = cluster["client1"]
+        asked = self.leader.agent.delegate.door.asked
+        before = asked["Catalog.NodeServices"]
+        for method in ("GET", "HEAD", "OPTIONS") * 3:
+            for path in ("/livez", "/readyz"):
+                self.assertEqual(client.ask(method, path, b"", {"X-Consul-Token": "wrong"}).status, 200)
+        self.assertLessEqual(asked["Catalog.NodeServices"] - before, 1)
+
+    def test_leaving(self):
+        """An agent that leaves is not ready, although it still serves reads."""
+        cluster = self.start(1, 1)
+        self.assertEqual(self.statuses("/readyz"), [200] * 2)
+        self.leader.agent.leaving.leave()
+        self.assertEqual(
+            (self.statuses("/readyz", [self.leader]), self.statuses("/livez", [self.leader])), ([503], [200])
+        )
+        cluster.advance(20)
+
+    def test_silentPrimary(self):
+        """The agents of a secondary datacenter stay ready while the primary, which has the tokens, is silent."""
+        acl = {**ACL, "tokens": {**ACL["tokens"], "replication": ROOT}}
+        cluster = self.start(1, 1, datacenters=("dc1", "dc2"), configuration={"acl": acl, "primary_datacenter": "dc1"})
+        cluster.part(["server1", "client1"], ["dc2-server1", "dc2-client1"])
+        for _ in range(8):
+            self.assertEqual(self.statuses("/readyz"), [200] * 4)
+            cluster.advance(10)
+
+
+class AlertTests(ProbeTestCase):
+    """Prometheus evaluates the rules on what the agents expose, as if that stayed for some minutes."""
+
+    def scrape(self, name, alerts, agents=None):
+        """A test for promtool. The first scrape starts the probes that take long."""
+        series = []
+        for agent in agents or self.cluster.agents.values():
+            self.cluster.advance(probes.RESULT_SECONDS)
+            self.get(agent, "agent/metrics?format=prometheus")
+            self.cluster.advance(probes.PROBE_SECONDS)
+            started = self.cluster.clock.now
+            lines = self.get(agent, "agent/metrics?format=prometheus").text.splitlines()
+            self.assertLess(self.cluster.clock.now - started, 1)
+            for one, _, value in [line.rpartition(" ") for line in lines if not line.startswith("#")]:
+                metric, _, labels = one.partition("{")
+                values = " ".join([value] * 16)
+                series.append({"series": f'{metric}{{instance="{agent.name}",{labels or "}"}', "values": values})
+        self.assertTrue(any("consul_probe_failing" in one["series"] for one in series))
+        tests = firing(alerts, "15m")
+        if alerts:  # a fault may cause others, too
+            tests[0]["expr"] = (
+                f'group by (alertname) (ALERTS{{alertstate="firing",alertname=~"{alerts.replace(" ", "|")}"}})'
+            )
+        return {"name": name, "interval": "1m", "input_series": series, "promql_expr_test": tests}
+
+    def test_healthySecured(self):
+        """No alert fires, neither for the servers nor for a client agent."""
+        self.token = self.start(3, 1, secure=True, configuration=TELEMETRY).management_token
+        self.cluster.advance(15)
+        assert_rule_tests_pass(self, [self.scrape("healthy", "")])
+
+    def test_failedProbes(self):
+        """An alert fires for each probe, without a viewer of the doctor."""
+        cluster = self.start(configuration=TELEMETRY)
+        self.patch(BuiltinCA, "vouch", refuse)
+        self.hang(self.followers[0])
+        groups = [
+            self.scrape("one disk", "ConsulServerStoresNothing ConsulSigningFails", [self.followers[0], self.leader])
+        ]
+        self.hang(self.followers[1])
+        groups.append(self.scrape("two disks", "ConsulWritesFail", [self.leader]))
+        cluster.part([self.leader.name], [server.name for server in self.followers])
+        cluster.advance(5)
+        groups.append(self.scrape("no leader", "ConsulReadsFail ConsulLeadersDiffer", [self.leader]))
+        assert_rule_tests_pass(self, groups)
+
+    def test_failedDatacenter(self):
+        cluster = self.cluster = MemoryCluster(1, datacenters=("dc1", "dc2"), configuration=TELEMETRY)
+        self.addCleanup(cluster.stop)
+        for server in cluster.servers:
+            server.configuration["primary_datacenter"] = server.configuration["datacenter"]
+        cluster.start().advance(5)
+        groups = [self.scrape("two primaries", "ConsulPrimariesDiffer", [cluster["server1"]])]
+        cluster["dc2-server1"].kill(silent=True)
+        groups.append(self.scrape("silent", "ConsulDatacenterFails", [cluster["server1"]]))
+        assert_rule_tests_pass(self, groups)
