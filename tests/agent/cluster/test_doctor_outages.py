@@ -297,7 +297,7 @@ class ServerTests(OutageTestCase):
         self.assertIn("backups, replication and cluster peers: there is no leader", diagnosis["NotChecked"])
         for server in killed:
             server.start()
-        self.assertEqual(self.watch()[-1], [])
+        self.assertEqual(self.watch(45)[-1], [])
 
     def test_allDown(self) -> None:
         """A cached token still gets the diagnosis. Others learn only that no server responds."""
@@ -433,8 +433,9 @@ class ReplicationTests(OutageTestCase):
         self.assertIn("replication of keys", diagnosis["Checked"])
         source.kill()
         self.cluster.advance(NOTICE_SECONDS)
-        findings = self.diagnosis()["Findings"]
-        (keys,) = [finding for finding in findings if finding.get("Job") == "kv_replication"]
+        (cause,) = self.diagnosis()["Findings"]
+        self.assertEqual(cause["Datacenters"], ["dc1"])
+        (keys,) = [finding for finding in cause["Consequences"] if finding.get("Job") == "kv_replication"]
         self.assertEqual((keys["Area"], keys["Severity"], "Since" in keys), ("replication", "critical", True))
         self.assertIn("Replication of keys (global/ from dc1) is failing at dc2-server1: ", keys["Cause"])
         self.cluster.advance(60)

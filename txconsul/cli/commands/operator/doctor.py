@@ -19,6 +19,8 @@ TROUBLE = 2
 _WIDTH = 80
 #: Without C{-detailed}: the most lines, the most findings, and the most lines for the consequences of one.
 _SCREEN_LINES, _TITLES_MAX, _CONSEQUENCES_MAX = 40, 10, 5
+#: The same for the jobs that are being retried.
+_RETRYING_MAX = 5
 #: Stands for a space at which a line must not break.
 _JOINED = "\0"
 _OLDER_AGENT = "jobs, failed clients, removed servers, and the details of Consul's servers: this agent is an older one"
@@ -54,20 +56,36 @@ def run(call: Call) -> int:
     if datacenter and "Datacenter" not in diagnosis:
         raise Failed("This agent runs an older txconsul, which examines only its own datacenter: omit -datacenter")
     findings: list[dict[str, Any]] = diagnosis.get("Findings") or []
+    probes: list[dict[str, Any]] = diagnosis.get("Summary", {}).get("Probes") or []
     if not findings:
         reports = diagnosis.get("Examination", {}).get("Reports") or []
         call.print(paragraph("", f"Nothing is wrong. Examined: {_node_names(reports)}"))
         if any(report.get("Jobs") is None for report in reports):
             call.print("Some of them could be examined only in part, so problems may be missed.")
+        _print_list(call, "Tried with success:", [probe["Title"] for probe in probes if probe["State"] == "ok"])
         _print_list(call, "Checked:", diagnosis.get("Checked") or [])
     notes = diagnosis.get("NotChecked", [_OLDER_AGENT]) or []
-    room = inf if call.flags["detailed"] else _SCREEN_LINES - sum(1 + len(note) // _WIDTH for note in notes) - 3
+    notes = [*_untried(probes), *notes]
+    retrying = (diagnosis.get("Retrying") or [])[: None if call.flags["detailed"] else _RETRYING_MAX]
+    room = (
+        inf if call.flags["detailed"] else _SCREEN_LINES - sum(1 + len(note) // _WIDTH for note in notes + retrying) - 4
+    )
     for text in _fit(findings, diagnosis.get("Time", ""), room):
         call.print(text)
     if datacenter and any(finding.get("Commands") for finding in findings):
         call.print(paragraph("", f"Run these commands with an agent of {datacenter}."))
+    _print_list(call, "Failed at the last attempt, and being retried:", retrying)
     _print_list(call, "Not checked:", notes)
     return TROUBLE if findings else 0
+
+
+def _untried(probes: Iterable[dict[str, Any]]) -> list[str]:
+    """The probes that could not be made, with one line for each reason."""
+    claims: dict[str, list[str]] = {}
+    for probe in probes:
+        if probe["State"] == "unknown":
+            claims.setdefault(probe["Error"], []).append(probe["Title"][:1].lower() + probe["Title"][1:])
+    return [f"whether {', and whether '.join(same)}: {reason}" for reason, same in claims.items()]
 
 
 def _fit(findings: Sequence[dict[str, Any]], now: str, room: float) -> list[str]:

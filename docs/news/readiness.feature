@@ -1,0 +1,1 @@
+`/livez` and `/readyz` respond without a token, for Kubernetes and load balancers.
