@@ -75,7 +75,7 @@ class StepCounter(LineCounter):
         return self.lines / self.LINES_PER_SECOND
 
 
-class _MeteredClock(SimulatedClock):
+class MeteredClock(SimulatedClock):
     """Work takes time on this clock, so that time slices end. Each delayed call is a turn."""
 
     def __init__(self, now: float, meter: Callable[[], float]) -> None:
@@ -130,7 +130,7 @@ class Agents:
             "acl": {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": ROOT, "agent": ROOT}},
             "ports": {"grpc": GRPC, "grpc_tls": 8503},
         }
-        with patch.object(memory_cluster, "SimulatedClock", lambda now: _MeteredClock(now, meter)):
+        with patch.object(memory_cluster, "SimulatedClock", lambda now: MeteredClock(now, meter)):
             self.cluster = cluster = MemoryCluster(1, 1, configuration=configuration)
         self.server, self.client = cluster["server1"], cluster["client1"]
         self.server.configuration["kv_events"] = {"enabled": True}

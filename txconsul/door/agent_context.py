@@ -274,6 +274,9 @@ class AgentExaminer(Protocol):
         @raise InvalidRequest: gossip does not know such an agent.
         """
 
+    def on_coordinate(self, node: str) -> None:
+        """This server has accepted the coordinate of a node."""
+
     async def diagnose(self, datacenter: str, token: str) -> Diagnosis:
         """
         What is wrong in a datacenter. If no server can check the token, only what needs no permission.

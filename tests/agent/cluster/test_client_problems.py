@@ -8,6 +8,7 @@ from time import time
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.tls.issued import CA, CLIENT, SERVER, STRANGER, certificate_pem, key_pem
+from txconsul.agent.doctor import problem_sender
 from txconsul.agent.doctor.examiner import SHARED_SECONDS
 from txconsul.agent.doctor.gossip_keys import FETCH_SECONDS
 from txconsul.agent.pools import tags
@@ -112,7 +113,7 @@ class ReportTests(ProblemsTestCase):
         self.assertHealthyAfter(5)
 
     def test_disk(self):
-        """The disk on which an agent stores its data is full, and then hangs."""
+        """The disk of an agent is nearly full, and then hangs."""
         self.make()
         disk = self.client.cache_disk = CacheDisk()
         self.start()
@@ -128,6 +129,17 @@ class ReportTests(ProblemsTestCase):
         self.cluster.advance(1)
         usage.latest = None
         self.assertHealthyAfter(4)
+
+    def test_storedData(self):
+        """A write of the data that an agent stores finds no space."""
+        self.make(connect={"enabled": True})
+        disk = self.client.cache_disk = CacheDisk()
+        self.start()
+        disk.files.room = 0
+        self.call(self.client, "PUT", "agent/service/register", {"Name": "web", "Port": 1})
+        self.call(self.client, "GET", "agent/connect/ca/leaf/web")
+        self.cluster.advance(40)
+        self.assertFinds("full-disk", "The disk of client1 is full")
 
     def test_job(self):
         """The report has the name of a job, and not its error."""
@@ -148,6 +160,29 @@ class ReportTests(ProblemsTestCase):
         self.start()
         self.assertEqual(self.reports_received(), 0)
         self.assertIn("problems of 1 client agent of Consul or of an older release", self.diagnose()["NotChecked"])
+
+    def test_drift(self):
+        """The clocks are compared again later, although the agent has not seen its own one move."""
+        self.patch(problem_sender, "DRIFT_SECONDS", 30.0)
+        self.make()
+        self.start()
+        self.server.wall_offset = 5.0
+        self.cluster.advance(25)
+        self.assertFinds("clock-skew", "The clock of client1 is 5.0 s behind")
+
+    def test_olderClient(self):
+        """The leader notices that an agent which cannot report no longer writes."""
+        self.patch(tags, "CLIENT_FEATURES", ())
+        self.patch(problem_sender.ProblemSender, "_check", lambda sender: None)
+        self.make(clients=2, acl=ACL)
+        self.cluster["client2"].configuration["disable_coordinates"] = True
+        self.start()
+        self.assertHealthyAfter(70)
+        self.call(self.client, "PUT", "agent/token/agent", {"Token": "deleted"})
+        self.cluster.advance(60)
+        self.assertEqual(self.assertFinds("unsynced-node", "client1")["Nodes"], ["client1"])
+        self.call(self.client, "PUT", "agent/token/agent", {"Token": ROOT})
+        self.assertHealthyAfter(30)
 
     def test_closedPort(self):
         """An agent that reaches no server's RPC port cannot report. Gossip shows that."""

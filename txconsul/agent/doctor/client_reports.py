@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import succeed
 
 from txconsul.agent.doctor.gossip_keys import KeyComparison, PingedMembers
+from txconsul.agent.doctor.last_writes import LastWrites
 from txconsul.agent.doctor.problem_groups import ProblemGroups
 from txconsul.agent.doctor.problem_sender import REPLY_SECONDS, repeat_seconds
 from txconsul.agent.doctor.waiting import within
@@ -33,6 +34,7 @@ from txconsul.records.operator.client_problems import (
     REFUSED_TOKEN,
     UNREACHABLE_SERVERS,
     UNREPORTED_TAG,
+    UNSYNCED_NODE,
     ClientProblem,
     MemberProblems,
     ReportProblemsReply,
@@ -76,6 +78,7 @@ class ClientReports:
         self._unreported_since: dict[str, int] = {}
         self._keys = [KeyComparison(context, pools, pool, wall_ns) for pool in (pools.lan, pools.wan) if pool]
         self._pinged = PingedMembers(pools.lan)
+        self.last_writes = LastWrites(context, pools.lan)
         pools.listen(self._on_event)
 
     def take(self, request: ReportProblemsRequest, token: str) -> ReportProblemsReply:
@@ -115,6 +118,10 @@ class ClientReports:
             self._unreported_since.setdefault(name, self._wall_ns() // SECOND)
         else:
             self._unreported_since.pop(name, None)
+        if is_present and _is_living_client(event.member) and not _reports_problems(event.member):
+            self.last_writes.watch(name)
+        else:
+            self.last_writes.forget(name)
         if not is_present:
             self._reports.pop(name, None)
 
@@ -143,7 +150,7 @@ class ClientReports:
         counts, now = [0, 0], self._context.clock.seconds()
         for number, member in enumerate(self._lan.core.members, 1):
             if _is_living_client(member):
-                counts[PROBLEM_REPORTS not in build_features(member.tags)] += 1
+                counts[not _reports_problems(member)] += 1
                 for problem, since in self._problems_of(member, now):
                     groups.add(member.name, problem, since)
             if number % MEMBERS_PER_STEP == 0:
@@ -153,8 +160,14 @@ class ClientReports:
     def _problems_of(self, member: Member, now: float) -> Iterator[tuple[ClientProblem, int]]:
         if (obstacle := member.tags.get(UNREPORTED_TAG)) in _OBSTACLES:
             yield ClientProblem(code=obstacle), self._unreported_since.get(member.name, 0)
+        if self.last_writes.is_overdue(member.name):
+            yield ClientProblem(code=UNSYNCED_NODE), 0
         if (stored := self._reports.get(member.name)) is not None and now < stored.until:
             yield from stored.problems
+
+
+def _reports_problems(member: Member) -> bool:
+    return PROBLEM_REPORTS in build_features(member.tags)
 
 
 def _is_living_client(member: Member) -> bool:

@@ -141,6 +141,10 @@ class Examiner:
     def probe_commit(self) -> Deferred[CommittedEntry]:
         return self._reporter.outcomes.commit()
 
+    def on_coordinate(self, node: str) -> None:
+        if self._reporter.clients is not None:
+            self._reporter.clients.last_writes.add(node)
+
     def dismiss(self, node: str) -> str:
         return self._reporter.history.dismiss(node)
 

@@ -1,9 +1,9 @@
 """
 Reports the problems of a client agent to the servers, for as long as they last.
 
-A healthy agent sends one empty report after its start and after its clock was set, since only the reply shows a wrong
-clock. If reports fail, the agent says why in a gossip tag. Only a member itself can set its tags, so a caller without
-permission cannot make a healthy agent look like that.
+A healthy agent sends one empty report after its start, after its clock was set, and four times a day, since only the
+reply shows a wrong clock. If reports fail, the agent says why in a gossip tag. Only a member itself can set its tags,
+so a caller without permission cannot make a healthy agent look like that.
 """
 
 from __future__ import annotations
@@ -42,12 +42,14 @@ from txconsul.rpc.router import RoutableServer
 from txconsul.serf.server_members import PROBLEM_REPORTS
 
 #: Seconds between two looks at the agent's state, and between two measurements of its disk.
-CHECK_SECONDS, DISK_SECONDS = 3.0, 20.0
+CHECK_SECONDS, DISK_SECONDS = 3.0, 15.0
 #: The least seconds until a report is repeated, and the most repeated reports a second if all members have a problem.
 REPEAT_SECONDS, REPEAT_RATE = 15.0, 100.0
+#: The seconds after which a healthy agent compares the clocks again. Without NTP, they drift by seconds a day.
+DRIFT_SECONDS = 6 * 3600.0
 #: Seconds for a server's reply.
 REPLY_SECONDS = 3.0
-#: A failed report is tried again after this share of that time, unless its reason is in the tag already.
+#: A failed report is tried again after this share of that time, unless servers keep refusing it.
 RETRY_SHARE = 1 / 3
 #: The clocks are compared again if the time of day has moved by so many nanoseconds against the reactor's clock.
 _JUMP = SECOND // 2
@@ -187,7 +189,7 @@ class ProblemSender(Service):
             return
         self._ahead, self._offset = min(differences, key=abs), offset
         self._sent, self._obstacle = report, None
-        self._due_at = self._clock.seconds() + self._repeat_seconds() if problems else inf
+        self._due_at = self._clock.seconds() + (self._repeat_seconds() if problems else DRIFT_SECONDS)
         self._pools.set_lan_tag(UNREPORTED_TAG, "")
 
     async def _send_to(self, server: RoutableServer, request: ReportProblemsRequest, token: str) -> int:
@@ -200,9 +202,10 @@ class ProblemSender(Service):
     def _on_failure(self, obstacle: str, token: str) -> None:
         """The tag is set at the second failure with the same reason."""
         is_confirmed = obstacle in ("", self._obstacle)
+        is_refused = obstacle in (REFUSED_TOKEN, REFUSED_CERTIFICATE)
         self._obstacle, self._failed_token = obstacle, token
         self._due_at = self._clock.seconds() + self._repeat_seconds() * (
-            1 if obstacle and is_confirmed else RETRY_SHARE
+            1 if is_refused and is_confirmed else RETRY_SHARE
         )
         if is_confirmed:
             self._pools.set_lan_tag(UNREPORTED_TAG, obstacle)

@@ -45,6 +45,8 @@ def update(server: ServerContext, request: CoordinateUpdateRequest, authorizer: 
         raise TxconsulError("incompatible coordinate")
     WritePermissions(server.store, server.leader.pending, authorizer).require_node(request.node)
     server.leader.positions.take(Coordinate(coord=request.coord, node=request.node, segment=request.segment))
+    if server.agent.examiner is not None:
+        server.agent.examiner.on_coordinate(request.node)
 
 
 @server("Coordinate.ListDatacenters", DCSpecificRequest, checks_token=False)

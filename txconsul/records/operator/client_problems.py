@@ -16,7 +16,7 @@ FULL_DISK, HANGING_DISK = "full-disk", "hanging-disk"
 #: The reasons why an agent cannot report. They are the values of L{UNREPORTED_TAG}.
 REFUSED_TOKEN, REFUSED_CERTIFICATE, UNREACHABLE_SERVERS = "refused-agent-token", "tls-refused", "unreachable-servers"
 #: The codes that only servers find.
-WRONG_GOSSIP_KEY, MISSING_GOSSIP_KEY = "wrong-gossip-key", "missing-gossip-key"
+WRONG_GOSSIP_KEY, MISSING_GOSSIP_KEY, UNSYNCED_NODE = "wrong-gossip-key", "missing-gossip-key", "unsynced-node"
 #: Follows the name of a pool whose members fetch their keys from the servers.
 FETCHED_KEYS = "-secured"
 #: The gossip tag of an agent whose reports fail.

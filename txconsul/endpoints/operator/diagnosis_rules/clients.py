@@ -72,12 +72,26 @@ _WORDS = {
         "catalog.",
         "Allow TCP from there to the servers' RPC port (8300 by default), and compare tls.internal_rpc with theirs.",
     ),
+    codes.UNSYNCED_NODE: (
+        "The writes of {} do not reach the catalog",
+        "Gossip works at {}, but the leader has accepted no network coordinate from there for a long time. Changes of "
+        "services and checks may not reach the catalog either.",
+        "Such an agent runs Consul or an older release, so read its log. Check that its agent token has node:write, "
+        "that its certificate is valid, and that it reaches the servers' RPC port. If you have just set "
+        "disable_coordinates there, this ends with the next leader.",
+    ),
     codes.WRONG_GOSSIP_KEY: (
         "The gossip key of {} is wrong",
         "The agent runs at {}, but with another gossip key than the other members. So it counts as failed.",
         "Stop the agent, delete serf/*.keyring in its data directory, set encrypt to the key that the servers use, and "
         "start it.",
     ),
+}
+#: The condition that each of them breaks at its agent, unless that is C{registers}.
+_BROKEN = {
+    codes.HANGING_DISK: conditions.disk,
+    codes.REFUSED_CERTIFICATE: conditions.reachable,
+    codes.WRONG_GOSSIP_KEY: conditions.reachable,
 }
 
 
@@ -281,13 +295,13 @@ def _other(group: ProblemGroup, who: str, names: str) -> Finding:
     if group.code == codes.MISSING_GOSSIP_KEY:
         return _missing_key(group, who, names)
     title, cause, action = _WORDS.get(group.code, ("A problem at {}", "A newer server reports {}.", "Ask that server."))
-    broken = {codes.HANGING_DISK: conditions.disk, codes.UNREACHABLE_SERVERS: conditions.registers}
     return Finding(
         title=title.format(who),
         cause=cause.format(names),
         action=action,
         area=CERTIFICATES if group.code == codes.REFUSED_CERTIFICATE else NODES,
-        breaks=tuple(map(broken.get(group.code, conditions.reachable), group.nodes)),
+        breaks=tuple(map(_BROKEN.get(group.code, conditions.registers), group.nodes)),
+        needs=(conditions.COMMITS, conditions.PRIMARY) if group.code == codes.UNSYNCED_NODE else (),
     )
 
 

@@ -1,0 +1,55 @@
+"""Finds the client agents of Consul and of older releases whose writes do not reach the leader."""
+
+from __future__ import annotations
+
+from math import inf
+
+from txconsul.agent.pools.coordinate_sender import interval
+from txconsul.door.server_context import ServerContext
+from txconsul.gossip.pool import GossipPool
+
+#: An agent sends its coordinate at least every two intervals. It may be late by so many seconds.
+LATE_SECONDS = 30.0
+
+
+class LastWrites:
+    """
+    Such agents cannot report, but they send their coordinates with their agent token. Only accepted ones count, so a
+    caller without permission cannot change the result. An agent that has sent none yet may have
+    C{disable_coordinates}, and does not count.
+    """
+
+    def __init__(self, context: ServerContext, pool: GossipPool) -> None:
+        self._context = context
+        self._pool = pool
+        #: By member: when its last coordinate was accepted; infinite before the first.
+        self._times: dict[str, float] = {}
+        #: The last term that was seen, and since when.
+        self._term = 0, 0.0
+
+    def watch(self, name: str) -> None:
+        """Follow the coordinates of a member that has joined or changed."""
+        self._times[name] = inf
+
+    def forget(self, name: str) -> None:
+        """Stop following them."""
+        self._times.pop(name, None)
+
+    def add(self, name: str) -> None:
+        """This server has accepted a node's coordinate."""
+        self._term_start()
+        if name in self._times:
+            self._times[name] = self._context.clock.seconds()
+
+    def is_overdue(self, name: str) -> bool:
+        """Whether a member's coordinates have stopped. Only the leader knows that."""
+        if name not in self._times or not self._context.status.is_leader:
+            return False
+        waited = self._context.clock.seconds() - max(self._times[name], self._term_start())
+        return waited > 2 * interval(len(self._pool.core.members)) + LATE_SECONDS
+
+    def _term_start(self) -> float:
+        """Earlier coordinates may have gone to another leader."""
+        if self._term[0] != (term := self._context.consensus.term):
+            self._term = term, self._context.clock.seconds()
+        return self._term[1]
