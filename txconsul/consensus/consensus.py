@@ -361,6 +361,11 @@ class Consensus(ConsensusStatus):
             return None
         return self._applier.unapplied() + (self._proposals.records() if self.is_leader else [])
 
+    @property
+    def holds_writes(self) -> bool:
+        """Whether a user's snapshot is being restored. Nothing may be appended meanwhile, not even a barrier."""
+        return self._restoring.holds_writes
+
     def recent_syncs(self, seconds: float) -> list[float]:
         """How long each sync of the log took that ended in the last C{seconds}, in seconds; at most the last 16."""
         since = self._seconds() - seconds

@@ -113,6 +113,20 @@ class DiagnosisTests(ProbeTestCase):
         first, second = (self.diagnosis()["Summary"]["Probes"][0] for _ in range(2))
         self.assertEqual((self.last_index() - before, second["State"], second["Since"]), (1, "failed", first["Since"]))
 
+    def test_restore(self):
+        """No barrier gets between the steps of a restore."""
+        cluster = self.start(1, configuration={"disable_coordinates": True})
+        archive = self.get(self.leader, "snapshot").body
+        self.hang(self.leader)
+        restoring = self.leader.request("PUT", "/v1/snapshot", archive)
+        cluster.advance(1)
+        before = self.last_index()
+        commit = self.diagnosis()["Summary"]["Probes"][0]
+        self.assertEqual(
+            (commit["Error"], self.last_index()), ("writes wait while a snapshot is being restored", before)
+        )
+        self.assertEqual(cluster.result(restoring).status, 200)
+
     def test_unknownCause(self):
         """A probe that fails or hangs is a finding, although no rule knows why."""
         self.start(1)

@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.doctor.waiting import SharedResults
-from txconsul.errors import NoLeader
+from txconsul.errors import NoLeader, Unavailable
 from txconsul.records.operator.probes import CommittedEntry
 
 if TYPE_CHECKING:
@@ -30,6 +30,8 @@ class CommitProbe:
         consensus = self._consensus
         if not consensus.is_leader:
             return fail(NoLeader())
+        if consensus.holds_writes:
+            return fail(Unavailable("writes wait while a snapshot is being restored"))
         if consensus.has_committed_within(EVIDENCE_SECONDS):
             return succeed(CommittedEntry(index=consensus.commit_index, from_traffic=True))
         return self._barriers.get(consensus.term, consensus.barrier).addCallback(lambda at: CommittedEntry(index=at))

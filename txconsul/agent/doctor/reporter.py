@@ -15,6 +15,7 @@ from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.doctor.certificates import file_certificates, lifetime, mesh_certificates
 from txconsul.agent.doctor.member_history import MemberHistory
 from txconsul.agent.doctor.own_obstacle import find_obstacle
+from txconsul.agent.doctor.own_problems import HANGING_SECONDS
 from txconsul.agent.doctor.port_probes import PortProbes
 from txconsul.agent.doctor.probes import Probes
 from txconsul.agent.introspection.host_info import DiskUsage
@@ -42,6 +43,7 @@ from txconsul.records.operator.doctor import (
     PrimaryChoice,
 )
 from txconsul.records.operator.jobs import CATALOG, PEERS, JobStatus
+from txconsul.records.operator.probes import UnfinishedWork
 from txconsul.records.raft.log import Server, Suffrage
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
@@ -159,7 +161,7 @@ class Reporter:
             certificates=tuple(self.certificates()),
             closed=tuple(closed),
             probes=outcomes,
-            unfinished=self.outcomes.unfinished(),
+            unfinished=self._unfinished(),
             unanswered=unanswered,
             unanswered_since=self._unanswered_since(unanswered),
             refused=self._refused_writes(authorizer),
@@ -229,6 +231,7 @@ class Reporter:
             "no leader": not server.status.leader_known,
             "errors": server.metrics.counter("requests.failed").count,
             "obstacle": server.consensus.obstacle,
+            "hanging disk": self._unfinished(),
             "refused": self._refused,
             "pings": self._pools.lan.core.swim.unanswered,
         }
@@ -240,6 +243,13 @@ class Reporter:
             *[("report", node) for node in (self.clients.troubled(ROWS_MAX) if self.clients else ())],
             *[("datacenter", name) for name in self._failed_datacenters()],
         ]
+
+    def _unfinished(self) -> tuple[UnfinishedWork, ...]:
+        """What hangs on a server's disk. A client agent sends that with its other problems."""
+        work, waited = self.outcomes.unfinished(), self._disk_usage.seconds_waiting()
+        if self._server is not None and waited > HANGING_SECONDS:
+            work += (UnfinishedWork(work="an access to a file in data_dir", age=int(waited * SECOND)),)
+        return work
 
     def _group(self) -> Sequence[Server]:
         return () if self._server is None else self._server.consensus.configuration.servers

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
-from math import inf
 from typing import Generic, NoReturn, TypeVar
 
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
@@ -117,7 +116,7 @@ class SharedResults(Generic[T]):
         self._work_seconds = work_seconds
         #: The results, and the waiters of running work; each with the time until which it may be used.
         self._results: dict[Hashable, tuple[T, float]] = {}
-        self._running: dict[Hashable, tuple[list[Deferred[T]], float]] = {}
+        self._running: dict[Hashable, tuple[dict[Deferred[T], None], float]] = {}
 
     def get(self, key: Hashable, work: Callable[[], Deferred[T]]) -> Deferred[T]:
         """@return: the result. Cancelling it does not stop the work."""
@@ -125,22 +124,24 @@ class SharedResults(Generic[T]):
         self._results = {key: entry for key, entry in self._results.items() if now < entry[1]}
         if key in self._results:
             return succeed(self._results[key][0])
-        waiter: Deferred[T] = Deferred()
-        waiters, until = self._running.get(key, ([], -inf))
-        if now < until:
-            waiters.append(waiter)
-        else:
-            running = self._running[key] = ([waiter], now + self._work_seconds)
+        running = self._running.get(key)
+        is_new = running is None or now >= running[1]
+        if running is None or is_new:
+            running = self._running[key] = ({}, now + self._work_seconds)
+        waiters = running[0]
+        waiter: Deferred[T] = Deferred(lambda cancelled: waiters.pop(cancelled, None))
+        waiters[waiter] = None
+        if is_new:
             maybeDeferred(work).addBoth(self._on_done, key, running)
         return waiter
 
-    def _on_done(self, result: T | Failure, key: Hashable, running: tuple[list[Deferred[T]], float]) -> None:
+    def _on_done(self, result: T | Failure, key: Hashable, running: tuple[dict[Deferred[T], None], float]) -> None:
         now, (waiters, until) = self._clock.seconds(), running
         if self._running.get(key) is running:
             del self._running[key]
         if now < until and not isinstance(result, Failure):
             self._results[key] = (result, now + self._lifetime(result))
-        for waiter in waiters:
+        for waiter in [*waiters]:
             if waiter.called:  # it was cancelled
                 continue
             if isinstance(result, Failure):

@@ -99,7 +99,7 @@ def _worst(same: Sequence[tuple[str, ProbeResult]]) -> ProbeSummary:
 def _missing_probes(examination: Examination) -> Iterator[ProbeSummary]:
     """Those that only the leader makes, or only servers, if they have not reported any."""
     best = best_report(examination)
-    if not examination.reports[0].probes or (best.probes and best.leader == best.address):
+    if best.probes and best.leader == best.address:
         return
     if best.leader and best.leader == best.address:
         error = f"the leader's report has failed: {best.error}" if best.error else "the leader is Consul or older"
