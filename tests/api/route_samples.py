@@ -339,7 +339,7 @@ SAMPLES = [
         *("/", "/debug/pprof/", "agent/members", "agent/self", "agent/version", "agent/host", "agent/metrics"),
         *("agent/services", "agent/checks", "agent/service/web-local", "agent/health/service/id/web-local"),
         *("agent/health/service/name/web-local", "agent/connect/ca/leaf/web", "event/list"),
-        *("txconsul/diagnosis", "txconsul/timeline", "txconsul/requests?seconds=1"),
+        *("txconsul/diagnosis", "txconsul/datacenters", "txconsul/timeline", "txconsul/requests?seconds=1"),
         scope=Scope.AGENT,
     ),
     _local("GET", "internal/ui/metrics-proxy/a", status=404),

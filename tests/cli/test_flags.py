@@ -104,6 +104,9 @@ class FlagTests(SynchronousTestCase):
         self.responses, self.effects = {}, []
         # Only a secondary datacenter has this response.
         self.responses["/v1/txconsul/promotion"] = SimpleNamespace(status=200, headers={}, body=b'{"Ready": true}')
+        # Only a fault has consequences.
+        diagnosis = b'{"Findings": [{"Cause": "a", "Consequences": [{"Title": "b", "Cause": "c"}]}]}'
+        self.responses["/v1/txconsul/diagnosis"] = SimpleNamespace(status=200, headers={}, body=diagnosis)
         # Only a secured cluster has these.
         for target in ("/v1/invitations", "/v1/operator/agents"):
             for query in ("", "?stale="):

@@ -23,6 +23,7 @@ from txconsul.records.event import UserEvent
 from txconsul.records.health import HealthCheck
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.operator.client_problems import ReportProblemsReply, ReportProblemsRequest
+from txconsul.records.operator.datacenter_links import ReplicationState
 from txconsul.records.operator.doctor import AgentReport, Diagnosis, RequestCounts
 from txconsul.records.operator.probes import CommittedEntry
 from txconsul.records.operator.promotion import PromotionCheck, PromotionCheckRequest
@@ -286,6 +287,9 @@ class AgentExaminer(Protocol):
 
     def probe_commit(self) -> Deferred[CommittedEntry]:
         """At the leader: commit an entry that changes nothing, unless another one has just been committed."""
+
+    def replication(self) -> ReplicationState:
+        """At the leader: whether this datacenter copies from the primary."""
 
     def dismiss(self, node: str) -> str:
         """Stop reporting a failed server here, and return its ID; empty if it was not reported."""

@@ -21,5 +21,5 @@ class Connected:
         return APIClient(settings, self._exchange)
 
     def _exchange(self, request: APIRequest) -> Any:
-        response = self.agent.ask(request.method, request.target, b"", request.headers)
+        response = self.agent.ask(request.method, request.target, request.body or b"", request.headers)
         return answer(response.text, response.status)

@@ -91,6 +91,7 @@ _OURS = frozenset(
         "Operator.ReportProblems",
         "Operator.ServerTimeline",
         "Operator.Timeline",
+        "Operator.ReplicationState",
         "Operator.TransferLeader",
         "Status.Commit",
         "Status.ReadIndex",

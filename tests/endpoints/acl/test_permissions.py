@@ -260,6 +260,7 @@ FREE = {
     "ConnectCA.Roots": "the public root certificates",
     "Coordinate.ListDatacenters": "every server has it from gossip",
     "Event.Fire": "it asks Internal.EventFire with the asker's token",
+    "Operator.ReplicationState": "as ACL.ReplicationStatus; it has no names of users' data",
     "Operator.CheckPromotion": "it checks the token itself, without waiting for the primary; see test_check_promotion",
     "Operator.Diagnose": "it checks the token itself, without waiting for a failed server; see test_doctor_outages",
     "Operator.Timeline": "it asks Operator.ServerTimeline with the asker's token",

@@ -45,6 +45,7 @@ from txconsul.errors import InvalidRequest, NoPathToDatacenter, TxconsulError, U
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.client_problems import ReportProblemsReply, ReportProblemsRequest
+from txconsul.records.operator.datacenter_links import ReplicationState
 from txconsul.records.operator.doctor import (
     AgentReport,
     Diagnosis,
@@ -145,6 +146,9 @@ class Examiner:
         if self._reporter.clients is not None:
             self._reporter.clients.last_writes.add(node)
 
+    def replication(self) -> ReplicationState:
+        return self._reporter.replication()
+
     def dismiss(self, node: str) -> str:
         return self._reporter.history.dismiss(node)
 
@@ -197,7 +201,7 @@ class Examiner:
         found = await ignoring
         examination = Examination(
             reports=(own, *[response for response in responses if isinstance(response, AgentReport)]),
-            silent=tuple([response for response in responses if isinstance(response, SilentServer)]),
+            silent=tuple([self._reporter.ports.explain(one) for one in responses if isinstance(one, SilentServer)]),
             clocks=dict(sorted(clocks.items())),
             waiting_replicas=tuple(sorted(member.name for member in members if is_waiting_replica(member))),
             older_servers=tuple(without_replica_support(servers)),

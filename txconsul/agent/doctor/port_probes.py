@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from functools import partial
 
+from msgspec.structs import replace
 from twisted.internet.defer import Deferred, DeferredList
 from twisted.internet.error import ConnectionDone
 from twisted.internet.protocol import Factory, Protocol
@@ -12,7 +13,7 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.doctor.waiting import SharedResults, error_message, within
 from txconsul.interfaces import INetwork
-from txconsul.records.operator.doctor import ClosedPort
+from txconsul.records.operator.doctor import ClosedPort, SilentServer
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.serf.server_members import ServerParts
@@ -54,6 +55,10 @@ class PortProbes:
                 probes.append(self._probes.get(address, partial(self._probe, server, address, purpose, connect)))
         results = await DeferredList(probes, consumeErrors=True)  # they fail only if the request is cancelled
         return [port for _, port in results if isinstance(port, ClosedPort)]
+
+    def explain(self, silent: SilentServer) -> SilentServer:
+        """Add the error of TLS, if the server has refused this agent's certificate."""
+        return replace(silent, error=self._dialer.refusal(silent.address) or silent.error)
 
     def _connect_rpc(self, server: ServerParts) -> Deferred[None]:
         return self._dialer.dial(Peer(server.short_name, server.address, server.datacenter), FirstByte.RPC, _Probe())

@@ -14,6 +14,7 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.doctor.certificates import file_certificates, lifetime, mesh_certificates
 from txconsul.agent.doctor.member_history import MemberHistory
+from txconsul.agent.doctor.other_datacenters import OtherDatacenters
 from txconsul.agent.doctor.own_obstacle import find_obstacle
 from txconsul.agent.doctor.own_problems import HANGING_SECONDS
 from txconsul.agent.doctor.port_probes import PortProbes
@@ -27,12 +28,14 @@ from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server
 from txconsul.endpoints.catalog.check_changes import changed_checks
 from txconsul.endpoints.operator.diagnosis_rules.agents import SLOW_SYNC
+from txconsul.endpoints.operator.diagnosis_rules.datacenters import replication_of_jobs
 from txconsul.endpoints.operator.diagnosis_rules.links import PINGS_MIN
 from txconsul.errors import NO_SPACE
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.catalog.check_changes import ChangedChecks
 from txconsul.records.catalog.failing import FailingRequest
+from txconsul.records.operator.datacenter_links import NOTHING_TO_COPY, ReplicationState
 from txconsul.records.operator.doctor import (
     ISSUED_CERTIFICATE,
     AgentReport,
@@ -73,6 +76,7 @@ class Reporter:
     Describes this agent. A report has only the names that its token may read; C{operator:read} shows those of servers.
 
     @ivar outcomes: tries what users need.
+    @ivar ports: tries the connections to the servers.
     @ivar history: the members that have failed.
     @ivar clients: in a server, the reports of client agents.
     """
@@ -86,6 +90,7 @@ class Reporter:
         *,
         probes: PortProbes,
         outcomes: Probes,
+        datacenters: OtherDatacenters,
         tls: InternalTLS,
         listener_certificates: Callable[[], Iterator[ListenerCertificates]],
         refused: Mapping[str, str],
@@ -109,8 +114,9 @@ class Reporter:
         self._pools = pools
         self._server = as_server(context)
         self._wall_ns = wall_ns
-        self._probes = probes
+        self.ports = probes
         self.outcomes = outcomes
+        self._datacenters = datacenters
         self._tls = tls
         self._listener_certificates = listener_certificates
         self._refused = refused
@@ -129,6 +135,12 @@ class Reporter:
         """The primary datacenter, as configured."""
         return self._configuration.primary_datacenter or self._configuration.datacenter
 
+    def replication(self) -> ReplicationState:
+        """At the leader: whether this datacenter copies from the primary."""
+        if self.primary == self._configuration.datacenter:
+            return ReplicationState(state=NOTHING_TO_COPY)
+        return replication_of_jobs(self._jobs(), self.primary)
+
     def servers(self) -> list[ServerParts]:
         """The servers of this datacenter that have not left, by name."""
         return servers_in(self._pools.lan.core.members, self._configuration.datacenter)
@@ -141,13 +153,14 @@ class Reporter:
         pinging = self._ping_again()
         searching = Deferred.fromCoroutine(find_obstacle(self._pools))
         summarizing = None if self.clients is None else Deferred.fromCoroutine(self.clients.summarize(authorizer))
-        probing = self.outcomes.run()
-        closed = await self._probes.closed_ports(
+        probing, asking = self.outcomes.run(), self._datacenters.links()
+        closed = await self.ports.closed_ports(
             [server for server in servers if server.name != name and server.status is MemberStatus.ALIVE]
         )
         space = await measuring
         flapping = await self._flapping(authorizer)
         await pinging
+        datacenters = await asking
         outcomes = await probing
         unanswered = self._silent_members(authorizer, {server.name for server in servers})
         obstacle, members = await searching, None if summarizing is None else await summarizing
@@ -160,6 +173,7 @@ class Reporter:
             disk_total=space["total"] if space else 0,
             certificates=tuple(self.certificates()),
             closed=tuple(closed),
+            datacenters=tuple(datacenters),
             probes=outcomes,
             unfinished=self._unfinished(),
             unanswered=unanswered,

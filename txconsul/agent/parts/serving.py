@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from twisted.internet.defer import Deferred, succeed
 
 from txconsul.agent.doctor.examiner import Examiner
+from txconsul.agent.doctor.other_datacenters import OtherDatacenters
 from txconsul.agent.doctor.own_problems import OwnProblems
 from txconsul.agent.doctor.port_probes import PortProbes
 from txconsul.agent.doctor.probes import Probes
@@ -226,6 +227,7 @@ class ServingParts:
             basic.environment.wall_ns,
             probes=PortProbes(cluster.links.lan, cluster.dialer),
             outcomes=self._probes,
+            datacenters=OtherDatacenters(cluster.pools, context, cluster.primaries.all_choices),
             tls=cluster.tls,
             listener_certificates=listeners.configured_certificates,
             refused=self._local.catalog.anti_entropy.refused,

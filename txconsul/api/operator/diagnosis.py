@@ -4,16 +4,22 @@ from __future__ import annotations
 
 from txconsul.api.actions import API, IGNORED, RouteCall
 from txconsul.api.request_target import RequestTarget
-from txconsul.api.route_definition import Route, calls, datacenter, reads
+from txconsul.api.route_definition import Route, calls, datacenter, reads, render_value
 from txconsul.endpoints.operator import cluster
+from txconsul.endpoints.operator.diagnosis_rules.datacenters import list_datacenters
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
-from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX, DiagnosisRequest, RequestCountsRequest
+from txconsul.http.response import HTTPResponse
+from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX, Diagnosis, DiagnosisRequest, RequestCountsRequest
 from txconsul.records.operator.promotion import PromotionCheckRequest
 
 
 def _diagnosis_request(api: API, call: RouteCall, request: Request) -> DiagnosisRequest:
     return DiagnosisRequest(datacenter=datacenter(api, call.target), token=call.context.token)
+
+
+def _render_datacenters(api: API, call: RouteCall, diagnosis: Diagnosis) -> HTTPResponse:
+    return render_value(api, call, list_datacenters(diagnosis))
 
 
 def _promotion_request(api: API, call: RouteCall, request: Request) -> PromotionCheckRequest:
@@ -31,6 +37,10 @@ ROUTES = [
     Route(
         b"/v1/txconsul/diagnosis",
         {"GET": calls(cluster.diagnose_datacenter, _diagnosis_request, tenancy=IGNORED)},
+    ),
+    Route(
+        b"/v1/txconsul/datacenters",
+        {"GET": calls(cluster.diagnose_datacenter, _diagnosis_request, _render_datacenters, tenancy=IGNORED)},
     ),
     Route(b"/v1/txconsul/promotion", {"GET": calls(cluster.check_promotion, _promotion_request, tenancy=IGNORED)}),
     Route(

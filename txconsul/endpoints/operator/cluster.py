@@ -25,6 +25,7 @@ from txconsul.records.catalog.usage import OperatorUsageRequest, ServiceUsage
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import AutopilotConfig, AutopilotSetConfigRequest, SystemMetadataRequest
 from txconsul.records.operator.client_problems import ReportProblemsReply, ReportProblemsRequest
+from txconsul.records.operator.datacenter_links import ReplicationState
 from txconsul.records.operator.doctor import (
     AgentReport,
     Diagnosis,
@@ -257,6 +258,19 @@ def report_problems(
 async def diagnose_datacenter(server: DoorContext, request: DiagnosisRequest, authorizer: Authorizer) -> Diagnosis:
     """What is wrong in a datacenter. The examiner checks the token, since the door would wait for a failed server."""
     return await require_part(server.agent.examiner, _STARTING).diagnose(request.datacenter, request.token)
+
+
+@server(
+    "Operator.ReplicationState",
+    DCSpecificRequest,
+    Rule.WRITE,
+    checks_token=False,
+    changes=False,
+    reply=ReplicationState,
+)
+def replication_state(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> ReplicationState:
+    """Whether this datacenter copies from the primary. One that does not may be unable to check a token."""
+    return require_part(server.agent.examiner, _STARTING).replication()
 
 
 @server("Operator.CheckPromotion", PromotionCheckRequest, Rule.AGENT, checks_token=False, reply=PromotionCheck)

@@ -7,6 +7,7 @@ from typing import Annotated
 
 from txconsul.records.base import HIDE_JSON, OMIT_JSON, OMIT_WIRE, TIME, Duration, Record, Time
 from txconsul.records.operator.client_problems import MemberProblems
+from txconsul.records.operator.datacenter_links import DatacenterLink
 from txconsul.records.operator.jobs import JobStatus
 from txconsul.records.operator.probes import ProbeResult, ProbeSummary, UnfinishedWork
 from txconsul.records.raft.log import NO_TIME
@@ -171,6 +172,7 @@ class AgentReport(Record, frozen=True):
     @ivar last_contact: nanoseconds since it heard from a leader; None if it never did.
     @ivar failed_clients: some that the token may read, of C{failed_client_count}.
     @ivar failed_datacenters: those of which this server sees failed servers in the WAN pool, and no living one.
+    @ivar datacenters: the other ones that this server knows, without the results of its probes.
     @ivar primaries: those of the servers in the WAN pool, if they are not all the same.
     @ivar unadmitted: at a secured leader: some alive members without a record, that the token may read.
     @ivar flapping: some checks of the catalog, of C{flapping_count} that the token may read.
@@ -210,6 +212,7 @@ class AgentReport(Record, frozen=True):
     failed_client_count: int = 0
     lost_servers: tuple[LostServer, ...] = ()
     failed_datacenters: Annotated[tuple[str, ...], OMIT_JSON] = ()
+    datacenters: Annotated[tuple[DatacenterLink, ...], HIDE_JSON, OMIT_WIRE] = ()
     primaries: Annotated[tuple[PrimaryChoice, ...], OMIT_JSON, OMIT_WIRE] = ()
     probes: Annotated[tuple[ProbeResult, ...], OMIT_JSON, OMIT_WIRE] = ()
     unfinished: Annotated[tuple[UnfinishedWork, ...], OMIT_JSON, OMIT_WIRE] = ()

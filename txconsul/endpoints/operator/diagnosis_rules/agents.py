@@ -29,6 +29,8 @@ CLOCK_HARMFUL = 60 * SECOND
 FREE_SHARE, FREE_BYTES = 0.05, 1 << 30
 #: The error for a token that was deleted, or has expired.
 _UNKNOWN_TOKEN = "ACL not found"
+#: These jobs fail as a whole if the agent's token does not exist.
+_WITH_AGENT_TOKEN = ("anti_entropy", "coordinates_send")
 
 
 def check_agents(examination: Examination, datacenter: str) -> Iterator[Finding]:
@@ -155,11 +157,15 @@ def _format_milliseconds(nanoseconds: int) -> str:
 
 def _check_permissions(report: AgentReport, datacenter: str) -> Iterator[Finding]:
     """The node is written with the agent's token, and each service and check with its own. So the advice differs."""
-    of_node = [about for about in report.refused if about.startswith("node=")]
-    for subjects in (of_node, [about for about in report.refused if about not in of_node]):
+    refused = dict(report.refused)
+    for job in report.jobs or ():
+        if job.name in _WITH_AGENT_TOKEN and job.is_failing and _UNKNOWN_TOKEN in job.last_error:
+            refused.setdefault(f"node={report.node}", job.last_error)
+    of_node = [about for about in refused if about.startswith("node=")]
+    for subjects in (of_node, [about for about in refused if about not in of_node]):
         if not subjects:
             continue
-        error = plain_error(report.refused[subjects[0]])
+        error = plain_error(refused[subjects[0]])
         more = f" {len(subjects) - 1} more were refused." if len(subjects) > 1 else ""
         if subjects is of_node:
             title, (action, commands) = f"The token of {report.node}", _agent_token_advice(report, datacenter, error)
@@ -176,7 +182,7 @@ def _check_permissions(report: AgentReport, datacenter: str) -> Iterator[Finding
             subject=report.node,
             nodes=(report.node,),
             breaks=(conditions.registers(report.node),),
-            needs=(conditions.PRIMARY,),
+            needs=(conditions.PRIMARY, *([conditions.token(report.node)] if subjects is of_node else [])),
         )
 
 

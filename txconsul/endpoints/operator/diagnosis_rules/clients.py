@@ -239,6 +239,7 @@ def _token(group: ProblemGroup, who: str, names: str, identity: str) -> Finding:
             "not reach the catalog, and other problems are not reported.",
             action=f"Create a token with {create}, then run on that agent: {_USE_TOKEN}",
             commands=(create, _USE_TOKEN),
+            breaks=tuple(map(conditions.token, group.nodes)),
         )
     else:
         fault = "does not exist" if group.code == codes.UNKNOWN_TOKEN else "lacks a permission"
@@ -251,7 +252,9 @@ def _token(group: ProblemGroup, who: str, names: str, identity: str) -> Finding:
             action=action,
             commands=commands,
         )
-    return replace(finding, breaks=tuple(map(conditions.registers, group.nodes)), needs=(conditions.PRIMARY,))
+    return replace(
+        finding, breaks=(*finding.breaks, *map(conditions.registers, group.nodes)), needs=(conditions.PRIMARY,)
+    )
 
 
 def _job(group: ProblemGroup, who: str, names: str) -> Finding:

@@ -44,6 +44,11 @@ def registers(node: str) -> str:
     return f"registers {node}"
 
 
+def token(node: str) -> str:
+    """The agent's own token exists, and may write its node."""
+    return f"token {node}"
+
+
 def follows(node: str) -> str:
     """The server has the leader, and keeps up with it."""
     return f"follows {node}"

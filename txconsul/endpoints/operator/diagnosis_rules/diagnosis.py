@@ -9,6 +9,11 @@ from txconsul.endpoints.operator.diagnosis_rules.agents import check_agents, che
 from txconsul.endpoints.operator.diagnosis_rules.certificates import check_certificates, summarize_certificates
 from txconsul.endpoints.operator.diagnosis_rules.clients import check_cut_off_agent, with_member_findings
 from txconsul.endpoints.operator.diagnosis_rules.coverage import checked, not_checked, retrying
+from txconsul.endpoints.operator.diagnosis_rules.datacenters import (
+    check_replication,
+    checked_secondaries,
+    unchecked_secondaries,
+)
 from txconsul.endpoints.operator.diagnosis_rules.flapping import check_flapping
 from txconsul.endpoints.operator.diagnosis_rules.grouping import group_by_cause
 from txconsul.endpoints.operator.diagnosis_rules.jobs import check_jobs, summarize_jobs
@@ -50,6 +55,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_servers(examination, servers),
         *check_datacenters(examination),
         *check_primaries(examination),
+        *check_replication(examination, datacenter),
         *check_agents(examination, datacenter),
         *check_certificates(summary.certificates, own.time),
         *check_jobs(examination, summary.jobs),
@@ -57,16 +63,16 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_flapping(examination),
         *check_probes(examination, summary),
     ]
-    findings += [*check_links(examination, findings, summary.failure_tolerance)]
     findings = with_member_findings(findings, examination, datacenter)
+    findings += [*check_links(examination, findings, summary.failure_tolerance)]
     return Diagnosis(
         findings=group_by_cause(findings),
         examination=examination,
         datacenter=datacenter,
         agent=own.node,
         time=pack_time(own.time),
-        checked=tuple(checked(examination, summary)),
-        not_checked=tuple(not_checked(examination, summary)),
+        checked=(*checked(examination, summary), *checked_secondaries(examination, datacenter)),
+        not_checked=(*not_checked(examination, summary), *unchecked_secondaries(examination, datacenter)),
         summary=summary,
         retrying=tuple(retrying(summary)),
         verdict=verdict(findings, summary.probes),

@@ -32,14 +32,14 @@ def check_network(examination: Examination) -> Iterator[Finding]:
 def check_datacenters(examination: Examination) -> Iterator[Finding]:
     """Report other datacenters that the leader does not reach by WAN gossip."""
     for name in best_report(examination).failed_datacenters:
-        commands = ("txconsul members -wan", "txconsul force-leave -wan -prune")
+        commands = ("txconsul members -wan", "txconsul force-leave -wan -prune NAME")
         yield Finding(
             problem="failed-datacenter",
             title=f"Datacenter {name} cannot be reached",
             cause=f"No server of the datacenter {name} answers WAN gossip, so requests for it fail.",
             action=f"Ask an agent of {name} itself, and check the WAN link. If it is gone for good, run at a server "
-            f"here {commands[0]}, and {commands[1]} with each of its servers.",
-            commands=commands[:1],
+            f"here {commands[0]}, and for each of its servers {commands[1]}",
+            commands=commands,
             severity=CRITICAL,
             area=SERVERS,
             datacenters=(name,),
@@ -118,6 +118,7 @@ def _check_admission(report: AgentReport) -> Iterator[Finding]:
             severity=WARNING,
             area=NODES,
             subject=only_name(names),
+            nodes=tuple(names),
         )
 
 

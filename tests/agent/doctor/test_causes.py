@@ -1,0 +1,149 @@
+"""One fault gives one finding at each agent, which names its machine or link, and goes with the fault."""
+
+from __future__ import annotations
+
+import json
+
+from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.agent.cluster.connected import Connected
+from tests.agent.doctor.faults import ROOT, FaultTestCase, expired
+from tests.cli.invoking import FakeAgent, answer, invoke
+from tests.net.tls.issued import SERVER, STRANGER
+from txconsul.agent.doctor.start_times import UNSEEN_SECONDS, StartTimes
+from txconsul.endpoints.operator.diagnosis_rules.grouping import group_by_cause
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import pack_time
+from txconsul.records.operator.doctor import CRITICAL, WARNING, Diagnosis, Finding
+
+
+class CauseTests(FaultTestCase):
+    def assertOneCause(self, agents, problems, *faulty):
+        for agent in agents:
+            findings = self.findings(agent)
+            self.assertEqual(len(findings), 1, (agent, findings))
+            (finding,) = findings
+            self.assertIn(finding["Problem"], problems.split(), (agent, finding))
+            self.assertEqual(finding["Nodes"], sorted(one.name for one in faulty), (agent, finding))
+            self.assertIn("Since", finding)
+        return finding
+
+    def test_cutLink(self):
+        """Its ends do not blame each other."""
+        self.start()
+        ends = self.leader, self.followers[0]
+        self.cluster.part(*[[end.name] for end in ends])
+        self.cluster.advance(40)
+        finding = self.assertOneCause(self.cluster.agents.values(), "cut-link", *ends)
+        self.assertNotIn("BeganEarlier", finding)
+        self.assertIn("no-leader", [one["Problem"] for one in finding["Consequences"]])
+        out = invoke("operator", "doctor", f"-token={ROOT}", agent=Connected(self.client)).out.decode()
+        self.assertRegex(out, r"(?s)^1\. CRITICAL: The link between .*\n   Since .*\n   Consequences:\n   - ")
+        self.assertLess(out.count("\n"), 24, out)
+        self.cluster.mend()
+        self.until_found(self.client, None)
+
+    def test_blockedAtOneMachine(self):
+        """Several links of one agent are one finding. It ends without the next probe of gossip."""
+        self.start(1, 2)
+        for client in self.cluster.clients:
+            self.cluster.wire.block("server1", client.name, "UDP", 8301)
+        self.cluster.advance(30)
+        self.assertOneCause([self.leader], "blocked-udp", self.leader)
+        self.patch(self.leader.agent.pools.lan.core.swim._prober, "_next_target", lambda now: None)
+        self.cluster.advance(10)
+        self.cluster.mend()
+        self.assertEqual(self.findings(self.leader), [])
+
+    def test_disks(self):
+        self.start()
+        disk = self.followers[0].disk
+        usual = disk.sync_seconds
+        for problem, seconds in (("hanging-disk", 40), ("slow-disk", 0.4)):
+            disk.sync_seconds = lambda seconds=seconds: seconds
+            self.until_found(self.client, problem)
+            self.assertOneCause([self.leader], problem, self.followers[0])
+            disk.sync_seconds = usual
+            self.until_found(self.client, None)
+
+    def test_serverCertificate(self):
+        self.start()
+        faulty = self.followers[0]
+        for pair, error in ((expired(), "expired"), (STRANGER, "unknown authority")):
+            self.restart_with(faulty, pair)
+            self.cluster.advance(35)
+            finding = self.assertOneCause([self.client, self.leader], "tls-refused", faulty)
+            self.assertIn(error, finding["Cause"])
+            self.assertNotIn("firewall", str(finding))
+        self.restart_with(faulty, SERVER)
+        self.until_found(self.client, None)
+
+    def test_clientCertificate(self):
+        """The servers refuse it after the client's side of the handshake has succeeded."""
+        self.start(1, acl={})
+        for pair, problem in ((STRANGER, "tls-refused"), (expired(), "expiring-certificate")):
+            self.restart_with(self.client, pair)
+            self.cluster.advance(20)
+            self.assertNotIn("firewall", str(self.assertOneCause([self.client], problem, self.client)))
+
+
+def finding(problem, breaks="", needs="", **fields):
+    return Finding(problem=problem, breaks=tuple(breaks), needs=tuple(needs), **{"severity": WARNING, **fields})
+
+
+class GroupingTests(SynchronousTestCase):
+    def groups(self, *findings):
+        return [(one.problem, *[other.problem for other in one.consequences]) for one in group_by_cause(findings)]
+
+    def test_chain(self):
+        """Consequences of consequences are listed last. What nothing explains stays, after those with a place."""
+        found = finding("last", needs="b"), finding("alone", needs="z"), finding("middle", "b", "a")
+        self.assertEqual(
+            self.groups(*found, finding("cause", "a", nodes=("s1",))), [("cause", "middle", "last"), ("alone",)]
+        )
+
+    def test_cycle(self):
+        found = finding("last", needs="a"), finding("one", "a", "a"), finding("other", "a", "a")
+        self.assertEqual(self.groups(*found), [("one", "last", "other")])
+
+    def test_twoCauses(self):
+        found = finding("one", "a"), finding("other", "b"), finding("both", needs="ab")
+        self.assertEqual(self.groups(*found), [("one", "both"), ("other",)])
+
+    def test_inherited(self):
+        consequence = finding("b", needs="a", severity=CRITICAL, since=pack_time(5), action="Wait.")
+        (cause,) = group_by_cause([finding("a", "a"), consequence])
+        self.assertEqual((cause.severity, cause.since, cause.consequences[0].action), (CRITICAL, pack_time(5), ""))
+
+
+class StartTimeTests(SynchronousTestCase):
+    def test_firstSeen(self):
+        """The time stays while the finding does, and starts anew after its end, or after a long gap."""
+        times, later = StartTimes(), 40 + UNSEEN_SECONDS
+        for now, first in ((0, 0), (10, 0), (11, None), (12, 0), (20, None), (30, 30), (later, later)):
+            diagnosis = Diagnosis(time=pack_time(int(now) * SECOND), findings=() if first is None else (finding("a"),))
+            expected = [
+                replace(one, since=pack_time(int(first) * SECOND), began_earlier=True) for one in diagnosis.findings
+            ]
+            self.assertEqual(list(times.add_to(diagnosis, now).findings), expected)
+
+
+class ScreenTests(SynchronousTestCase):
+    def test_manyFindings(self):
+        consequences = [{"Title": f"Effect {number}", "Cause": f"Long effect {number}."} for number in range(50)]
+        findings = [
+            {"Title": f"Title {number}", "Cause": "cause " * 30, "Action": "act " * 30, "Consequences": consequences}
+            for number in range(200)
+        ]
+        diagnosis = json.dumps({"Findings": findings, "NotChecked": ["a", "b"]})
+
+        def run(*flags):
+            agent = FakeAgent({"GET /v1/txconsul/diagnosis": answer(diagnosis)})
+            return invoke("operator", "doctor", *flags, agent=agent).out.decode()
+
+        out = run()
+        self.assertLessEqual(out.count("\n"), 40)
+        for text in ("- Effect 3\n   - and 46 more\n", "10. Title 9\nThere are 190 more. Use -detailed", "- b\n"):
+            self.assertIn(text, out)
+        self.assertEqual(run("-detailed").count("Long effect 49."), 200)

@@ -1,0 +1,90 @@
+"""Asks the other datacenters whether they replicate."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from twisted.internet.defer import Deferred, gatherResults
+from twisted.python.failure import Failure
+
+from txconsul.agent.doctor.waiting import SharedResults, error_message, within
+from txconsul.agent.pools.pools import Pools
+from txconsul.door.door_context import DoorContext
+from txconsul.door.method_registry import call_method
+from txconsul.endpoints.acl.queries import replication_status
+from txconsul.endpoints.operator.cluster import replication_state
+from txconsul.endpoints.operator.diagnosis_rules.datacenters import replication_of_acls
+from txconsul.errors import TxconsulError
+from txconsul.metrics.jobs import public_text
+from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.operator.datacenter_links import (
+    COPYING_UNKNOWN,
+    NOTHING_TO_COPY,
+    DatacenterLink,
+    ReplicationState,
+)
+from txconsul.records.operator.doctor import PrimaryChoice
+from txconsul.records.query import Context
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.server_members import ServerParts, server_of
+
+#: Seconds for a response, and for which all requests share it.
+ASK_SECONDS, SHARED_SECONDS = 2.5, 1.5
+#: The first release that reports all of its replication.
+_REPORTING_RELEASE = (0, 3, 0)
+_ANONYMOUS = Context(source="probe")
+
+
+class OtherDatacenters:
+    """What a server knows of the other datacenters. The calls need no token, so they work without replicated ACLs."""
+
+    def __init__(self, pools: Pools, context: DoorContext, primaries: Callable[[], Sequence[PrimaryChoice]]) -> None:
+        """@param primaries: returns those that the servers of all datacenters are known to have."""
+        self._pools = pools
+        self._context = context
+        self._primaries = primaries
+        self._rounds: SharedResults[list[DatacenterLink]] = SharedResults(
+            context.clock, lambda _: SHARED_SECONDS, 2 * ASK_SECONDS
+        )
+
+    def links(self) -> Deferred[list[DatacenterLink]]:
+        """The other datacenters by name, without the results of probes. A client agent knows none."""
+        return self._rounds.get(None, self._ask_all)
+
+    def _ask_all(self) -> Deferred[list[DatacenterLink]]:
+        wan = self._pools.wan
+        servers: dict[str, list[ServerParts]] = {}
+        for server in map(server_of, () if wan is None or wan.node is None else wan.node.members):
+            if server is not None and server.status is not MemberStatus.LEFT:
+                servers.setdefault(server.datacenter, []).append(server)
+        servers.pop(self._context.status.datacenter, None)
+        choices = sorted(self._primaries(), key=lambda choice: len(choice.servers))
+        primaries = {choice.datacenter: choice.primary for choice in choices}
+        links = [self._link(name, servers[name], primaries.get(name, "")) for name in sorted(servers)]
+        return gatherResults([Deferred.fromCoroutine(link) for link in links], consumeErrors=True)
+
+    async def _link(self, name: str, servers: Sequence[ServerParts], primary: str) -> DatacenterLink:
+        alive = [server for server in servers if server.status is MemberStatus.ALIVE]
+        is_primary = name == (primary or self._context.primary)
+        return DatacenterLink(
+            name=name,
+            primary=primary,
+            is_primary=is_primary,
+            servers=len(servers),
+            alive_servers=len(alive),
+            replication=ReplicationState(state=NOTHING_TO_COPY) if is_primary else await self._replication(name, alive),
+        )
+
+    async def _replication(self, name: str, alive: Sequence[ServerParts]) -> ReplicationState:
+        if not alive:
+            return ReplicationState(state=COPYING_UNKNOWN, error="none of its servers is alive")
+        try:
+            return await within(ASK_SECONDS, self._context.clock, Deferred.fromCoroutine(self._ask(name, alive)))
+        except TxconsulError as error:
+            return ReplicationState(state=COPYING_UNKNOWN, error=public_text(error_message(Failure(error))))
+
+    async def _ask(self, name: str, alive: Sequence[ServerParts]) -> ReplicationState:
+        ask, request = self._context.ask, DCSpecificRequest(datacenter=name)
+        if all(server.release >= _REPORTING_RELEASE for server in alive):
+            return await call_method(ask, replication_state, request, _ANONYMOUS)
+        return replication_of_acls(await call_method(ask, replication_status, request, _ANONYMOUS))
