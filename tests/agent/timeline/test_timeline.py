@@ -9,6 +9,7 @@ from tests.agent.timeline.timelines import FAST, TimelineTestCase, seconds, titl
 from txconsul.agent.doctor.examiner import Examiner
 from txconsul.agent.timeline import collector, recorder
 from txconsul.agent.timeline.events import MemberTransition
+from txconsul.endpoints.operator import timeline as endpoints
 from txconsul.language.duration import SECOND
 from txconsul.records.health import HealthCheck
 
@@ -129,6 +130,9 @@ class ServerTests(TimelineTestCase):
         self.assertEqual(found["Truncated"], ["checks"])
         self.assertEqual(self.get("timeline?limit=0")["Events"], [])
         self.assertEqual(ask(self.cluster["server1"], "GET", "txconsul/timeline?limit=1001").status, 400)
+        self.set_check(*["passing", "critical"] * 2, node="n2")
+        self.patch(endpoints, "HISTORY_ROWS_MAX", 1)
+        self.assertEqual(len(self.get("timeline?limit=1000")["Events"]), 2)
         later = self.recorder()._wall_ns() + 86_401 * SECOND
         self.patch(self.recorder(), "_wall_ns", lambda: later)
         self.assertEqual(self.get("timeline")["Events"], [])

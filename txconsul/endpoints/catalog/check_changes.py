@@ -12,7 +12,7 @@ from txconsul.endpoints.acl import filters
 from txconsul.endpoints.catalog.failing import require_limit
 from txconsul.language.go.time import pack_time
 from txconsul.records.catalog.check_changes import ChangedCheck, ChangedChecks, StatusChange
-from txconsul.records.catalog.failing import FailingRequest
+from txconsul.records.catalog.failing import HISTORY_ROWS_MAX, FailingRequest
 from txconsul.steps import Steps
 
 if TYPE_CHECKING:
@@ -49,7 +49,7 @@ def changed_checks(store: Store, request: FailingRequest, authorizer: Authorizer
         yield
     rows = yield from long_reads.sort_rows(rows, lambda row: (not row[0], -row[1][0][0]))
     return ChangedChecks(
-        checks=tuple((yield from long_reads.map_rows(_record, rows[: request.limit]))),
+        checks=tuple((yield from long_reads.map_rows(_record, rows[: min(request.limit, HISTORY_ROWS_MAX)]))),
         total=len(rows),
         since=pack_time(since[0]) if since else None,
     )

@@ -12,6 +12,8 @@ FAILED = "failed"
 #: The rows of each list, if the request does not say, and the most that it may ask for.
 ROWS_DEFAULT = 100
 ROWS_MAX = 1000
+#: The most rows of a list of a history, whatever the limit. Their many times take long to encode.
+HISTORY_ROWS_MAX = 200
 
 _OptionalTime = Annotated[bytes | None, TIME]
 
