@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from tests.agent.cluster.secured import acl, ask
+from tests.agent.cluster.secured import ROOT, acl, ask
 from tests.agent.timeline.timelines import FAST, TimelineTestCase, seconds, titles
 from txconsul.agent.doctor.examiner import Examiner
 from txconsul.agent.timeline import collector, recorder
@@ -75,6 +75,15 @@ class ClusterTests(TimelineTestCase):
         self.assertEqual((found["Servers"], titles(found, "leader")[-1]), ([last.name], "There is no leader"))
         self.assertIn("critical", [event["Severity"] for event in found["Events"] if event["Kind"] == "finding"])
         self.assertTrue(any(found["Series"]["Errors"]))
+
+    def test_client_report(self):
+        """The problem of a client agent is recorded from its start to its end, with no diagnosis."""
+        client = self.cluster["client1"]
+        for token in ("00000000-1111-4111-8111-000000000000", ROOT):
+            ask(client, "PUT", "agent/token/agent", {"Token": token})
+            self.cluster.advance(80)
+        title = "The agent token of client1 is refused"
+        self.assertEqual(titles(self.get("timeline"), "finding"), [title, f"Ended: {title}"])
 
     def test_cut_link(self):
         """A follower that cannot reach the leader does not make the timeline say that there is none."""

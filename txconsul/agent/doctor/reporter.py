@@ -247,6 +247,8 @@ class Reporter:
             "obstacle": server.consensus.obstacle,
             "hanging disk": self._unfinished(),
             "refused": self._refused,
+            "disk": self.outcomes.unfinished(),
+            "probe": any(gauge.value for gauge in self.outcomes.gauges()),
             "pings": self._pools.lan.core.swim.unanswered,
         }
         return [
