@@ -12,13 +12,12 @@ from collections.abc import Awaitable, Callable, Collection, Hashable, Sequence
 
 from msgspec.structs import replace
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from txconsul.agent.timeline.events import MemberTransition, check_events, member_events
 from txconsul.agent.timeline.findings import ENDED_MAX, FindingHistory
 from txconsul.agent.timeline.load import LoadHistory
-from txconsul.agent.timers import cancel, in_background
+from txconsul.agent.timers import in_background
 from txconsul.backoff import Backoff
 from txconsul.consensus import Consensus, Observer
 from txconsul.door.authorizer import Authorizer
@@ -84,13 +83,8 @@ class TimelineRecorder(Service, Observer):
         self._examined_signs = self._last_signs
         self._unchanged = 0
         self._due = 0.0
-        self._examining: Deferred[None] | None = None
+        self._examining = False
         consensus.observe(self)
-
-    def stopService(self) -> None:
-        """End a running examination."""
-        super().stopService()
-        cancel(self._examining)
 
     # ---- events ----
 
@@ -145,7 +139,7 @@ class TimelineRecorder(Service, Observer):
         self._load.add_interval(end)
         signs = frozenset(self._signs())
         lasting, self._last_signs = signs & self._last_signs, signs
-        if not self.running or (self._examining is not None and not self._examining.called):
+        if not self.running or self._examining:
             return
         if lasting != self._examined_signs:
             is_due = bool(lasting or self._findings.lasting)
@@ -153,12 +147,20 @@ class TimelineRecorder(Service, Observer):
         else:
             is_due = bool(lasting or self._findings.lasting) and self._server.clock.seconds() >= self._due
         if is_due:
-            self._examining = in_background(self._note_findings(), self._log, "Cannot examine for the timeline")
+            in_background(self._note_findings(), self._log, "Cannot examine for the timeline")
 
     async def _note_findings(self) -> None:
         self._unchanged += 1
         self._due = self._server.clock.seconds() + PAUSES.pause(self._unchanged)
-        diagnosis = await self._examine()
+        self._examining = True
+        try:
+            diagnosis = await self._examine()
+        except Exception:
+            if self.running:
+                raise
+            return  # the server has stopped meanwhile
+        finally:
+            self._examining = False
         servers = [server.name for server in diagnosis.summary.servers]
         if self._findings.update(diagnosis.findings, servers, self._wall_ns()):
             self._unchanged, self._due = 0, self._server.clock.seconds() + PAUSES.pause(1)
