@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 from tests.real.process import ROOT
 
 
@@ -11,6 +13,15 @@ def refusing(path: str, status: int) -> str:
         const ask = fetch;
         window.fetch = async (path, options) =>
             String(path).includes('{path}') ? new Response('', {{status: {status}}}) : ask(path, options);
+    }}"""
+
+
+def responding(path: str, value: object) -> str:
+    """JavaScript after which each request with this in its path gets a value as JSON."""
+    return f"""{{
+        const ask = fetch, body = {json.dumps(json.dumps(value))};
+        window.fetch = async (path, options) =>
+            String(path).includes('{path}') ? new Response(body) : ask(path, options);
     }}"""
 
 

@@ -6,6 +6,7 @@ const PAGES = [
   ["", "cluster/overview", "Overview"],
   ["overview/server-status", "cluster/servers", "Servers"],
   ["overview/*", "cluster/overview", "Overview"],
+  ["datacenters", "cluster/datacenters", "Datacenters"],
   ["members/:pool?", "cluster/members", "Members"],
   ["requests", "cluster/requests", "Requests"],
 

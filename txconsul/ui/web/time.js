@@ -17,6 +17,12 @@ export function duration(seconds) {
   return `${Math.floor(Math.max(seconds, 0) / length).toLocaleString("en")} ${unit}`;
 }
 
+// A time that a request takes: "0.4 ms", "12 ms", "2.5 s".
+export function briefly(milliseconds) {
+  if (milliseconds >= SECOND_MS) return `${(milliseconds / SECOND_MS).toFixed(1)} s`;
+  return `${milliseconds.toFixed(milliseconds < 10 ? 1 : 0)} ms`;
+}
+
 const API_UNITS = { h: "h", m: "min", s: "s", ms: "ms" };
 
 // A duration of the API in the same units, and not rounded: "1h30m0s" is "1 h 30 min".
@@ -32,6 +38,8 @@ const twoDigits = (numbers) => numbers.map((number) => String(number).padStart(2
 export const timeOfDay = (date) => twoDigits([date.getHours(), date.getMinutes(), date.getSeconds()]).join(":");
 export const dateAndTime = (date) =>
   `${twoDigits([date.getFullYear(), date.getMonth() + 1, date.getDate()]).join("-")} ${timeOfDay(date)}`;
+
+export const hourAndMinute = (date) => timeOfDay(date).slice(0, 5);
 
 // time: text of RFC 3339, or milliseconds. Null if it is absent, or the zero time of the API.
 export function dateOf(time) {

@@ -24,11 +24,20 @@ export const hasJobsOfLeader = (summary) => Boolean(summary?.Jobs?.some((job) =>
 export const useWorstOfCatalog = (dc, options = ON_A_PAGE) =>
   useLive(url`/v1/txconsul/health/failing?dc=${dc}&limit=${FAILING_MAX}`, { polls: true, ...options });
 
-// The findings of some areas, or all. Those of older agents have no severity and no area.
+const withConsequences = (finding) => [finding, ...(finding.Consequences || [])];
+
+// The findings that concern some areas, also by a consequence, or all. Those of older agents have no severity and no area.
 export function findingsOf(diagnosis, ...areas) {
   const findings = (diagnosis?.Findings || []).map((finding) => ({ Severity: "critical", ...finding }));
-  return areas.length ? findings.filter((finding) => areas.includes(finding.Area)) : findings;
+  const concerns = (finding) => withConsequences(finding).some((one) => areas.includes(one.Area));
+  return areas.length ? findings.filter(concerns) : findings;
 }
+
+// The findings that concern other datacenters.
+export const findingsOfLinks = (diagnosis) =>
+  findingsOf(diagnosis).filter((finding) =>
+    withConsequences(finding).some((one) => one.Datacenters?.length || one.Area === "replication"),
+  );
 
 // A mark says how many things are unwell, and how bad the worst is. It is null if there are none.
 const mark = (count, statuses) =>

@@ -2,6 +2,7 @@
 import { html, useEffect, useState } from "../vendor/preact-htm.js";
 import {
   findingsOf,
+  findingsOfLinks,
   markOfAll,
   markOfCatalog,
   markOfFindings,
@@ -29,6 +30,7 @@ export const MENU = [
   ["Access", "acls/auth-methods", "Auth methods"],
   ["Cluster", "overview/server-status", "Servers"],
   ["Cluster", "members", "Members"],
+  ["Cluster", "datacenters", "Datacenters"],
   ["Cluster", "peers", "Peers"],
   ["Cluster", "requests", "Requests"],
 ];
@@ -56,7 +58,8 @@ function useMarks(dc) {
     services: markOfCatalog(failing, "Services"),
     nodes: markOfCatalog(failing, "Nodes"),
     "overview/server-status": markOfFindings(findingsOf(diagnosis, "servers")),
-    members: markOfFindings(findingsOf(diagnosis, "nodes")),
+    members: markOfFindings(findingsOf(diagnosis, "nodes").filter((one) => one.Problem !== "flapping-check")),
+    datacenters: markOfFindings(findingsOfLinks(diagnosis)),
     peers: markOfFindings(findingsOf(diagnosis, "peers")),
   };
 }

@@ -1,12 +1,13 @@
 // The checks of an instance or a node, with their output.
 import { html } from "../../vendor/preact-htm.js";
 import { Since, Status, rank, statusOfCheck } from "../../health.js";
-import { agentState, isGossipCheck, maintenanceOf } from "../../instances.js";
+import { agentState, isGossipCheck, keyOf, maintenanceOf } from "../../instances.js";
 import { byText } from "../../list.js";
 import { Empty } from "../../parts.js";
 import { useRoute } from "../../router.js";
 import { exactDuration } from "../../time.js";
 import { FilteredList, sortChoice, statusChoice, valueChoices } from "./catalog_rows.js";
+import { Changes, ChangesNote, Flapping, useChanges } from "./check_changes.js";
 
 const nameOf = (check) => check.Name || check.CheckID;
 const kindOf = (check) => (check.ServiceID ? "service" : "node");
@@ -34,20 +35,23 @@ function ownerOf(check) {
   return check.ServiceID ? `of ${check.ServiceID}` : "of the node";
 }
 
-function Check({ check, since }) {
+function Check({ check, since, changed }) {
   const status = statusOfCheck(check);
   const facts = [ownerOf(check), typeOf(check), check.Interval && `every ${exactDuration(check.Interval)}`].filter(
     Boolean,
   );
-  return html`<li class="row check"><div><${Status} status=${status} /></div>
+  return html`<li class="row check"><div><${Status} status=${status} />${changed?.Flapping && html`<${Flapping} />`}</div>
     <div><strong>${nameOf(check)}</strong> <span class="soft about">${facts.join(" · ")}</span>
       ${check.Notes && html`<div class="soft">${check.Notes}</div>`}
-      ${check.Output && html`<pre class=${`output ${status}`} tabindex="0">${check.Output.trim()}</pre>`}</div>
+      ${check.Output && html`<pre class=${`output ${status}`} tabindex="0">${check.Output.trim()}</pre>`}
+      <${Changes} row=${changed} /></div>
     <div class="when"><${Since} of=${since} /></div></li>`;
 }
 
-// timeOf: see useCheckTimes.
-export function Checks({ checks, timeOf }) {
+// The checks are of one node. timeOf: see useCheckTimes.
+export function Checks({ dc, peer, checks, timeOf }) {
+  const changes = useChanges(!peer && checks.length > 0 && dc, checks[0]?.Node);
+  const changed = new Map((changes.data?.Checks || []).map((row) => [keyOf(row.CheckID), row]));
   const { query } = useRoute();
   if (!checks.length) return html`<${Empty} title="No checks">Without a check, the status is passing.<//>`;
   const choices = [
@@ -58,7 +62,9 @@ export function Checks({ checks, timeOf }) {
   ];
   return html`<${FilteredList} items=${checks} list=${{ choices, search: SEARCH, orders: ORDERS }} what="check"
     placeholder="Name, notes or output" few=${5}
-    row=${(check) => html`<${Check} key=${check.CheckID} check=${check} since=${timeOf(check)} />`} />`;
+    row=${(check) => html`<${Check} key=${check.CheckID} check=${check} since=${timeOf(check)}
+      changed=${changed.get(keyOf(check.CheckID))} />`} />
+    <${ChangesNote} result=${changes} />`;
 }
 
 // What explains everything else on the page of an instance or a node: maintenance, and an agent that has failed.

@@ -76,7 +76,7 @@ function Details({ dc, peer, name, instance, tab, timeOf }) {
   return html`<${Notices} node=${node.Node} checks=${checks} />
     <${Summary} dc=${dc} peer=${peer} instance=${instance} timeOf=${timeOf} />
     <${Tabs} at=${at} tabs=${tabs} />
-    <${Content} dc=${dc} instance=${instance} proxies=${proxies} checks=${checks} timeOf=${timeOf} />`;
+    <${Content} dc=${dc} peer=${peer} instance=${instance} proxies=${proxies} checks=${checks} timeOf=${timeOf} />`;
 }
 
 export function Instance({ dc, peer, name, node, id, tab }) {

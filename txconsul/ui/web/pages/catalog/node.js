@@ -30,7 +30,11 @@ const Metadata = ({ node }) =>
   }<${Pairs} title="Tagged addresses" pairs=${node.TaggedAddresses} />`;
 
 const TABS = [
-  ["health-checks", "Checks", ({ node, timeOf }) => html`<${Checks} checks=${node.Checks || []} timeOf=${timeOf} />`],
+  [
+    "health-checks",
+    "Checks",
+    ({ dc, node, timeOf }) => html`<${Checks} dc=${dc} checks=${node.Checks || []} timeOf=${timeOf} />`,
+  ],
   ["service-instances", "Services", Services],
   ["lock-sessions", "Lock sessions", ({ dc, node }) => html`<${Sessions} dc=${dc} node=${node.Node} />`],
   ["round-trip-time", "Round-trip times", ({ dc, node }) => html`<${RoundTrips} dc=${dc} node=${node.Node} />`],

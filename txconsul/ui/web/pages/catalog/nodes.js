@@ -18,6 +18,7 @@ import {
   statusChoice,
   valueChoices,
 } from "./catalog_rows.js";
+import { useFlapping } from "./check_changes.js";
 
 const minorVersions = (node) => node.version.match(/^\D*\d+\.\d+/) || [];
 // A bookmark of Consul's UI has only the numbers.
@@ -61,7 +62,7 @@ function withHealth(node) {
   return { ...node, status, ofServices: worst(causes.slice(0, 1)), causes: [...causesOf(ownChecks(node)), ...causes] };
 }
 
-function NodeRow({ dc, node, leader, since }) {
+function NodeRow({ dc, node, leader, since, isFlapping }) {
   const services = (node.Services || []).filter((service) => !isProxy(service));
   const isServer = services.some((service) => service.ID === "consul");
   const isExternal = agentState(node.Checks || []) === "none";
@@ -70,7 +71,7 @@ function NodeRow({ dc, node, leader, since }) {
     ${isFailing(node.ofServices) && html`<div class=${`of-services ${node.ofServices}`}>services fail</div>`}`;
   return html`<${Row} to=${address(dc, "nodes", node.Node)} health=${health}
     title=${node.Node} mark=${role} detail=${`${node.Address} · ${plural(services.length, "service")}`}
-    since=${node.status !== "passing" && since}>
+    since=${node.status !== "passing" && since} isFlapping=${isFlapping}>
     <${Reasons} checks=${node.causes} whereOf=${(check) => check.ServiceName} />
     ${!node.causes.length && html`<span class="soft">${node.version}</span>`}<//>`;
 }
@@ -91,6 +92,7 @@ export function Nodes({ dc }) {
   const leader = String(useLive(url`/v1/status/leader?dc=${dc}`).data || "").replace(/^\[|\]?:\d+$/g, "");
   const failing = useFailing(dc, { limit: ROWS_MAX, polls: false }).data;
   const times = new Map((failing?.Nodes || []).map((row) => [row.Name, row]));
+  const flapping = useFlapping(dc);
   const versionOf = useVersions(dc);
   const nodes = useMemo(
     () => (result.data || []).map((node) => ({ ...withHealth(node), version: versionOf(node) })),
@@ -99,7 +101,8 @@ export function Nodes({ dc }) {
   const versions = valueChoices("version", "Version", nodes, minorVersions, query);
   const choices = [STATUS, ...versions.map((choice) => ({ ...choice, test: hasVersion })), SORT];
   const row = (node) =>
-    html`<${NodeRow} key=${node.Node} dc=${dc} node=${node} leader=${leader} since=${times.get(node.Node) || (failing === null && {})} />`;
+    html`<${NodeRow} key=${node.Node} dc=${dc} node=${node} leader=${leader} isFlapping=${flapping.node(node.Node)}
+      since=${times.get(node.Node) || (failing === null && {})} />`;
   return html`<${Heading} title="Nodes" note=${nodes.length ? headingNote(nodes, result) : ""} />
     <${Loaded} of=${result} what="Nodes">${() =>
       nodes.length

@@ -6,6 +6,7 @@ import { dashboardOf, options } from "../../options.js";
 import { Heading, Loaded, Nothing, Tabs, Tags, plural } from "../../parts.js";
 import { address, serviceAddress } from "../../router.js";
 import { InstanceList, useCheckTimes } from "./catalog_rows.js";
+import { flappingNote, useFlapping } from "./check_changes.js";
 import { Graphs } from "../mesh/metrics.js";
 import { IntentionList } from "../mesh/intentions.js";
 import { Linked } from "./linked.js";
@@ -67,9 +68,11 @@ export function Service({ dc, peer, name, tab, parts }) {
     serviceAddress(peer, dc, name, part),
     text,
   ]);
+  const flapping = useFlapping(!peer && dc);
+  const unsteady = flappingNote(all.filter(({ checks }) => checks.some(flapping.check)).length);
   const statuses = all.map((instance) => instance.status);
   return html`<${Heading} title=${name} trail=${trailOf(dc, peer)}
-      note=${all.length ? attention(statuses, plural(all.length, "instance"), instances) : ""}>
+      note=${all.length ? attention(statuses, plural(all.length, "instance"), instances) + unsteady : ""}>
       ${
         options.dashboard &&
         html`<a class="button" href=${dashboardOf(name, dc)} target="_blank" rel="noreferrer">Open dashboard</a>`

@@ -16,6 +16,7 @@ import { useLive } from "../../data/live.js";
 import { Heading, Loaded, Nothing, Tags, plural } from "../../parts.js";
 import { serviceAddress, useRoute } from "../../router.js";
 import { FilteredList, Reason, Row, byStatus, sortChoice, statusChoice, valueChoices } from "./catalog_rows.js";
+import { flappingNote, useFlapping } from "./check_changes.js";
 
 const GATEWAYS = {
   "api-gateway": "API gateway",
@@ -56,7 +57,7 @@ const SEARCH = {
 };
 const shareOf = ({ health }) => (health.Critical || health.Warning) / health.Instances || 0;
 const ORDERS = {
-  Status: (a, b) => byStatus(a, b) || shareOf(b) - shareOf(a),
+  Status: (a, b) => byStatus(a, b) || b.isFlapping - a.isFlapping || shareOf(b) - shareOf(a),
   Name: byText((service) => service.Name),
   Count: (a, b) => a.InstanceCount - b.InstanceCount,
 };
@@ -67,9 +68,10 @@ function healthByName(rows) {
   return (service) => byName.get(service.Name.toLowerCase());
 }
 
-// Add status and health, which is like a row of useFailing, to services. Undefined until that is known.
+// Add status, isFlapping and health, which is like a row of useFailing, to services. Undefined until that is known.
 export function useHealth(dc, services) {
   const failing = useFailing(dc, { limit: ROWS_MAX, polls: false });
+  const flapping = useFlapping(dc);
   const filter = 'Status != "passing"';
   const checks = useLive(failing.data === null ? url`/v1/health/state/any?dc=${dc}&filter=${filter}` : null);
   return useMemo(() => {
@@ -78,9 +80,14 @@ export function useHealth(dc, services) {
     return services.map((service) => {
       const Status = statusOf(service);
       const health = (Status !== "passing" && !service.PeerName && healthOf(service)) || { Status };
-      return { ...service, health, status: health.Status };
+      return {
+        ...service,
+        health,
+        status: health.Status,
+        isFlapping: !service.PeerName && flapping.service(service.Name),
+      };
     });
-  }, [services, failing.data, failing.error, checks.data]);
+  }, [services, failing.data, failing.error, checks.data, flapping]);
 }
 
 function Why({ health }) {
@@ -107,7 +114,7 @@ export function ServiceRow({ dc, service, children }) {
         ? html`<${ServiceHealth} service=${service.health} />`
         : html`<span class="state absent">no instances</span>`
     } since=${service.status !== "passing" && service.health}
-    mark=${service.PeerName && `from ${service.PeerName}`}
+    isFlapping=${service.isFlapping} mark=${service.PeerName && `from ${service.PeerName}`}
     detail=${[plural(service.InstanceCount || 0, "instance"), kind].filter(Boolean).join(" · ")}>
     ${service.status === "passing" ? html`<${Tags} tags=${service.Tags} />` : html`<${Why} health=${service.health} />`}
     ${children}<//>`;
@@ -129,8 +136,9 @@ export function Services({ dc }) {
   );
   const services = useHealth(dc, listed);
   const statuses = (services || []).map((service) => service.status);
+  const flapping = flappingNote(services?.filter((service) => service.isFlapping).length);
   return html`<${Heading} title="Services"
-      note=${statuses.length ? attention(statuses, plural(statuses.length, "service"), result) : ""} />
+      note=${statuses.length ? attention(statuses, plural(statuses.length, "service"), result) + flapping : ""} />
     <${Loaded} of=${{ ...result, data: services }} what="Services">${() =>
       services.length
         ? html`<${FilteredList} items=${services} what="service" placeholder="Name, tag or node"

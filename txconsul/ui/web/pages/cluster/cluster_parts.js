@@ -16,7 +16,7 @@ export const useIsOutdated = () => useContext(IsOutdated);
 export const Current = ({ of: result, children }) =>
   html`<${IsOutdated.Provider} value=${useIsOutdated() || isOld(result)}>${children}<//>`;
 
-// A status as a small sign: critical, warning, maintenance, passing, left or unknown.
+// A status as a small sign: critical, warning, maintenance, passing, left, event or unknown.
 export function Sign({ status }) {
   const shown = useIsOutdated() && status === "passing" ? "unknown" : status;
   return html`<span class=${`sign ${shown}`} role="img" aria-label=${MEANINGS[shown] || shown}></span>`;
@@ -43,5 +43,7 @@ export const OfThisAgent = ({ dc }) =>
 export const onlyAtHome = (dc) => (dc === home ? "" : `Open the web UI of an agent in ${dc} to do this.`);
 
 export const isOld = (result) => Boolean(result.stale);
+
+export const isDenied = (result) => [401, 403].includes(result.error?.status);
 
 export const serversAddress = (dc) => address(dc, "overview", "server-status");

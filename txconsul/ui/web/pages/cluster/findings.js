@@ -1,15 +1,20 @@
-// The doctor's findings: what is wrong, since when, and what to do.
+// The doctor's findings: what is wrong, where and since when, what follows from it, and what to do.
 import { html } from "../../vendor/preact-htm.js";
 import { Command } from "../../copy.js";
+import { plural } from "../../parts.js";
 import { address } from "../../router.js";
-import { Elapsed, dateOf } from "../../time.js";
+import { Ago, Elapsed, dateOf } from "../../time.js";
 import { Sign, serversAddress } from "./cluster_parts.js";
 
 // These follow from settings and dates, not from a failure. Nobody asks when they began.
 const WITHOUT_START = ["expiring-certificate", "ignored-mesh-setting", "two-voters", "wan-without-tls"];
+const NAMES_MAX = 8; // of the nodes or datacenters of a finding
+const OPEN_MAX = 3; // more consequences are shown on request
 
 // The address of the page with the details, or null.
-function detailsOf(dc, { Area: area, Subject: subject, Job: job }) {
+function detailsOf(dc, { Area: area, Subject: subject, Job: job, Problem: problem, Datacenters: datacenters }) {
+  if (datacenters?.length || area === "replication") return address(dc, "datacenters");
+  if (problem === "flapping-check") return null;
   if (area === "servers") return serversAddress(dc);
   if (job === "peering") return subject ? address(dc, "peers", subject) : address(dc, "peers");
   if (area === "nodes") return subject ? address(dc, "nodes", subject) : address(dc, "members");
@@ -30,18 +35,49 @@ function Remedy({ action, commands }) {
     ${commands.map((command) => html`<${Command} text=${command} />`)}`;
 }
 
+function Start({ finding }) {
+  if (!dateOf(finding.Since)) return WITHOUT_START.includes(finding.Problem) ? "" : "start not known";
+  return finding.BeganEarlier
+    ? html`first seen <${Ago} time=${finding.Since} />`
+    : html`for <${Elapsed} time=${finding.Since} />`;
+}
+
+// Links to the machines at fault.
+function Places({ dc, finding }) {
+  const places = [
+    ...(finding.Nodes || []).map((name) => [name, address(dc, "nodes", name)]),
+    ...(finding.Datacenters || []).map((name) => [name, address(name, "overview")]),
+  ];
+  const more = places.length - NAMES_MAX;
+  return (
+    places.length > 0 &&
+    html`<div class="places">${places.slice(0, NAMES_MAX).map(([name, to]) => html`<a class="tag" href=${to}>${name}</a>`)}
+      ${more > 0 && html`<span class="soft">and more</span>`}</div>`
+  );
+}
+
+const Consequence = ({ finding }) => html`<li data-problem=${finding.Problem}>
+  <div class="line"><strong>${finding.Title || finding.Problem}</strong>
+    ${dateOf(finding.Since) && html`<span class="since"><${Start} finding=${finding} /></span>`}</div>
+  <p class="soft">${causeOf(finding)}</p></li>`;
+
+const Consequences = ({ findings }) =>
+  findings?.length > 0 &&
+  html`<details class="consequences" open=${findings.length <= OPEN_MAX}>
+    <summary>${plural(findings.length, "consequence")}</summary>
+    <ul>${findings.map((finding) => html`<${Consequence} finding=${finding} />`)}</ul></details>`;
+
 function Finding({ dc, finding }) {
   const to = detailsOf(dc, finding);
   const title = finding.Title || finding.Problem;
-  const unknown = WITHOUT_START.includes(finding.Problem) ? "" : "start not known";
-  const since = dateOf(finding.Since) ? html`for <${Elapsed} time=${finding.Since} />` : unknown;
   return html`<li class=${`finding ${finding.Severity}`} data-problem=${finding.Problem} data-area=${finding.Area}>
     <${Sign} status=${finding.Severity} />
     <div><div class="line"><h3>${to && to !== location.pathname ? html`<a href=${to}>${title}</a>` : title}</h3>
-        <span class="since">${since}</span></div>
-      <p>${causeOf(finding)}</p>
-      <${Remedy} action=${finding.Action} commands=${finding.Commands || []} /></div></li>`;
+        <span class="since"><${Start} finding=${finding} /></span></div>
+      <p>${causeOf(finding)}</p><${Places} dc=${dc} finding=${finding} />
+      <${Remedy} action=${finding.Action} commands=${finding.Commands || []} />
+      <${Consequences} findings=${finding.Consequences} /></div></li>`;
 }
 
 export const Findings = ({ dc, findings }) =>
-  html`<ul class="list findings">${findings.map((finding) => html`<${Finding} dc=${dc} finding=${finding} />`)}</ul>`;
+  html`<ul class="list findings">${findings.map((finding) => html`<${Finding} key=${`${finding.Problem} ${finding.Subject} ${finding.Job}`} dc=${dc} finding=${finding} />`)}</ul>`;

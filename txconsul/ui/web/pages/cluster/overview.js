@@ -5,16 +5,18 @@ import { openLogin } from "../../frame/login.js";
 import { Heading, plural } from "../../parts.js";
 import { Ago } from "../../time.js";
 import { storedToken } from "../../data/token.js";
-import { Current, Sign, Tiles, isOld, serversAddress } from "./cluster_parts.js";
+import { Current, Sign, Tiles, isDenied, isOld, serversAddress } from "./cluster_parts.js";
 import { useConsulCatalog } from "./consul_catalog.js";
 import { Findings } from "./findings.js";
 import { CatalogTile, FailingCatalog, readsAll } from "./overview_catalog.js";
 import { BackupTile, Cluster, isUnwell } from "./overview_cluster.js";
+import { Probes } from "./probes.js";
 import { ServersTile } from "./server_state.js";
+import { Timeline } from "./timeline.js";
 
 const isLoading = (result) => result.data === undefined && !result.error;
-const isDenied = (result) => [401, 403].includes(result.error?.status);
-const unwellJobs = (diagnosis) => (diagnosis?.Summary?.Jobs || []).filter(isUnwell).length;
+const unwellJobs = (diagnosis) =>
+  (diagnosis?.Summary?.Jobs || []).filter(isUnwell).length || diagnosis?.Retrying?.length || 0;
 
 // In a few words, for a tile.
 function whyUnknown(result) {
@@ -30,7 +32,9 @@ function gapsOf(doctor, catalog) {
     const reason = /not found/i.test(doctor.error.message)
       ? "Your token is not valid"
       : `${lacks} the permission operator:read`;
-    gaps.push(`${reason}, so servers, backups, replication, peers and certificates were not checked.`);
+    gaps.push(
+      `${reason}, so servers, backups, replication, peers and certificates were not checked, and there is no timeline.`,
+    );
   } else if (doctor.error) gaps.push(`The cluster could not be examined: ${doctor.error.message}`);
   else if (doctor.data === null) gaps.push("The agent cannot examine the cluster.");
   if (catalog.error) gaps.push(`The health of services and nodes is not known: ${catalog.error.message}`);
@@ -69,9 +73,11 @@ function verdictOf(dc, doctor, catalog, gaps) {
       `${dc} works, but not all its jobs`,
       `${plural(unwellJobs(doctor.data), "job")} to be tried again`,
     ];
-  if (doctor.data.NotChecked?.length)
+  if (doctor.data.Verdict === "incomplete")
+    return ["unknown", `Nothing wrong was found in ${dc}`, "Some things could not be tried"];
+  if (doctor.data.Verdict !== "healthy" || doctor.data.NotChecked?.length)
     return ["passing", `Nothing wrong was found in ${dc}`, "Some things could not be checked"];
-  return ["passing", `${dc} is healthy`, "Everything that was checked works"];
+  return ["passing", `${dc} is healthy`, "Everything that was tried works"];
 }
 
 const Verdict = ({ verdict: [status, headline, note] }) => html`<div class=${`verdict ${status}`} role="status">
@@ -83,15 +89,14 @@ const Words = ({ title, status, words }) =>
     (text) => html`<li><${Sign} status=${status} /><span>${text}</span></li>`,
   )}</ul></section>`;
 
-// With findings, the list is closed, and has no signs: some of these checks have failed.
-function Checked({ diagnosis, catalog, isClean }) {
+// The list has no signs: some of these checks may have failed.
+function Checked({ diagnosis, catalog }) {
   const words = [...(diagnosis?.Checked || [])];
   if (catalog && readsAll(catalog)) {
     words.push(
       `the health checks of ${plural(catalog.TotalServices, "service")} and ${plural(catalog.TotalNodes, "node")}`,
     );
   }
-  if (isClean) return html`<${Words} title="What was checked" status="passing" words=${words} />`;
   return (
     words.length > 0 &&
     html`<section><details><summary>What was checked</summary><p class="soft">${words.join("; ")}.</p></details></section>`
@@ -120,7 +125,6 @@ export function Overview({ dc }) {
   const summary = diagnosis?.Limited ? null : diagnosis?.Summary;
   const gaps = gapsOf(doctor, catalog);
   const unchecked = [...gaps, ...(diagnosis?.NotChecked || [])];
-  const isClean = !markOfAll(diagnosis, failing) && !unwellJobs(diagnosis) && !isOld(doctor) && !isOld(catalog);
   const note = diagnosis?.Agent && html`checked by ${diagnosis.Agent}, <${Ago} time=${diagnosis.Time} />`;
   const isCatalogOld = isOld(catalog) || summary?.Leader === ""; // only a leader updates the catalog
   const removed = summary?.Servers?.filter((server) => server.Role === "removed").length;
@@ -134,8 +138,11 @@ export function Overview({ dc }) {
           ${["Services", "Nodes", "Checks"].map(catalogTile)}
           <${BackupTile} summary=${summary} withLeader=${doctor.withLeader} unknown=${whyUnknown(doctor)} /><//></div>
       <div class="details">
-        <${Problems} dc=${dc} diagnosis=${diagnosis} failing=${failing} />
+        <div class="problems"><${Problems} dc=${dc} diagnosis=${diagnosis} failing=${failing} />
+          <${Words} title="Being retried" status="warning" words=${diagnosis?.Retrying} /></div>
+        <${Probes} probes=${diagnosis?.Summary?.Probes} />
         <${Words} title="Not checked" status="unknown" words=${unchecked} />
-        <${Checked} diagnosis=${diagnosis} catalog=${failing} isClean=${isClean} /></div>
+        <${Checked} diagnosis=${diagnosis} catalog=${failing} />
+        ${!isLoading(doctor) && !isDenied(doctor) && html`<${Timeline} key=${dc} dc=${dc} />`}</div>
       ${summary && html`<${Cluster} dc=${dc} summary=${summary} withLeader=${doctor.withLeader} />`}</div><//>`;
 }
