@@ -70,11 +70,15 @@ class OtherDatacenterTests(BrowserTestCase):
         self.assertEqual({dc: self.state(dc) for dc in expected}, expected)
 
     def test_writes(self) -> None:
-        """Changes of keys, sessions and the catalog arrive in the chosen datacenter, and only there."""
+        """Both links work. Changes of keys, sessions and the catalog arrive only in the chosen datacenter."""
         self.start_other()
         self.fill_both()
-        self.open("dc2/kv/a/b/edit")
+        self.open("dc1/datacenters")
+        self.sees("Log in to see this")
         self.log_in()
+        self.sees("2 datacenters, as seen from dc1", "is the source", "works", "from dc2")
+        self.comes(lambda: len(self.browser.find_elements("css selector", ".links .sign.passing")), 2)
+        self.open("dc2/kv/a/b/edit")
         self.do(("Value", "new"), "Save…", "confirm", until="Saved a/b", keys={"a/b": "bmV3"})
         self.open("dc2/kv/a/")
         self.do("New key", ("Name", "c"), "Create", until="Created a/c", keys={"a/b": "bmV3", "a/c": None})

@@ -47,6 +47,7 @@ PAGES = {
     "dc1/config/create": "Valid",
     "dc1/config/service-intentions/db": "JSON or HCL",
     "dc1/overview/server-status": "leader",
+    "dc1/datacenters": "No other datacenter has joined",
     "dc1/members": "2 alive",
     "dc1/members/wan": "one.dc1",
     "dc1/requests": "By client",

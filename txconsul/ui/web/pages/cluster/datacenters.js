@@ -24,7 +24,10 @@ const stateOf = (link) => STATES[link?.State] || ["unknown", "not known"];
 const useLinks = (dc, every) => useLive(dc && url`/v1/txconsul/datacenters?dc=${dc}`, { polls: true, every });
 const namesOtherPrimary = (link, view) => Boolean(link.Primary) && link.Primary !== view.Primary;
 const isUnwell = (link, view) =>
-  link.State !== "ok" || link.Replication?.State === "failing" || namesOtherPrimary(link, view);
+  stateOf(link)[0] === "critical" ||
+  link.AliveServers < link.Servers ||
+  link.Replication?.State === "failing" ||
+  namesOtherPrimary(link, view);
 
 const Signed = ({ status, note, children }) =>
   html`<span class="signed"><${Sign} status=${status} /><span>${children}</span></span>
@@ -52,10 +55,10 @@ function Datacenter({ link, view }) {
     <td><${Replication} link=${link} view=${view} /></td></tr>`;
 }
 
-function Link({ link }) {
+function Link({ name, link }) {
   const [status, words] = stateOf(link);
   const isTimed = link?.State === "ok" && link.RoundTrip > 0;
-  return html`<td title=${link?.Error}><${Signed} status=${link ? status : "warning"}>
+  return html`<td title=${link?.Error}><span class="narrow">to ${name}</span><${Signed} status=${link ? status : "warning"}>
     ${!link ? "not joined" : isTimed ? briefly(link.RoundTrip / 1e6) : words}<//></td>`;
 }
 
@@ -63,6 +66,7 @@ function Link({ link }) {
 function whyUnknown(result) {
   if (isDenied(result)) return "Not known: your token lacks operator:read there.";
   if (result.error) return `Not known: ${result.error.message}`;
+  if (result.data) return "Not known: no server there can respond.";
   return result.data === null ? "Not known: its servers run Consul or an older release." : "Asking…";
 }
 
@@ -71,11 +75,11 @@ function LinksFrom({ source, names, notAsked }) {
   const result = useLinks(!notAsked && source.Name, source.Local ? OWN_SECONDS : OTHERS_SECONDS);
   const cell = (name) =>
     name === source.Name
-      ? html`<td class="soft">–</td>`
-      : html`<${Link} link=${result.data.Datacenters.find((link) => link.Name === name)} />`;
+      ? html`<td class="soft wide">–</td>`
+      : html`<${Link} name=${name} link=${result.data.Datacenters.find((link) => link.Name === name)} />`;
   return html`<tr><th scope="row"><span class="soft">from</span> <strong>${source.Name}</strong></th>
     ${
-      result.data
+      result.data && !result.data.Limited
         ? html`<${Current} of=${result}>${names.map(cell)}<//>`
         : html`<td class="soft reason" colspan=${names.length}>${notAsked || whyUnknown(result)}</td>`
     }</tr>`;
@@ -121,19 +125,23 @@ function Names() {
 }
 
 function noteOf({ data: view, stale }) {
-  if (!view) return "";
+  if (!view || view.Limited) return "";
   const count = view.Datacenters.filter((link) => isUnwell(link, view)).length;
   const all = plural(view.Datacenters.length, "datacenter");
   const text = count ? `${count} of ${all} ${count === 1 ? "needs" : "need"} attention` : all;
   return `${text}, as seen from ${view.Datacenter}${stale ? " (may be outdated)" : ""}`;
 }
 
+const OnlyNames = ({ dc, view }) =>
+  html`<p class="note warning">The state of the datacenters is not known: ${
+    view ? `no server of ${dc} can respond or check your token` : `the servers of ${dc} run Consul or an older release`
+  }.</p>`;
+
 export function Datacenters({ dc }) {
   const result = useLinks(dc, OWN_SECONDS);
+  const lacksState = result.data === null || result.data?.Limited || result.error;
   return html`<${Heading} title="Datacenters" note=${noteOf(result)} />
     <${Current} of=${result}><${Loaded} of=${result} what="The state of the datacenters">${(view) =>
-      view
-        ? html`<${View} dc=${dc} view=${view} />`
-        : html`<p class="note warning">Only the names are known: the servers of ${dc} run Consul or an older release.</p>`}<//><//>
-    ${(result.data === null || result.error) && html`<${Names} />`}`;
+      html`<${lacksState ? OnlyNames : View} dc=${dc} view=${view} />`}<//><//>
+    ${lacksState && html`<${Names} />`}`;
 }

@@ -142,7 +142,7 @@ export function Overview({ dc }) {
           <${Words} title="Being retried" status="warning" words=${diagnosis?.Retrying} /></div>
         <${Probes} probes=${diagnosis?.Summary?.Probes} />
         <${Words} title="Not checked" status="unknown" words=${unchecked} />
-        <${Checked} diagnosis=${diagnosis} catalog=${failing} />
-        ${!isLoading(doctor) && !isDenied(doctor) && html`<${Timeline} key=${dc} dc=${dc} />`}</div>
+        ${!isLoading(doctor) && !isDenied(doctor) && html`<${Timeline} key=${dc} dc=${dc} />`}
+        <${Checked} diagnosis=${diagnosis} catalog=${failing} /></div>
       ${summary && html`<${Cluster} dc=${dc} summary=${summary} withLeader=${doctor.withLeader} />`}</div><//>`;
 }

@@ -2,6 +2,7 @@
 import { html, useState } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
 import { useLive } from "../../data/live.js";
+import { options } from "../../options.js";
 import { address } from "../../router.js";
 import { Ago, dateAndTime, dateOf, timeOfDay } from "../../time.js";
 import { Sign, isDenied, isOld, serversAddress } from "./cluster_parts.js";
@@ -74,7 +75,7 @@ function Events({ dc, timeline }) {
       ${
         events.length
           ? html`<ol class="events">${events.slice(0, count).map((event) => html`<${Event} dc=${dc} event=${event} />`)}</ol>`
-          : html`<p class="row soft">No events${group && " of this kind"} that your token may read.</p>`
+          : html`<p class="row soft">No events${group && " of this kind"}${options.accessControl && " that your token may read"}.</p>`
       }
       ${
         hidden > 0 &&
