@@ -43,7 +43,7 @@ class HistoryTests(BrowserTestCase):
             self.comes(lambda: self.browser.execute_async_script(FAULTS), [])
 
     def test_flapping(self) -> None:
-        """A flapping check is marked everywhere while it passes. With Consul's servers, the pages say what they lack."""
+        """A flapping check is marked everywhere while it passes. With Consul's servers, pages say what they lack."""
         for status in ("passing", *["critical", "passing"] * 4):
             self.register("web", status, "<b>refused" if status == "critical" else "")
         for path in ("services", "services/web", "nodes", "services/web/instances/n1/web"):

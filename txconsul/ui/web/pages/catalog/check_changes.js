@@ -2,12 +2,13 @@
 import { html, useMemo } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
 import { useLive } from "../../data/live.js";
-import { ROWS_MAX, Status } from "../../health.js";
+import { Status } from "../../health.js";
 import { keyOf } from "../../instances.js";
 import { plural } from "../../parts.js";
 import { Ago, dateAndTime, dateOf } from "../../time.js";
 
 const POLL_SECONDS = 5;
+const ROWS_MAX = 200; // of /v1/txconsul/health/changes
 const SIDECAR = /-sidecar-proxy$/;
 
 // Without a node, only the flapping checks are listed. dc is null for a peer.
@@ -57,7 +58,7 @@ export function ChangesNote({ result: { data, error } }) {
   if (error) return html`<p class="soft below">The changes of checks cannot be read: ${error.message}</p>`;
   if (data === null)
     return html`<p class="soft below">The changes of checks are not known: the servers run Consul or an older release.</p>`;
-  return (
-    dateOf(data?.Since) && html`<p class="soft below">Changes are known since ${dateAndTime(dateOf(data.Since))}.</p>`
-  );
+  if (!dateOf(data?.Since)) return null;
+  const limit = data.Total > data.Checks.length && `, and shown for ${data.Checks.length} of ${data.Total} checks`;
+  return html`<p class="soft below">Changes are known since ${dateAndTime(dateOf(data.Since))}${limit}.</p>`;
 }
