@@ -281,8 +281,8 @@ class CertificateTests(ProblemsTestCase):
         paths = {name: str(folder / name) for name in files}
         return {"internal_rpc": {**paths, "verify_incoming": True, "verify_outgoing": True}}
 
-    def start_with(self, pair):
-        self.make(acl=ACL, tls=self.tls(SERVER))
+    def start_with(self, pair, **configuration):
+        self.make(acl=ACL, tls=self.tls(SERVER), **configuration)
         self.client.configuration["tls"] = self.tls(pair)
         for agent in (self.server, self.client):
             agent.wall_offset = time() - BEGAN_UTC - self.cluster.clock.now
@@ -299,6 +299,16 @@ class CertificateTests(ProblemsTestCase):
         self.assertEqual([one["Problem"] for one in found], ["expiring-certificate"] * 2)
         for one in found:
             self.assertRegex(one["Consequences"][0]["Cause"], r"client1 expires in \d hours")
+
+    def test_refusedGossip(self):
+        """If gossip uses TLS too, the agent fails. Its certificate is named as the cause."""
+        self.start_with(CLIENT, transports={"lan": "tls"})
+        self.client.kill()
+        self.client.configuration["tls"] = self.tls(STRANGER)
+        self.client.start()
+        self.cluster.advance(30)
+        for agent in (self.server, self.client):
+            self.assertFinds("tls-refused", "client1", agent)
 
     def test_refused(self):
         """The servers find an agent whose certificate they refuse. The agent names it only for its own tokens."""
@@ -351,6 +361,29 @@ class GossipKeyTests(ProblemsTestCase):
         self.assertFinds("no-servers", "", self.client, "another")
         self.server.kill()
         self.assertFinds("no-servers", "", self.client, RECOVERY)
+
+    def test_wrongAtServer(self):
+        """The key is named as the cause also after autopilot has removed the server."""
+        self.make(3, encrypt=KEY)
+        self.start()
+        wrong = self.cluster["server3"]
+        wrong.kill()
+        wrong.configuration["encrypt"] = OTHER_KEY
+        wrong.start()
+        self.cluster.advance(30)
+        for agent in (self.client, wrong):
+            self.assertFinds("wrong-gossip-key", "server3", agent)
+
+    def test_usedWhileMissing(self):
+        """An agent that is cut off by a key does not blame the other members."""
+        self.make(clients=2, encrypt=KEY)
+        self.start()
+        self.call(self.server, "POST", "operator/keyring", {"Key": OTHER_KEY})
+        self.client.agent.pools.lan.keyring.remove(b"o" * 32)
+        self.call(self.server, "PUT", "operator/keyring", {"Key": OTHER_KEY})
+        self.cluster.advance(40)
+        for agent in (self.server, self.client):
+            self.assertFinds("wrong-gossip-key", "client1", agent)
 
     def test_secured(self):
         """A rotation is no finding, but an agent that does not get the new keys is."""

@@ -7,7 +7,7 @@ a server that has restarted gets them again.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import NamedTuple
 
@@ -129,10 +129,14 @@ class ClientReports:
         """The client agents that have last reported a problem or been unable to; at most C{count} of each."""
         return [name for names in (self._reports, self._unreported_since) for name in islice(reversed(names), count)]
 
-    async def summarize(self, authorizer: Authorizer) -> MemberProblems:
-        """The problems of all members, with the names that a token may read."""
+    async def summarize(self, authorizer: Authorizer, missed: Iterable[str]) -> MemberProblems:
+        """
+        The problems of all members, with the names that a token may read.
+
+        @param missed: the servers that have failed, and are still missed.
+        """
         groups = ProblemGroups(authorizer)
-        pinging = self._pinged.add_to(groups) if self._context.status.is_leader else succeed([])
+        pinging = self._pinged.add_to(groups, missed) if self._context.status.is_leader else succeed([])
         comparing = [keys.add_to(groups) for keys in self._keys]
         reporting, not_reporting = await self._context.slices.run(self.add_clients(groups))
         await pinging

@@ -154,8 +154,12 @@ class PingedMembers:
         self._pool = pool
         self._pings: SharedResults[str] = SharedResults(pool.clock, lambda _: PINGED_SECONDS, 2 * PING_SECONDS)
 
-    def add_to(self, groups: ProblemGroups) -> Deferred[list[None]]:
-        """Add the members whose responses show why they have failed."""
+    def add_to(self, groups: ProblemGroups, servers: Iterable[str]) -> Deferred[list[None]]:
+        """
+        Add the members whose responses show why they have failed.
+
+        @param servers: those that have failed. Gossip shows them as left when autopilot has removed them.
+        """
         members = self._pool.core.members
 
         def add(error: str, member: Member) -> None:
@@ -166,5 +170,6 @@ class PingedMembers:
             send = partial(self._pool.ping, member.address, member.name, PING_SECONDS)
             return self._pings.get(member.name, send).addCallback(add, member)
 
-        failed = map(members.get, islice(reversed(members.failed), PINGED_MAX))
+        names = dict.fromkeys([*servers, *islice(reversed(members.failed), PINGED_MAX)])
+        failed = map(members.get, islice(names, PINGED_MAX))
         return gatherResults([ping(member) for member in failed if member is not None])

@@ -152,7 +152,8 @@ class Reporter:
         measuring = self._disk_usage.measure()
         pinging = self._ping_again()
         searching = Deferred.fromCoroutine(find_obstacle(self._pools))
-        summarizing = None if self.clients is None else Deferred.fromCoroutine(self.clients.summarize(authorizer))
+        clients, missed = self.clients, [lost.node for lost in self.history.lost_servers() if not lost.dismissed]
+        summarizing = None if clients is None else Deferred.fromCoroutine(clients.summarize(authorizer, missed))
         probing, asking = self.outcomes.run(), self._datacenters.links()
         closed = await self.ports.closed_ports(
             [server for server in servers if server.name != name and server.status is MemberStatus.ALIVE]

@@ -118,7 +118,7 @@ def with_member_findings(findings: Sequence[Finding], examination: Examination, 
     Other rules may have found the same kind. If it is only at the asked client agent, it becomes a part of the new
     finding. A job or certificate that fails at servers too takes the new finding as a consequence.
     """
-    own, result = examination.reports[0], list(findings)
+    own, result, added = examination.reports[0], list(findings), list[Finding]()
     for group in _merge_groups(examination):
         new = _to_finding(group, own.time, datacenter)
         if group.code in (codes.REFUSED_CERTIFICATE, codes.UNREACHABLE_SERVERS):  # the servers may be at fault
@@ -139,8 +139,11 @@ def with_member_findings(findings: Sequence[Finding], examination: Examination, 
                 result[index] = replace(result[index], needs=(*result[index].needs, kind))
                 new = replace(new, breaks=(*new.breaks, kind))
         else:
-            result.append(new)
-    return result + [finding for report in examination.reports for finding in check_obstacle(report)]
+            added.append(new)
+    # A refused certificate and a failed member explain each other, and the first is taken for the cause.
+    first = [finding for finding in added if finding.problem == codes.REFUSED_CERTIFICATE]
+    obstacles = [finding for report in examination.reports for finding in check_obstacle(report)]
+    return [*first, *result, *[finding for finding in added if finding not in first], *obstacles]
 
 
 def _is_same_kind(one: Finding, other: Finding) -> bool:
@@ -172,7 +175,7 @@ def _merge_groups(examination: Examination) -> list[ProblemGroup]:
     merged: dict[tuple[str, str], ProblemGroup] = {}
     named = {(report.obstacle, report.node) for report in examination.reports}
     for report in witnesses_of_clients(examination):
-        for group in report.members.groups if report.members and not report.obstacle else ():
+        for group in report.members.groups if report.members else ():
             if group.count == len(group.nodes) and all((group.code, node) in named for node in group.nodes):
                 continue
             other = merged.get((group.code, group.name), group)

@@ -52,7 +52,8 @@ def witnesses_of_clients(examination: Examination) -> list[AgentReport]:
     best = best_report(examination)
     if not best.address:
         return []
-    return [report for report in examination.reports if report.leader or not report.address or not best.leader]
+    reports = [report for report in examination.reports if not report.obstacle]
+    return [report for report in reports if report.leader or not report.address or not best.leader]
 
 
 def _check_clients(examination: Examination) -> Iterator[Finding]:
