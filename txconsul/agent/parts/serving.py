@@ -29,7 +29,6 @@ from txconsul.agent.parts.requests import RequestParts
 from txconsul.agent.reloading import Reloading
 from txconsul.agent.requests.default_token import with_token
 from txconsul.agent.timeline.collector import TimelineCollector
-from txconsul.agent.timeline.recorder import TimelineRecorder
 from txconsul.api.agent.readiness import readiness_routes
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.dns.server import DNSServer
@@ -269,6 +268,8 @@ class ServingParts:
         basic, cluster, server = self._basic, self._cluster, self._requests.server
         recorder = None
         if server is not None:
+            from txconsul.agent.timeline.recorder import TimelineRecorder  # client agents do not load it
+
             recorder = TimelineRecorder(
                 server.context, server.consensus, cluster.pools.lan, examiner.signs, examiner.examine_alone
             )

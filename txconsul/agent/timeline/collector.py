@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, DeferredList
@@ -15,7 +15,6 @@ from txconsul.agent.doctor.waiting import HEAD_START_SECONDS, AllFailed, first_r
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timeline.merging import merge
-from txconsul.agent.timeline.recorder import TimelineRecorder
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server, call_method
@@ -25,6 +24,9 @@ from txconsul.records.operator.timeline import ServerTimeline, Timeline, Timelin
 from txconsul.records.query import Context
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts
+
+if TYPE_CHECKING:
+    from txconsul.agent.timeline.recorder import TimelineRecorder
 
 #: Seconds for the record of one server.
 RECORD_SECONDS = 1.5
