@@ -8,10 +8,13 @@ from __future__ import annotations
 
 from collections import OrderedDict, deque
 from itertools import pairwise
+from typing import TYPE_CHECKING
 
 from txconsul.language.duration import SECOND
 from txconsul.records.health import PASSING, HealthCheck
-from txconsul.state.schema.tables import Pair
+
+if TYPE_CHECKING:
+    from txconsul.state.schema.tables import Pair
 
 #: The most checks with a history. The one that has not changed for the longest time is dropped.
 CHECKS_MAX = 25_000
