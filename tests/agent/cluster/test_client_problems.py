@@ -226,8 +226,8 @@ class TokenTests(ProblemsTestCase):
         self.assertHealthyAfter(5)
         self.call(self.server, "DELETE", f"acl/token/{token['AccessorID']}")
         self.cluster.advance(45)
-        for agent in (self.client, self.server):
-            finding = self.assertFinds("refused-agent-token", "client1", agent)
+        self.assertFinds("missing-permission", "ACL not found", self.client)
+        finding = self.assertFinds("refused-agent-token", "client1")
         self.assertEqual(finding["Commands"][0], "txconsul acl token create -node-identity client1:dc1")
         identity = {"NodeIdentities": [{"NodeName": "client1", "Datacenter": "dc1"}]}
         new = self.call(self.server, "PUT", "acl/token", identity).json()

@@ -147,6 +147,8 @@ def with_member_findings(findings: Sequence[Finding], examination: Examination, 
 
 
 def _is_same_kind(one: Finding, other: Finding) -> bool:
+    if other.problem == codes.REFUSED_TOKEN:
+        return conditions.token(one.subject) in one.needs
     if (one.problem, one.job) != (other.problem, other.job):
         return False
     return one.problem != codes.EXPIRING_CERTIFICATE or one.title == other.title
