@@ -20,6 +20,8 @@ from txconsul.endpoints.operator import diagnosis_rules
 OTHER_KEY = "A" * 43 + "="
 #: The findings whose commands are not run here, and why.
 NOT_RUN = {
+    "failed-node, of many agents": "its command only lists them",
+    "server-down, without a member in gossip": "the leader removes such a server before remove-peer can",
     "failing-job": "its commands are in the text; tests/leader/test_replication_sources runs confirm-primary",
     "unadmitted-member": "it needs a secured cluster and a member with its key; tests/agent/secure tests the rotation",
     "two-voters": "its command only lists the servers; test_doctor_outages starts a third one",

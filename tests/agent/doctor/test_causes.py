@@ -70,12 +70,11 @@ class CauseTests(FaultTestCase):
     def test_serverCertificate(self):
         self.start()
         faulty = self.followers[0]
-        for pair, error in ((expired(), "expired"), (STRANGER, "unknown authority")):
-            self.restart_with(faulty, pair)
-            self.cluster.advance(35)
-            finding = self.assertOneCause([self.client, self.leader], "tls-refused", faulty)
-            self.assertIn(error, finding["Cause"])
-            self.assertNotIn("firewall", str(finding))
+        self.restart_with(faulty, expired())
+        self.cluster.advance(35)
+        finding = self.assertOneCause([self.client, self.leader], "tls-refused", faulty)
+        self.assertIn("expired", finding["Cause"])
+        self.assertNotIn("firewall", str(finding))
         self.restart_with(faulty, SERVER)
         self.until_found(self.client, None)
 

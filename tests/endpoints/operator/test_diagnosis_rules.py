@@ -104,6 +104,14 @@ class RuleTests(SynchronousTestCase):
             [("clock-skew", "The clock of s1 is 60.0 s ahead of that of s2.")],
         )
 
+    def test_ownClock(self) -> None:
+        """Certificates do not count as expired only because the asked agent's clock is ahead."""
+        first, *others = HEALTHY.reports
+        reports = (replace(first, time=first.time + 100 * DAY * SECOND), *others)
+        clocks = {"s1": 0, "s2": -100 * DAY * SECOND, "s3": -100 * DAY * SECOND}
+        found = self.judged(replace(HEALTHY, reports=reports, clocks=clocks))
+        self.assertEqual([problem for problem, _ in found], ["clock-skew"])
+
     def test_connections(self) -> None:
         """Long lists of members are shortened."""
         port = ClosedPort(node="s2", address="10.0.0.2:8300", purpose="server RPC", error="connection refused")

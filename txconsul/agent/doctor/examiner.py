@@ -225,7 +225,8 @@ class Examiner:
         if (server := as_server(self._context)) is not None:
             leaders.append(server.consensus.leader_address)
         own = self._reporter.with_stored_data(own)
-        return diagnose_without_token(leaders, self._datacenter, self._wall_ns(), own)
+        diagnosis = diagnose_without_token(leaders, self._datacenter, self._wall_ns(), own)
+        return self._start_times.add_to(diagnosis, self._clock.seconds())
 
     # ---- other datacenters ----
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from txconsul.endpoints.operator.diagnosis_rules import conditions
+from txconsul.endpoints.operator.diagnosis_rules.agents import CLOCK_MAX
 from txconsul.endpoints.operator.diagnosis_rules.wording import DAY, format_age, join_names, only_name
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
@@ -67,9 +68,16 @@ def expires_soon(not_before: float, not_after: float, now: float) -> bool:
     return not_after - now < min(RENEW_SECONDS, RENEW_SHARE * (not_after - not_before))
 
 
+def agreed_time(examination: Examination) -> int:
+    """The time of day by the middle one of three or more clocks, since that of the asked agent may be wrong."""
+    ahead = sorted(examination.clocks.values())
+    middle = ahead[(len(ahead) - 1) // 2] if len(ahead) > 2 else 0
+    return examination.reports[0].time + (middle if abs(middle) > CLOCK_MAX else 0)
+
+
 def summarize_certificates(examination: Examination) -> list[CertificateSummary]:
     """The certificates by their ends. Those with the same purpose and times count as one."""
-    now = examination.reports[0].time // SECOND
+    now = agreed_time(examination) // SECOND
     nodes: dict[CertificateLife, list[str]] = {}
     for report in examination.reports:
         for life in report.certificates:

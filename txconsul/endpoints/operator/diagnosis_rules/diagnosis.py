@@ -6,7 +6,11 @@ from collections.abc import Sequence
 
 from txconsul.endpoints.operator.diagnosis_rules import conditions
 from txconsul.endpoints.operator.diagnosis_rules.agents import check_agents, check_stored_data
-from txconsul.endpoints.operator.diagnosis_rules.certificates import check_certificates, summarize_certificates
+from txconsul.endpoints.operator.diagnosis_rules.certificates import (
+    agreed_time,
+    check_certificates,
+    summarize_certificates,
+)
 from txconsul.endpoints.operator.diagnosis_rules.clients import check_cut_off_agent, with_member_findings
 from txconsul.endpoints.operator.diagnosis_rules.coverage import checked, not_checked, retrying
 from txconsul.endpoints.operator.diagnosis_rules.datacenters import (
@@ -57,7 +61,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_primaries(examination),
         *check_replication(examination, datacenter),
         *check_agents(examination, datacenter),
-        *check_certificates(summary.certificates, own.time),
+        *check_certificates(summary.certificates, agreed_time(examination)),
         *check_jobs(examination, summary.jobs),
         *check_network(examination),
         *check_flapping(examination),
