@@ -80,8 +80,7 @@ def expired_root(test):
 def deleted_agent_token(test):
     test.start(1)
     test.do(test.client, "PUT", "agent/token/agent", {"Token": UNKNOWN})
-    test.do(test.leader, "PUT", "catalog/deregister", {"Node": "client1"})
-    return test.client, {}
+    return test.leader, {"at": test.client}
 
 
 def deleted_server_token(test):

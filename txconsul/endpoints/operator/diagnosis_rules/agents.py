@@ -166,6 +166,7 @@ def _check_permissions(report: AgentReport, datacenter: str) -> Iterator[Finding
         if not subjects:
             continue
         error = plain_error(refused[subjects[0]])
+        token = [conditions.token(report.node)] if subjects is of_node else []
         more = f" {len(subjects) - 1} more were refused." if len(subjects) > 1 else ""
         if subjects is of_node:
             title, (action, commands) = f"The token of {report.node}", _agent_token_advice(report, datacenter, error)
@@ -181,8 +182,8 @@ def _check_permissions(report: AgentReport, datacenter: str) -> Iterator[Finding
             area=_area(report),
             subject=report.node,
             nodes=(report.node,),
-            breaks=(conditions.registers(report.node),),
-            needs=(conditions.PRIMARY, *([conditions.token(report.node)] if subjects is of_node else [])),
+            breaks=(conditions.registers(report.node), *token),
+            needs=(conditions.PRIMARY, *token),
         )
 
 

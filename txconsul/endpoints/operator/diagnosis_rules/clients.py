@@ -220,6 +220,8 @@ def _to_finding(group: ProblemGroup, now: int, datacenter: str) -> Finding:
 
 
 def _needs(group: ProblemGroup, node: str) -> tuple[str, ...]:
+    if group.code == codes.REFUSED_TOKEN:  # the agent's own report has the error
+        return (conditions.token(node),)
     if group.code == codes.FAILING_JOB:
         return conditions.reachable(node), conditions.registers(node), conditions.disk(node), conditions.clock(node)
     if group.code in (codes.REFUSED_CERTIFICATE, codes.UNREACHABLE_SERVERS):
