@@ -27,8 +27,8 @@ async def list_agents(
 ) -> ReadResponse[list[ListedAgent]]:
     """The agents that were admitted. The list of tokens has their names too, so this needs C{acl:read}."""
     authorizer.require("read", "acl")
-    index = server.consensus.applied_index
-    return server.read_response(index, await server.slices.run(require_secured(server.secure).removal.listed()))
+    index, removal = server.consensus.applied_index, require_secured(server.secure).removal
+    return server.read_response(index, await server.slices.run(removal.listed()))
 
 
 @server("Operator.RemoveAgent", RemoveAgentRequest, Rule.WRITE, reply=RemovedAgent)
