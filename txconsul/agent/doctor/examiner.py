@@ -182,7 +182,7 @@ class Examiner:
 
     async def _examine(self, token: str | None, authorizer: Authorizer) -> Diagnosis:
         """Collect the reports of this agent and of all servers, and evaluate them."""
-        servers, members = self._reporter.servers(), list(self._pools.lan.core.members)
+        servers, members = _without_replaced(self._reporter.servers()), list(self._pools.lan.core.members)
         clocks = {self._context.own_name: 0}
 
         def compare_clock(report: AgentReport | SilentServer) -> AgentReport | SilentServer:
@@ -272,6 +272,12 @@ class Examiner:
             if isinstance(error, NoPathToDatacenter | InvalidRequest):
                 raise error
         return diagnose_unreachable(datacenter, self._wall_ns())
+
+
+def _without_replaced(servers: Sequence[ServerParts]) -> list[ServerParts]:
+    """A client agent remembers a failed server for days, also if a living one with another name has its address."""
+    taken = {server.address for server in servers if server.status is MemberStatus.ALIVE}
+    return [server for server in servers if server.status is MemberStatus.ALIVE or server.address not in taken]
 
 
 def _alive_first(servers: Sequence[ServerParts]) -> list[ServerParts]:
