@@ -81,7 +81,6 @@ OWNERS = {
     "net.memory": "net.memory_ports net.memory_stream",
     "rpc.raft.transport": "rpc.raft.responder",
     "serf.node": "serf.swim_delegate",
-    "simulation.agents": "simulation.agents_faults",
     "simulation.datacenters.world": " ".join(
         f"simulation.datacenters.{part}" for part in ("clients", "faults", "mesh", "replication")
     ),

@@ -9,6 +9,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, seeds
+from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.consensus.read_indexes import ReadIndexes
 from txconsul.raft.core import RaftCore
@@ -45,7 +46,7 @@ class AgentsTests(SynchronousTestCase):
                 self.fail("\n" + report)
 
 
-class MistakeTests(SynchronousTestCase):
+class MistakeTests(PlantedErrorCase):
     """Planted errors are found. Any change of the agents may change which seed finds one."""
 
     def found(self, tried: range, servers: int = 1) -> str:

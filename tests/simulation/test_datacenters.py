@@ -7,6 +7,7 @@ from unittest.mock import patch
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, seeds
+from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.requests import remote_token_resolver
 from txconsul.door import token_resolver
 from txconsul.endpoints import replicated_writes
@@ -68,7 +69,7 @@ class DatacentersTests(SynchronousTestCase):
         self.assertNotEqual(first.splitlines()[0], second.splitlines()[0])
 
 
-class MistakeTests(SynchronousTestCase):
+class MistakeTests(PlantedErrorCase):
     """Each rule finds a planted error. The worlds have only the clients and faults that matter for it."""
 
     def assertFinds(self, rule, clients, procedure="nothing", fault="slow_link", servers=1, **shares) -> None:

@@ -7,6 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, seeds
+from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.leader.catalog import member_registration
 from txconsul.simulation.seeds import simulate
 
@@ -20,6 +21,10 @@ class NodesTests(SynchronousTestCase):
             report = simulate(seed, kind="nodes")
             if report is not None:
                 self.fail("\n" + report)
+
+
+class MistakeTests(PlantedErrorCase):
+    """Planted errors are found."""
 
     def first_report(self) -> str:
         """Return the report of the first cluster that fails."""

@@ -9,6 +9,7 @@ from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, seeds
+from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.mesh import blocking_watch
 from txconsul.agent.stored import files, items, lazy_writes, write_queue
 from txconsul.agent.stored.files import CacheDirectory
@@ -78,7 +79,7 @@ class OutagesTests(SynchronousTestCase):
         self.assertHolds(seed + 1000 for seed in seeds("more-outages", 12))
 
 
-class MistakeTests(SynchronousTestCase):
+class MistakeTests(PlantedErrorCase):
     """Each rule finds a planted error. The worlds have only the faults that matter for it."""
 
     def assertFinds(self, rule, **faults) -> None:

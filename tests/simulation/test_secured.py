@@ -8,6 +8,7 @@ from twisted.logger import Logger
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, seeds
+from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.secure import secured_agent
 from txconsul.agent.secure.trust import Trust
@@ -40,7 +41,7 @@ class SecuredTests(SynchronousTestCase):
 
 
 @long_search
-class MistakeTests(SynchronousTestCase):
+class MistakeTests(PlantedErrorCase):
     """Each rule finds a planted error. The worlds are short, and have only what matters for it."""
 
     def assertFinds(self, rule, operation="", round="calm", group="everything"):

@@ -159,7 +159,8 @@ class Wire:
 
     # ---- delays ----
 
-    def _conditions(self, from_: str, to: str) -> Conditions:
+    def conditions_between(self, from_: str, to: str) -> Conditions:
+        """The conditions of packets from one host to another."""
         if from_ == to:
             return PERFECT
         return self._between.get((from_, to), self.conditions) if self._between else self.conditions
@@ -175,7 +176,7 @@ class Wire:
 
     def stream_delay(self, from_: str, to: str) -> float:
         """Seconds until a stream's packet arrives, including retransmissions."""
-        conditions = self._conditions(from_, to)
+        conditions = self.conditions_between(from_, to)
         seconds = self._delay(conditions)
         if conditions.loss:
             losses = 0
@@ -186,7 +187,7 @@ class Wire:
 
     def datagram_delays(self, from_: str, to: str) -> list[float]:
         """Seconds until a datagram arrives: empty if it is lost, two numbers if it arrives twice."""
-        conditions = self._conditions(from_, to)
+        conditions = self.conditions_between(from_, to)
         delays = []
         if not conditions.loss or self._random.random() >= conditions.loss:
             delays.append(self._delay(conditions))

@@ -18,6 +18,7 @@ from txconsul.simulation.outages.world import OutagesWorld
 from txconsul.simulation.raft_cluster import RaftWorld
 from txconsul.simulation.secured.world import SecuredWorld
 from txconsul.simulation.seeds import discard_log, simulate, simulate_all
+from txconsul.simulation.single_faults.world import DoctorWorld
 
 _ABOUT = "Simulate clusters with faults: run many seeds, or repeat a failed one."
 #: Seconds between two progress messages.
@@ -33,7 +34,8 @@ def _parser() -> argparse.ArgumentParser:
     federation = kinds.add_parser(DatacentersWorld.kind, help="three datacenters whose links fail, and their promises")
     outages = kinds.add_parser(OutagesWorld.kind, help="a client agent that restarts while its servers do not work")
     secured = kinds.add_parser(SecuredWorld.kind, help="two years of a secured cluster, with long pauses")
-    for kind in (raft, agents, nodes, federation, outages, secured):
+    doctor = kinds.add_parser(DoctorWorld.kind, help="one long fault at a time, and what the doctor says about it")
+    for kind in (raft, agents, nodes, federation, outages, secured, doctor):
         _add_world_options(kind)
     gossip = kinds.add_parser("gossip", help="pools of gossip nodes: what they do, measured in virtual time")
     gossip.add_argument("experiments", nargs="*", metavar="EXPERIMENT", help=f"{', '.join(EXPERIMENTS)}; else all")

@@ -22,8 +22,10 @@ from txconsul.simulation.agents_kv_expiry import ExpiringKeysClient
 from txconsul.simulation.agents_kv_replication import COPYING, REPLICATION, Replicated
 from txconsul.simulation.agents_tls import tls_configuration
 from txconsul.simulation.agents_workloads import WORKLOADS, Running, StaleReading
+from txconsul.simulation.doctor.rules import DoctorRules
 from txconsul.simulation.failure_report import Transcript, as_violation, logged_failures
 from txconsul.simulation.invariants import InvariantViolated
+from txconsul.simulation.members import datacenter_of, missing_members
 from txconsul.testing.linearizability import History, Undecided, check
 from txconsul.testing.memory_agent import MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster
@@ -63,7 +65,7 @@ ACL_CONFIGURATION: dict[str, object] = {
 }
 
 
-def _configuration(seed: int, datacenters: Sequence[str]) -> dict[str, object]:
+def configuration_of_seed(seed: int, datacenters: Sequence[str]) -> dict[str, object]:
     """
     The configuration of all agents. It has its own random generators, so that these settings do not change the other
     choices of a simulation.
@@ -99,7 +101,7 @@ class AgentsWorld:
         random_size, client_agents, is_wide = rng.choice(SIZES), rng.choice(CLIENT_AGENTS), rng.random() < WIDE_SHARE
         self.size = servers or (1 if is_wide else random_size)
         datacenters = ("dc1", "dc2") if is_wide else ("dc1",)
-        configuration = _configuration(seed, datacenters)
+        configuration = configuration_of_seed(seed, datacenters)
         check_reads()
         self.cluster = MemoryCluster(
             self.size, client_agents, datacenters=datacenters, seed=seed, configuration=configuration
@@ -186,7 +188,7 @@ class AgentsWorld:
         end = float("inf") if until is None else until
         with logged_failures(self.failed):
             self._run(min(self.until, end))
-            for part in (self._heal, self._final_reads, self._check_histories):
+            for part in (self._heal, self._final_reads, self._check_histories, self._check_doctor):
                 if self.clock.now < end:
                     part(end)
 
@@ -253,12 +255,15 @@ class AgentsWorld:
         if not self.faults.moves and self.size > 1:
             return
         for agent in [agent for agent in self.cluster.agents.values() if not self._responds(agent)]:
-            self.trace(f"*> {agent.name} is lost, and started again")
-            leader = self.cluster.leader(agent.configuration["datacenter"])
-            if leader is not None and leader is not agent:
-                agent.configuration["retry_join"] = [leader.name]
-            agent.kill()
-            agent.start()
+            self._restart_with_leader(agent)
+
+    def _restart_with_leader(self, agent: MemoryAgent) -> None:
+        self.trace(f"*> {agent.name} is lost, and started again")
+        leader = self.cluster.leader(datacenter_of(agent))
+        if leader is not None and leader is not agent:
+            agent.configuration["retry_join"] = [leader.name]
+        agent.kill()
+        agent.start()
 
     def _responds(self, agent: MemoryAgent) -> bool:
         """Whether the agent knows the leader and gets its response."""
@@ -310,6 +315,27 @@ class AgentsWorld:
             self.histories_checked += len({operation.key for operation in operations})
         if self._following:
             self._check_events()
+
+    def _check_doctor(self, _: float) -> None:
+        """Check that the doctor has no finding. This comes last, so that it changes nothing for the other rules."""
+        self.faults.set_clocks()
+        deadline = self.clock.now + HEALING_SECONDS
+        while self.clock.now < deadline and not all(map(self._has_rejoined, self.cluster.agents.values())):
+            self._run(self.clock.now + 1.0)
+        for agent in [agent for agent in self.cluster.agents.values() if not self._has_rejoined(agent)]:
+            self._restart_with_leader(agent)
+        DoctorRules(self.cluster, TOKEN).check_findings_end(run_until=self._run)
+
+    def _has_rejoined(self, agent: MemoryAgent) -> bool:
+        """
+        Whether an agent is alive for all of its datacenter, and votes if it should. After a move or a removal, that can
+        take more than a minute, in which findings are true.
+        """
+        others = [other for other in self.cluster.agents.values() if datacenter_of(other) == datacenter_of(agent)]
+        if agent.agent is None or any(missing_members(other, [agent]) for other in others):
+            return False
+        should_vote = agent.is_server and not agent.configuration.get("read_replica")
+        return not should_vote or agent.agent.server.consensus.has_vote
 
     def _check_events(self) -> None:
         """Check that the clients that follow KV events got every event of the Raft log."""

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from random import Random
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from txconsul.simulation.agents_clients import DATACENTER
 from txconsul.simulation.fault_injection import FaultInjection
+from txconsul.testing.clock import SimulatedClock
 from txconsul.testing.memory_agent import MemoryAgent
-
-if TYPE_CHECKING:
-    from txconsul.simulation.agents import AgentsWorld
+from txconsul.testing.memory_cluster import MemoryCluster
 
 #: The usual duration of a sync.
 SYNC_SECONDS = 0.001
@@ -19,6 +17,28 @@ SYNC_SECONDS = 0.001
 OPERATOR_SECONDS = 30.0
 #: The most agents.
 AGENTS_MAX = 7
+#: The kinds of faults, with what the cluster needs for them: several agents, read replicas, or several datacenters.
+FAULTS = {
+    **dict.fromkeys(("kill", "power_cut", "kill_at_syncs", "pause_leader", "pause_any", "bad_network"), ""),
+    **dict.fromkeys(("slow_disk", "full_disk", "failing_disk", "shift_clock", "move", "leave"), ""),
+    **dict.fromkeys(("isolate", "isolate_leader", "cut_one_way", "split", "bridge"), "agents"),
+    **dict.fromkeys(("force_leave", "remove_peer", "transfer_leadership", "add_agent"), "agents"),
+    "switch_replica": "replicas",
+    "cut_datacenters": "datacenters",
+}
+
+
+class _World(Protocol):
+    """What the faults need from a simulation."""
+
+    cluster: MemoryCluster
+    clock: SimulatedClock
+
+    def trace(self, line: str) -> None:
+        """Add a line to the transcript."""
+
+    def new_address(self) -> str:
+        """An address that was never used."""
 
 
 class AgentsFaults(FaultInjection[MemoryAgent]):
@@ -32,32 +52,17 @@ class AgentsFaults(FaultInjection[MemoryAgent]):
     cut_seconds = 5.0
     bad_network_seconds = 4.0
 
-    def __init__(self, world: AgentsWorld, rng: Random) -> None:
+    def __init__(self, world: _World, rng: Random) -> None:
         super().__init__(world, rng, world.cluster.agents, world.cluster.wire)
         self._world = world
         self._cluster = world.cluster
-        faults: list[Callable[[], None]] = [
-            self._kill,
-            self._power_cut,
-            self._kill_at_syncs,
-            self._pause_leader,
-            self._pause_any,
-            self._bad_network,
-            self._slow_disk,
-            self._full_disk,
-            self._failing_disk,
-            self._shift_clock,
-            self._move,
-            self._leave,
-        ]
-        if len(self._cluster.agents) > 1:
-            faults += [self._isolate, self._isolate_leader, self._cut_one_way, self._split, self._bridge]
-            faults += [self._force_leave, self._remove_peer, self._transfer_leadership, self._add_agent]
         self._replicas = [server for server in self._cluster.servers if server.configuration.get("read_replica")]
-        if self._replicas:
-            faults += [self._switch_replica]
-        if self._remote_agents():
-            faults += [self._cut_datacenters]
+        has = {
+            "agents": len(self._cluster.agents) > 1,
+            "replicas": self._replicas,
+            "datacenters": self._remote_agents(),
+        }
+        faults = [getattr(self, f"_{name}") for name, needs in FAULTS.items() if not needs or has[needs]]
         for agent in self._cluster.agents.values():
             self._heal_disk(agent)
         self.moves = self._move in self.start(faults, (0.5, 3.0), (0.0005, 0.002, 0.01))
@@ -113,6 +118,11 @@ class AgentsFaults(FaultInjection[MemoryAgent]):
         agent = self._random_process()
         agent.wall_offset += self._rng.choice((-86400.0, -30.0, 30.0, 86400.0))
         self._trace(f"*> the clock of {agent.name} is wrong by {agent.wall_offset} s")
+
+    def set_clocks(self) -> None:
+        """Correct all wall clocks. L{stop} does not, since the agents must also recover with wrong ones."""
+        for agent in self._cluster.agents.values():
+            agent.wall_offset = 0.0
 
     # ---- membership ----
 

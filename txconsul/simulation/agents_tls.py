@@ -13,11 +13,13 @@ from tempfile import mkdtemp
 from cryptography import x509
 
 from txconsul.connect import signing
-from txconsul.connect.certificate_parsing import read_certificate
+from txconsul.connect.certificate_parsing import PrivateKey, read_certificate
 from txconsul.connect.spiffe import AuthorityID
+from txconsul.testing.memory_agent import BEGAN_UTC
 
 #: OpenSSL verifies certificates with the real time, so they are valid from yesterday on, for longer than any run.
 _DAY, _LIFETIME = 86400.0, 3650 * 86400.0
+_HOUR = 3600.0
 
 
 def tls_configuration(datacenters: Sequence[str]) -> dict[str, object]:
@@ -25,19 +27,35 @@ def tls_configuration(datacenters: Sequence[str]) -> dict[str, object]:
     verified = dict.fromkeys(("verify_incoming", "verify_outgoing", "verify_server_hostname"), True)
     return {
         "transports": {"lan": "tls", "wan": "tls"} if len(datacenters) > 1 else {"lan": "tls"},
-        "tls": {"internal_rpc": {**_write_files(tuple(datacenters)), **verified}},
+        "tls": {"internal_rpc": {**certificate_files(tuple(datacenters)), **verified}},
     }
 
 
+def present_offset() -> float:
+    """The C{wall_offset} that puts an agent's clock a few hours before the real time, by which OpenSSL verifies."""
+    return (time.time() // _HOUR - 3) * _HOUR - BEGAN_UTC
+
+
 @cache
-def _write_files(datacenters: tuple[str, ...]) -> dict[str, str]:
-    """Write a CA, and one certificate for all agents. The files last as long as the process."""
-    start = time.time() - _DAY
-    ca_key, _ = signing.new_key("ec", 256, os.urandom)
-    ca = signing.root(ca_key, 1, "Simulation CA", AuthorityID("simulation.consul"), start, _LIFETIME)
+def _authority(name: str) -> tuple[str, PrivateKey]:
+    key, _ = signing.new_key("ec", 256, os.urandom)
+    return signing.root(key, 1, name, AuthorityID("simulation.consul"), time.time() - 30 * _DAY, _LIFETIME), key
+
+
+@cache
+def certificate_files(datacenters: tuple[str, ...], kind: str = "valid") -> dict[str, str]:
+    """
+    Write a CA, and one certificate for all agents. The files last as long as the process.
+
+    @param kind: of the certificate: C{valid}, C{expired}, or C{foreign} for one that another CA has signed.
+    @return: the paths by their settings.
+    """
+    ca, _ = _authority("Simulation CA")
+    issuer, issuer_key = _authority("Another CA" if kind == "foreign" else "Simulation CA")
+    start, lifetime = (time.time() - 20 * _DAY, 10 * _DAY) if kind == "expired" else (time.time() - _DAY, _LIFETIME)
     key, key_pem = signing.new_key("ec", 256, os.urandom)
     names = x509.SubjectAlternativeName([x509.DNSName(f"server.{datacenter}.consul") for datacenter in datacenters])
-    certificate = signing.leaf(names, key.public_key(), read_certificate(ca), ca_key, 2, start, _LIFETIME)
+    certificate = signing.leaf(names, key.public_key(), read_certificate(issuer), issuer_key, 2, start, lifetime)
     directory = mkdtemp(prefix="txconsul-simulation-")
     atexit.register(shutil.rmtree, directory, ignore_errors=True)
     paths = {}

@@ -125,7 +125,11 @@ class FaultInjection(Generic[S], ABC):
                 self._trace(f"*> end of {text}")
                 end()
 
-        self._clock.callLater(self._rng.expovariate(1 / seconds), finish)
+        self._clock.callLater(self._duration(seconds), finish)
+
+    def _duration(self, seconds: float) -> float:
+        """How long a fault lasts whose average is C{seconds}."""
+        return self._rng.expovariate(1 / seconds)
 
     # ---- processes ----
 

@@ -16,6 +16,7 @@ from twisted.python.failure import Failure
 
 from txconsul.errors import TxconsulError
 from txconsul.net.http.http1 import Response
+from txconsul.simulation.doctor.rules import DoctorRules
 from txconsul.simulation.failure_report import Transcript, logged_failures
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.testing.memory_agent import Body, MemoryAgent
@@ -30,6 +31,8 @@ STABLE_SECONDS = 130.0
 ACL_SHARE = 0.4
 #: IDs of services. An agent runs one of each pair at most.
 SERVICES = (("web", "WEB"), ("db", "Db"))
+#: The kinds of changes. One is twice as frequent.
+CHANGES = ("replace_client", "replace_client", "swap_client_ids", "replace_server", "restore_first")
 TOKEN = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
 
 #: By name: a node's ID, its address, the status of its gossip check, and its services.
@@ -66,6 +69,7 @@ class NodesWorld:
         self._failures: list[Failure] = []
         #: Agent tokens by node name. They are created first, so that every snapshot has them.
         self._tokens: dict[str, str] = {}
+        self._first_archive = b""
 
     def run(self, until: float | None = None) -> None:
         """
@@ -75,25 +79,23 @@ class NodesWorld:
         @raise InvariantViolated: an invariant was violated.
         """
         with logged_failures(self._failures.append):
-            self.cluster.start()
-            self._wait_until_equal()
-            self._create_tokens()
-            archive = self._request("GET", "/v1/snapshot").body
-            changes: list[Callable[[], None]] = [
-                self._replace_client,
-                self._replace_client,
-                self._swap_client_ids,
-                self._replace_server,
-                lambda: self._restore(archive),
-            ]
+            self.start()
             for _ in range(self._rng.randint(1, 5)):
                 if until is None or self.clock.now < until:
-                    self._rng.choice(changes)()
+                    getattr(self, f"_{self._rng.choice(CHANGES)}")()
                     self._pause()
             self._wait_until_equal()
             self._check_stable()
+            DoctorRules(self.cluster, TOKEN).check_findings_end()
         if self._failures:
             raise InvariantViolated("nothing_fails_unforeseen", self._failures[0].getTraceback())
+
+    def start(self) -> None:
+        """Start the cluster, create the tokens, and take the first snapshot."""
+        self.cluster.start()
+        self._wait_until_equal()
+        self._create_tokens()
+        self._first_archive = self._request("GET", "/v1/snapshot").body
 
     # ---- changes ----
 
@@ -183,6 +185,9 @@ class NodesWorld:
             self.cluster.advance(1)
             self._restore(archive)
         self._wait_until("servers_are_voters", self._group_difference)
+
+    def _restore_first(self) -> None:
+        self._restore(self._first_archive)
 
     def _restore(self, archive: bytes) -> None:
         self._trace("a snapshot is restored")

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from functools import cache, partial
 from itertools import chain, groupby
+from typing import get_args
 
 from twisted.logger import globalLogBeginner, globalLogPublisher
 
@@ -21,15 +22,14 @@ from txconsul.simulation.nodes import NodesWorld
 from txconsul.simulation.outages.world import OutagesWorld
 from txconsul.simulation.raft_cluster import RaftWorld
 from txconsul.simulation.secured.world import SecuredWorld
+from txconsul.simulation.single_faults.world import DoctorWorld
 
-World = RaftWorld | AgentsWorld | NodesWorld | DatacentersWorld | OutagesWorld | SecuredWorld
+World = RaftWorld | AgentsWorld | NodesWorld | DatacentersWorld | OutagesWorld | SecuredWorld | DoctorWorld
 #: A report about the violated invariant, or None; and how many histories were checked.
 Result = tuple[str | None, int]
 
 #: The simulations, by their names on the command line.
-WORLDS: dict[str, type[World]] = {
-    world.kind: world for world in (RaftWorld, AgentsWorld, NodesWorld, DatacentersWorld, OutagesWorld, SecuredWorld)
-}
+WORLDS: dict[str, type[World]] = {world.kind: world for world in get_args(World)}
 
 
 def simulate(

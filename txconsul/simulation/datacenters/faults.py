@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING
 from uuid import UUID
 
 from txconsul.net.memory import Conditions
-from txconsul.simulation.datacenters.federation import DATACENTERS, NoResponse, datacenter_of, others
+from txconsul.simulation.datacenters.federation import DATACENTERS, NoResponse, others
 from txconsul.simulation.datacenters.replication import check_nothing_is_wiped
 from txconsul.simulation.datacenters.troubles import Trouble
 from txconsul.simulation.fault_injection import FaultInjection
+from txconsul.simulation.members import datacenter_of
 from txconsul.testing.memory_agent import MemoryAgent
 
 if TYPE_CHECKING:

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from itertools import permutations
 from random import Random
-from socket import inet_aton
 
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
 from txconsul.net.http.http1 import Response
-from txconsul.serf.messages import MemberStatus
 from txconsul.simulation.agents import TOKEN
 from txconsul.simulation.agents_kv_replication import COPYING, REPLICATION
 from txconsul.simulation.agents_tls import tls_configuration
 from txconsul.simulation.invariants import InvariantViolated
+from txconsul.simulation.members import datacenter_of, missing_members
 from txconsul.testing.memory_agent import Body, MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster
 
@@ -56,9 +55,10 @@ class SimulatedFederation:
     @ivar trust_domain: of the mesh at the start; C{first_root} is the ID of its root.
     """
 
-    def __init__(self, number: int, servers: int | None = None) -> None:
+    def __init__(self, number: int, servers: int | None = None, *, may_start_late: bool = True) -> None:
         """
         @param servers: in each datacenter, or None to let the number choose.
+        @param may_start_late: whether the last datacenter may be left for the faults to start.
         @raise InvariantViolated: the datacenters do not federate.
         """
         rng = self._rng = Random(f"federation {number}")
@@ -67,7 +67,7 @@ class SimulatedFederation:
         self.down_policy = rng.choice(("extend-cache", "extend-cache", "async-cache", "deny"))
         self._token_ttl = rng.choice(("3s", "30s"))
         self.replicates_tokens = {dc: rng.random() < TOKEN_REPLICATION_SHARE for dc in DATACENTERS}
-        self.ready = DATACENTERS[:-1] if rng.random() < LATE_SHARE else DATACENTERS
+        self.ready = DATACENTERS[:-1] if rng.random() < LATE_SHARE and may_start_late else DATACENTERS
         self.primary = DATACENTERS[0]
         self.lost: set[str] = set()
         self.failover = {dc: rng.sample(others(dc), 2) if rng.random() < 0.7 else [] for dc in DATACENTERS}
@@ -260,21 +260,6 @@ def others(dc: str) -> list[str]:
     return [other for other in DATACENTERS if other != dc]
 
 
-def datacenter_of(agent: MemoryAgent) -> str:
-    """The datacenter of an agent."""
-    return str(agent.configuration["datacenter"])
-
-
 def address_in(dc: str) -> str:
     """The address of the services in a datacenter."""
     return f"192.0.2.{DATACENTERS.index(dc) + 1}"
-
-
-def missing_members(agent: MemoryAgent, expected: Iterable[MemoryAgent], *, wan: bool = False) -> list[str]:
-    """The names of the expected agents that an agent's pool does not have as alive, at their present address."""
-    pool = None if agent.agent is None else agent.agent.pools.wan if wan else agent.agent.pools.lan
-    members = pool.core.members if pool is not None and pool.running else ()
-    alive = {
-        (member.name.partition(".")[0], member.addr[-4:]) for member in members if member.status is MemberStatus.ALIVE
-    }
-    return [other.name for other in expected if (other.name, inet_aton(other.address)) not in alive]

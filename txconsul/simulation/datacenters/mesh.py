@@ -11,9 +11,10 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 
 from txconsul.simulation.datacenters.clients import FederationClient
-from txconsul.simulation.datacenters.federation import DATACENTERS, NoResponse, SimulatedFederation, datacenter_of
+from txconsul.simulation.datacenters.federation import DATACENTERS, NoResponse, SimulatedFederation
 from txconsul.simulation.datacenters.troubles import Trouble
 from txconsul.simulation.invariants import InvariantViolated
+from txconsul.simulation.members import datacenter_of
 
 if TYPE_CHECKING:
     from txconsul.simulation.datacenters.world import DatacentersWorld

@@ -9,7 +9,8 @@ from __future__ import annotations
 from enum import Enum, auto
 from math import inf
 
-from txconsul.simulation.datacenters.federation import DATACENTERS, SimulatedFederation, datacenter_of, missing_members
+from txconsul.simulation.datacenters.federation import DATACENTERS, SimulatedFederation
+from txconsul.simulation.members import datacenter_of, missing_members
 from txconsul.testing.memory_agent import MemoryAgent
 
 #: A request counts as undisturbed if it starts this long after the end of a trouble.

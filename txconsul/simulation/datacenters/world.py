@@ -13,6 +13,7 @@ from random import Random
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
+from txconsul.simulation.agents import TOKEN
 from txconsul.simulation.datacenters.clients import FailoverClient, LocalClient, RemoteClient
 from txconsul.simulation.datacenters.faults import DatacentersFaults
 from txconsul.simulation.datacenters.federation import SimulatedFederation
@@ -23,6 +24,7 @@ from txconsul.simulation.datacenters.replication import (
     check_replicated,
 )
 from txconsul.simulation.datacenters.troubles import Troubles
+from txconsul.simulation.doctor.rules import DoctorRules
 from txconsul.simulation.failure_report import Transcript, as_violation, logged_failures
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.testing.memory_agent import MemoryAgent
@@ -49,6 +51,7 @@ class DatacentersWorld:
     """
 
     kind = "datacenters"
+    make_faults: type[DatacentersFaults] = DatacentersFaults
 
     def __init__(self, seed: int, servers: int | None = None, federation: SimulatedFederation | None = None) -> None:
         """
@@ -67,7 +70,7 @@ class DatacentersWorld:
         self._values = 0
         self._violation: InvariantViolated | None = None
         self.troubles = Troubles(self.federation)
-        self.faults = DatacentersFaults(self, Random(f"faults {seed}"))
+        self.faults = self.make_faults(self, Random(f"faults {seed}"))
 
     # ---- for the clients and faults ----
 
@@ -106,6 +109,12 @@ class DatacentersWorld:
                         self.failed(agent.failure)
                 if self._violation is not None:
                     raise self._violation
+            if ended:
+                DoctorRules(self.federation.cluster, TOKEN, self.members).check_findings_end()
+
+    def members(self) -> list[MemoryAgent]:
+        """The agents of the datacenters that are not lost."""
+        return [agent for dc in self.federation.living for agent in self.federation.agents[dc]]
 
     async def _run(self) -> None:
         federation, rng = self.federation, self._rng

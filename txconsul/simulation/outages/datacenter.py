@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from random import Random
 from uuid import UUID
@@ -12,7 +11,7 @@ from twisted.internet.error import ConnectError
 from txconsul.errors import TxconsulError
 from txconsul.net.http.http1 import Response
 from txconsul.simulation.agents import TOKEN
-from txconsul.simulation.agents_tls import tls_configuration
+from txconsul.simulation.agents_tls import present_offset, tls_configuration
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.simulation.outages.envoy import GRPC_PORT
 from txconsul.testing.cache_disk import CacheDisk
@@ -90,7 +89,7 @@ class OutageDatacenter:
         self._added = 0
         self._ids: dict[str, tuple[str, str]] = {}
         # OpenSSL verifies certificates with the real time, at which those that servers issue must be valid already.
-        self.true_offset = (time.time() // HOUR - 3) * HOUR - BEGAN_UTC if self.has_auto_encrypt else 0.0
+        self.true_offset = present_offset() if self.has_auto_encrypt else 0.0
         for agent in self.cluster.agents.values():
             self._configure(agent)
         self.configure_services()

@@ -16,6 +16,7 @@ from twisted.logger import LogEvent, formatEvent, globalLogPublisher
 from twisted.python.failure import Failure
 
 from txconsul.simulation.agents import TOKEN
+from txconsul.simulation.doctor.rules import DoctorRules
 from txconsul.simulation.failure_report import Transcript, as_violation, logged_failures
 from txconsul.simulation.invariants import InvariantViolated
 from txconsul.simulation.outages import files
@@ -35,6 +36,8 @@ CHANGES = {"deny": 4.0, "revoke": 3.0, "churn": 1.5, "deregister": 1.0, "idle": 
 DISKS = {"good": 4.0, "full": 1.5, "hanging": 1.5}
 OUTAGES = {"down": 4.0, "silent": 3.0, "leaderless": 4.0, "replaced": 1.5, "cannot_sign": 1.5}
 RESTARTS = {"power_failure": 3.0, "kill": 1.0, "stop": 1.0}
+#: The outages that have their own restarts and their own end.
+WHOLE_ROUNDS = ("replaced", "cannot_sign")
 #: The share of outages that begin, with a power failure, as soon as the agent shows a denial.
 SUDDEN_SHARE = 0.5
 #: The share of those without a leader whose remaining server lacks that denial.
@@ -111,10 +114,14 @@ class OutagesWorld:
         finally:
             globalLogPublisher.removeObserver(observer)  # type: ignore[arg-type]
 
-    def _run(self) -> None:
+    def start(self) -> None:
+        """Start the servers and the agent."""
         self._dc.start_cluster()
         self._start_agent()
         self._catch_up(60.0)
+
+    def _run(self) -> None:
+        self.start()
         for _ in range(self._rng.choice((1, 2))):
             self._round()
         if self._dc.generation > 1:
@@ -122,6 +129,12 @@ class OutagesWorld:
         if self._rng.random() < SWITCHED_OFF_SHARE:
             self._switch_off()
         self._advance(0)
+        self._check_doctor()
+
+    def _check_doctor(self) -> None:
+        """Check that the doctor has no finding. This comes last, so that it changes nothing for the other rules."""
+        self._remove_revoked_service()
+        DoctorRules(self._dc.cluster, TOKEN).check_findings_end()
 
     def _trace(self, line: str) -> None:
         self.transcript.add(self.clock.now, f"*> {line}")
@@ -163,9 +176,9 @@ class OutagesWorld:
         dc, rng = self._dc, self._rng
         outage = outage or choose(rng, OUTAGES)
         outage = "down" if outage == "leaderless" and self.size == 1 else outage
-        if outage in ("replaced", "cannot_sign") or rng.random() >= SUDDEN_SHARE:
+        if outage in WHOLE_ROUNDS or rng.random() >= SUDDEN_SHARE:
             self._change()
-            if outage in ("replaced", "cannot_sign"):
+            if outage in WHOLE_ROUNDS:
                 getattr(self, f"_{outage}")()
                 return
             if dc.max_age < HOUR and rng.random() < OUTLASTING_SHARE:
@@ -208,8 +221,8 @@ class OutagesWorld:
 
     # ---- while the servers work ----
 
-    def _break_disk(self) -> str:
-        state = choose(self._rng, DISKS)
+    def _break_disk(self, state: str = "") -> str:
+        state = state or choose(self._rng, DISKS)
         self._trace(f"the disk is {state}")
         self._dc.disk.hangs, self._dc.disk.files.room = state == "hanging", 0 if state == "full" else None
         return state
@@ -221,20 +234,19 @@ class OutagesWorld:
             self._advance(1.0)
             self.machine.on_disk_recovered()
 
-    def _change(self) -> None:
-        """Make a change, and give the agent time to store it."""
-        dc, change = self._dc, choose(self._rng, CHANGES)
+    def _change(self, change: str = "", disk: str = "") -> None:
+        """Make a change, and give the agent time to store it. By default, the seed chooses it and the disk's state."""
+        dc, change = self._dc, change or choose(self._rng, CHANGES)
         if change in ("churn", "idle"):
             self._advance(REWRITTEN_SECONDS)
             getattr(self, f"_{change}")()
-        state = self._break_disk()
+        state = self._break_disk(disk)
         if change == "deny":
             self._deny_promptly()
         elif change == "revoke":
             dc.revoke()
-        elif change == "deregister" and self._deregister():
-            for id in ("mailer-sidecar-proxy", "mailer"):
-                dc.client.ask("PUT", f"/v1/agent/service/deregister/{id}", headers={"X-Consul-Token": TOKEN})
+        elif change == "deregister":
+            self._deregister_by_request()
         self._catch_up(RETURN_SECONDS)
         self._repair_disk()
         self._advance(WRITTEN_SECONDS if state == "good" else REWRITTEN_SECONDS)
@@ -257,6 +269,15 @@ class OutagesWorld:
         self.machine.stop_envoys("mailer")
         self._dc.configure_services()
         return True
+
+    def _deregister_by_request(self) -> None:
+        for id in ("mailer-sidecar-proxy", "mailer") if self._deregister() else ():
+            self._dc.client.ask("PUT", f"/v1/agent/service/deregister/{id}", headers={"X-Consul-Token": TOKEN})
+
+    def _remove_revoked_service(self) -> None:
+        """A service without a valid token is a fault that only an operator can repair."""
+        if "mailer" in self._dc.revoked:
+            self._deregister_by_request()
 
     def _churn(self) -> None:
         since = self.clock.now

@@ -12,9 +12,9 @@ from twisted.python.failure import Failure
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.net.http.http1 import Response
 from txconsul.serf.messages import MemberStatus
-from txconsul.simulation.datacenters.federation import datacenter_of, missing_members
 from txconsul.simulation.failure_report import Transcript, as_violation
 from txconsul.simulation.invariants import InvariantViolated
+from txconsul.simulation.members import datacenter_of, missing_members
 from txconsul.testing.memory_agent import BEGAN_UTC, Body, MemoryAgent
 from txconsul.testing.memory_cluster import MemoryCluster
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from random import Random
 
-from txconsul.simulation.datacenters.federation import datacenter_of
+from txconsul.simulation.members import datacenter_of
 from txconsul.simulation.secured.deployment import DATACENTERS, SecuredDeployment, secured_of
 from txconsul.simulation.secured.observers import HandshakeObserver
 from txconsul.testing.memory_agent import MemoryAgent

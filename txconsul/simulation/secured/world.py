@@ -11,9 +11,10 @@ from __future__ import annotations
 from contextlib import suppress
 from random import Random
 
-from txconsul.simulation.datacenters.federation import datacenter_of
+from txconsul.simulation.doctor.rules import DoctorRules
 from txconsul.simulation.failure_report import logged_failures
 from txconsul.simulation.invariants import InvariantViolated
+from txconsul.simulation.members import datacenter_of
 from txconsul.simulation.outages.datacenter import choose
 from txconsul.simulation.secured.deployment import DATACENTERS, DAY, SecuredDeployment, TimeIsUp, secured_of
 from txconsul.simulation.secured.observers import HandshakeObserver, LogObserver
@@ -91,6 +92,8 @@ class SecuredWorld:
                 self._handshakes.present_copies()
                 deployment.advance(1.0)
             self._log.check()
+            cluster = deployment.cluster
+            DoctorRules(cluster, cluster.management_token, lambda: deployment.members).check_findings_end()
             deployment.advance(0)
 
     def _operate(self, operations: dict[str, float]) -> None:
@@ -138,12 +141,7 @@ class SecuredWorld:
         if way == "cut_off" and not deployment.present:
             way = "off"
         deployment.trace(way)
-        if way == "off":
-            self._stop(agents)
-        elif way == "suspended":
-            deployment.suspended = agents
-        else:
-            deployment.cluster.part([agent.name for agent in agents], [agent.name for agent in deployment.present])
+        self._begin_absence(agents, way)
         deployment.advance(1.0)
         if deployment.usable():
             self._go_on_without_absent()
@@ -160,6 +158,15 @@ class SecuredWorld:
         while any(agent.is_paused for agent in agents):
             deployment.advance(1.0)
         self._end_fault()
+
+    def _begin_absence(self, agents: list[MemoryAgent], way: str, how_stopped: str = "") -> None:
+        deployment = self._deployment
+        if way == "off":
+            self._stop(agents, how_stopped)
+        elif way == "suspended":
+            deployment.suspended = agents
+        else:
+            deployment.cluster.part([agent.name for agent in agents], [agent.name for agent in deployment.present])
 
     def _go_on_without_absent(self) -> None:
         deployment = self._deployment
@@ -209,8 +216,8 @@ class SecuredWorld:
         self._operator.wait_for_keys()
         self._calm(0.0)
 
-    def _stop(self, agents: list[MemoryAgent]) -> None:
-        deployment, how = self._deployment, choose(self._rng, RESTARTS)
+    def _stop(self, agents: list[MemoryAgent], how: str = "") -> None:
+        deployment, how = self._deployment, how or choose(self._rng, RESTARTS)
         deployment.trace(how)
         if how == "stop":
             stopping = [agent.stop() for agent in agents]

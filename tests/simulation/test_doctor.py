@@ -1,0 +1,114 @@
+"""The doctor with each fault of the simulations, and planted errors that its rules must find."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import SEED_BASE, long_search
+from txconsul.endpoints.operator.diagnosis_rules import agents, diagnosis
+from txconsul.endpoints.operator.diagnosis_rules.grouping import group_by_cause
+from txconsul.simulation.seeds import WORLDS, simulate
+from txconsul.simulation.single_faults.expectations import EXPECTATIONS
+from txconsul.simulation.single_faults.world import FAULTS, SOURCES, DoctorWorld, seed_of
+
+
+class DeclarationTests(SynchronousTestCase):
+    """No fault and no simulation escapes the rules."""
+
+    def test_everyFault(self):
+        """Each kind of fault declares what the doctor must say about it, and only those that exist do."""
+        declared = [f"{source}/{name}" for source, table in EXPECTATIONS.items() for name in table]
+        self.assertEqual(sorted(FAULTS), sorted(declared), "see txconsul/simulation/single_faults/expectations.py")
+
+    def test_everySimulation(self):
+        """Each simulation with whole agents is a source of faults."""
+        self.assertEqual(set(WORLDS) - set(SOURCES), {"raft", "doctor"})
+
+
+class SampleTests(SynchronousTestCase):
+    """A few faults, in which the rules must apply."""
+
+    def assertApplies(self, fault, *rules):
+        """The doctor keeps all rules, and these were checked."""
+        world = DoctorWorld(seed_of(fault))
+        world.run()
+        self.assertEqual(set(world.rules.checked), {*rules, "findings_end"})
+
+    def test_hangingDisks(self):
+        """No write succeeds, although all servers respond."""
+        self.assertApplies("production/hanging_disks", "failures_are_not_healthy", "faults_are_named")
+
+    def test_diskOfClient(self):
+        """A fault that only a client agent knows of."""
+        self.assertApplies("outages/full", "faults_are_named")
+
+    def test_harmless(self):
+        """Changes of intentions are no fault."""
+        self.assertApplies("outages/deny", "harmless_faults_are_ignored")
+
+    def test_renamedServer(self):
+        """Client agents do not miss the former name of the only server."""
+        self.assertIsNone(simulate(6, kind="nodes"))
+
+
+@long_search
+class EveryFaultTests(SynchronousTestCase):
+    """Each fault once."""
+
+    def assertHolds(self, source):
+        """The faults of a simulation violate no rule."""
+        faults = [fault for fault in FAULTS if fault.startswith(f"{source}/")]
+        reports = [report for fault in faults if (report := simulate(seed_of(fault, SEED_BASE), kind="doctor"))]
+        self.assertEqual(len(reports), 0, "\n" + "\n".join(reports))
+
+
+for _source in SOURCES:
+    setattr(EveryFaultTests, f"test_{_source}", lambda self, source=_source: self.assertHolds(source))
+
+
+@long_search
+class MistakeTests(SynchronousTestCase):
+    """Each rule finds a planted error."""
+
+    def assertFinds(self, rule, fault):
+        """The world with a fault violates a rule."""
+        self.assertIn(f"({rule})", simulate(seed_of(fault), kind="doctor") or "nothing was found")
+
+    def change_findings(self, change):
+        """Pass the findings of each diagnosis through a function."""
+        self.patch(diagnosis, "group_by_cause", lambda findings: tuple(change(group_by_cause(findings))))
+
+    def test_noProbes(self):
+        """A doctor that has only rules for known causes calls a cluster healthy that commits nothing."""
+        self.patch(diagnosis, "summarize_probes", lambda examination: [])
+        self.patch(diagnosis, "check_probes", lambda examination, summary: [])
+        self.patch(diagnosis, "check_jobs", lambda examination, jobs: [])
+        self.patch(diagnosis, "with_member_findings", lambda findings, examination, datacenter: [])
+        self.assertFinds("failures_are_not_healthy", "production/hanging_disks")
+
+    def test_wrongMachine(self):
+        """A finding about a server names a client agent."""
+        self.change_findings(lambda findings: [replace(one, nodes=("client1",), links=()) for one in findings])
+        self.assertFinds("faults_are_named", "production/hanging_disk")
+
+    def test_consequencesFirst(self):
+        """The cause is found, but stands below what follows from it."""
+        self.patch(diagnosis, "group_by_cause", lambda findings: tuple(sorted(findings, key=lambda f: bool(f.nodes))))
+        self.assertFinds("faults_are_named", "production/hanging_disks")
+
+    def test_falseAlarm(self):
+        """The delay of a report counts as a difference between clocks."""
+        self.patch(agents, "CLOCK_MAX", 10_000_000)
+        self.assertFinds("harmless_faults_are_ignored", "production/little_delay")
+
+    def test_findingStays(self):
+        """A finding outlasts its cause."""
+        seen = []
+
+        def keep(findings):
+            seen[:] = findings or seen
+            return seen
+
+        self.change_findings(keep)
+        self.assertFinds("findings_end", "production/hanging_disk")

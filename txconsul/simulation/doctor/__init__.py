@@ -1,0 +1,1 @@
+"""The rules for the doctor, which all simulations with whole agents share."""
