@@ -1,4 +1,4 @@
-"""The base of tests that plant errors for a simulation's own rules."""
+"""For tests that plant errors for a simulation's own rules."""
 
 from __future__ import annotations
 
@@ -8,9 +8,14 @@ from txconsul.simulation.agents import AgentsWorld
 from txconsul.simulation.doctor.rules import DoctorRules
 
 
+def leave_out_doctor(case):
+    """Let no world of a test ask the doctor. It might report a planted error first, and would only take time."""
+    case.patch(AgentsWorld, "_check_doctor", lambda world, end: None)
+    case.patch(DoctorRules, "check_findings_end", lambda rules: None)
+
+
 class PlantedErrorCase(SynchronousTestCase):
-    """The doctor is not asked. It might report the error first, and would only take time."""
+    """Its worlds do not ask the doctor."""
 
     def setUp(self):
-        self.patch(AgentsWorld, "_check_doctor", lambda world, end: None)
-        self.patch(DoctorRules, "check_findings_end", lambda rules: None)
+        leave_out_doctor(self)

@@ -8,6 +8,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, seeds
+from tests.simulation.planted_errors import leave_out_doctor
 from txconsul.leader.kv import expiry as key_expiry
 from txconsul.leader.kv.expiry import KeyExpiry
 from txconsul.leader.state_watcher import StateWatcher
@@ -33,6 +34,7 @@ class ExpiryTests(SynchronousTestCase):
 
     def assertFound(self, law: str, tried: range = range(40)) -> None:
         """Some cluster shows that this is violated."""
+        leave_out_doctor(self)
         reports = (simulate(seed, kind="agents") for seed in tried)
         self.assertIn(law, next(filter(None, reports), "nothing was found"))
 

@@ -8,6 +8,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, seeds
+from tests.simulation.planted_errors import leave_out_doctor
 from txconsul.leader.kv import replication as key_replication
 from txconsul.leader.kv.replication import differences
 from txconsul.simulation import agents
@@ -36,6 +37,7 @@ class ReplicationTests(SynchronousTestCase):
 
     def assertFound(self, law: str) -> None:
         """Some world shows that this is violated."""
+        leave_out_doctor(self)
         reports = (simulate(seed, kind="agents") for seed in range(40))
         self.assertIn(law, next(filter(None, reports), "nothing was found"))
 
