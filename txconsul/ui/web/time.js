@@ -20,6 +20,7 @@ export function duration(seconds) {
 // A time that a request takes: "0.4 ms", "12 ms", "2.5 s".
 export function briefly(milliseconds) {
   if (milliseconds >= SECOND_MS) return `${(milliseconds / SECOND_MS).toFixed(1)} s`;
+  if (milliseconds < 0.1) return "< 0.1 ms";
   return `${milliseconds.toFixed(milliseconds < 10 ? 1 : 0)} ms`;
 }
 

@@ -14,7 +14,7 @@ const OPEN_MAX = 3; // more consequences are shown on request
 // The address of the page with the details, or null.
 function detailsOf(dc, { Area: area, Subject: subject, Job: job, Problem: problem, Datacenters: datacenters }) {
   if (datacenters?.length || area === "replication") return address(dc, "datacenters");
-  if (problem === "flapping-check") return null;
+  if (problem === "flapping-check") return address(dc, "services");
   if (area === "servers") return serversAddress(dc);
   if (job === "peering") return subject ? address(dc, "peers", subject) : address(dc, "peers");
   if (area === "nodes") return subject ? address(dc, "nodes", subject) : address(dc, "members");
@@ -24,7 +24,8 @@ function detailsOf(dc, { Area: area, Subject: subject, Job: job, Problem: proble
 // A cause is a whole sentence, which may begin with the title.
 function causeOf({ Title: title, Cause: cause }) {
   const rest = title && cause.startsWith(title) ? cause.slice(title.length) : "";
-  if (rest.startsWith(" at ")) return `At${rest.slice(3)}`;
+  const [, preposition] = rest.match(/^,? a(t .*|s tried .*)/s) || [];
+  if (preposition) return `A${preposition}`;
   return /^[:.,] /.test(rest) ? rest.slice(2) : cause;
 }
 

@@ -18,7 +18,7 @@ const CHARTS = [
 
 // The runs of known values, each as [[x, y], ...]. A line is not drawn across unknown ones.
 function runsOf(values) {
-  const top = Math.max(...values.filter(isKnown)) || 1;
+  const top = Math.max(1, ...values.filter(isKnown)); // so that a single error is not a high peak
   const runs = [];
   for (const [i, value] of values.entries()) {
     if (!isKnown(value)) continue;

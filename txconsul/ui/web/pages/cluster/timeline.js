@@ -82,7 +82,7 @@ function Events({ dc, timeline }) {
         html`<div class="row"><button class="plain" onClick=${() => setCount(count + STEP)}>
           Show ${hidden > STEP ? `${STEP} more of ${hidden}` : `${hidden} more`}</button></div>`
       }</div>
-    <p class="soft caveat">${isShort && html`It begins <${Ago} time=${timeline.Since} />, with the start of the longest running server. `}
+    <p class="soft caveat">${isShort && html`Events are known since the longest running server started, <${Ago} time=${timeline.Since} />. `}
       ${truncated.length > 0 && `Older events are left out for ${truncated.map(([, text]) => text.toLowerCase()).join(", ")}.`}</p></section>`;
 }
 
