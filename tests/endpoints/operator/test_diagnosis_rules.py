@@ -24,6 +24,7 @@ from txconsul.records.operator.doctor import (
     SilentServer,
 )
 from txconsul.records.operator.jobs import FAILING, OK, RETRYING, WAITING, JobStatus
+from txconsul.records.operator.probes import ProbeResult
 
 DAY = 86400
 GIB = 1 << 30
@@ -111,6 +112,14 @@ class RuleTests(SynchronousTestCase):
         clocks = {"s1": 0, "s2": -100 * DAY * SECOND, "s3": -100 * DAY * SECOND}
         found = self.judged(replace(HEALTHY, reports=reports, clocks=clocks))
         self.assertEqual([problem for problem, _ in found], ["clock-skew"])
+
+    def test_isolated(self) -> None:
+        """A server that reaches no other datacenter is one finding. One failed datacenter is not blamed on it."""
+        dc2, dc3 = (ProbeResult(name="datacenter", subject=name, state="failed") for name in ("dc2", "dc3"))
+        ((problem, cause),) = self.found(probes=(dc2, dc3), failed_datacenters=("dc2",))
+        self.assertEqual((problem, "from s1: requests for dc2, dc3" in cause), ("isolated-from-wan", True))
+        ((problem, _),) = self.found(probes=(dc2, replace(dc3, state="ok")), failed_datacenters=("dc2",))
+        self.assertEqual(problem, "failed-datacenter")
 
     def test_connections(self) -> None:
         """Long lists of members are shortened."""

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from txconsul.endpoints.operator.diagnosis_rules import conditions
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report
-from txconsul.endpoints.operator.diagnosis_rules.wording import join_names, plain_error
+from txconsul.endpoints.operator.diagnosis_rules.wording import join_names, only_name, plain_error
 from txconsul.errors import NoLeader
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
@@ -26,7 +26,7 @@ from txconsul.records.operator.datacenter_links import (
     DatacenterLinks,
     ReplicationState,
 )
-from txconsul.records.operator.doctor import ALIVE, CRITICAL, REMOVED, Diagnosis, Examination, Finding
+from txconsul.records.operator.doctor import ALIVE, CRITICAL, REMOVED, SERVERS, Diagnosis, Examination, Finding
 from txconsul.records.operator.jobs import OK, REPLICATION, JobStatus
 from txconsul.records.operator.probes import DATACENTER, PROBE_FAILED, PROBE_OK, ProbeResult
 from txconsul.records.raft.log import NO_TIME
@@ -110,6 +110,33 @@ def _secondaries(examination: Examination, datacenter: str) -> Sequence[Datacent
     """Those that should copy from this datacenter; none unless it is the primary."""
     links = other_datacenters(examination) if examination.primary == datacenter else []
     return [link for link in links if link.primary in ("", datacenter)]
+
+
+def check_isolation(examination: Examination) -> Iterator[Finding]:
+    """Report servers that reach none of several other datacenters. The fault is probably on this side then."""
+    tried = {
+        report.node: probes
+        for report in examination.reports
+        if len(probes := [probe for probe in report.probes if probe.name == DATACENTER]) > 1
+    }
+    nodes = sorted(node for node, probes in tried.items() if all(probe.state == PROBE_FAILED for probe in probes))
+    if nodes:
+        names = sorted({probe.subject for node in nodes for probe in tried[node]})
+        title = f"No other datacenter can be reached from {join_names(nodes)}"
+        yield Finding(
+            problem="isolated-from-wan",
+            title=title,
+            cause=f"{title}: requests for {join_names(names)} fail there.",
+            action=f"Check the WAN link of {join_names(nodes)}, and the firewalls for the servers' RPC and WAN gossip "
+            "ports. If those are in order, ask agents of the other datacenters: they may all have failed.",
+            severity=CRITICAL,
+            area=SERVERS,
+            subject=only_name(nodes),
+            nodes=tuple(nodes),
+            datacenters=tuple(names),
+            breaks=tuple(map(conditions.responds, names)),
+            needs=tuple(map(conditions.reachable, nodes)),
+        )
 
 
 def check_replication(examination: Examination, datacenter: str) -> Iterator[Finding]:

@@ -14,6 +14,7 @@ from txconsul.endpoints.operator.diagnosis_rules.certificates import (
 from txconsul.endpoints.operator.diagnosis_rules.clients import check_cut_off_agent, with_member_findings
 from txconsul.endpoints.operator.diagnosis_rules.coverage import checked, not_checked, retrying
 from txconsul.endpoints.operator.diagnosis_rules.datacenters import (
+    check_isolation,
     check_replication,
     checked_secondaries,
     unchecked_secondaries,
@@ -57,6 +58,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     findings = [
         *check_tls(examination),
         *check_servers(examination, servers),
+        *check_isolation(examination),
         *check_datacenters(examination),
         *check_primaries(examination),
         *check_replication(examination, datacenter),

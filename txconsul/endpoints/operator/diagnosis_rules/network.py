@@ -44,6 +44,7 @@ def check_datacenters(examination: Examination) -> Iterator[Finding]:
             area=SERVERS,
             datacenters=(name,),
             breaks=(conditions.responds(name),),
+            needs=(conditions.responds(name),),
         )
 
 

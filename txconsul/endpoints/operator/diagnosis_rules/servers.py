@@ -209,18 +209,20 @@ def _removed_server(server: ServerSummary, kind: str, voters: int, severity: str
 def _check_two_voters(examination: Examination, servers: Sequence[ServerSummary]) -> Iterator[Finding]:
     """Report a group of two voters: it cannot lose one. A single voter is a choice; two are left by a failure."""
     voters = voters_of(servers)
+    waiting = [server.name for server in servers if server.role == NON_VOTER]
     if len(voters) == 2 and best_report(examination).leader:
         yield Finding(
             problem="two-voters",
             title="Only 2 servers have a vote",
             cause=f"There are only 2 voting servers, {join_names([_describe(server) for server in voters])}: without "
-            "one of them, there is no leader.",
+            "one of them, there is no leader." + (f" Still without a vote: {join_names(waiting)}." if waiting else ""),
             action="Start a third server, and restart none before it has a vote. This takes about 10 s, as "
             f"{_LIST_PEERS} shows.",
             commands=(_LIST_PEERS,),
             severity=WARNING,
             area=SERVERS,
-            needs=tuple([conditions.follows(server.name) for server in servers if server.role == NON_VOTER]),
+            nodes=tuple(waiting),
+            needs=tuple(map(conditions.follows, waiting)),
         )
 
 
