@@ -51,6 +51,11 @@ class SampleTests(SynchronousTestCase):
         """Client agents do not miss the former name of the only server."""
         self.assertIsNone(simulate(6, kind="nodes"))
 
+    @long_search
+    def test_rebuiltServers(self):
+        """A server has its vote, also for a client agent whose gossip still has its former ID."""
+        self.assertIsNone(simulate(22, kind="datacenters"))
+
 
 @long_search
 class EveryFaultTests(SynchronousTestCase):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from txconsul.language.go.time import unpack_time
 from txconsul.records.operator.doctor import (
     ALIVE,
@@ -96,7 +98,8 @@ def _earliest_last(server: LostServer) -> int:
 
 def _present_servers(examination: Examination, best: AgentReport, lost: dict[str, LostServer]) -> list[KnownServer]:
     """Those of gossip, and those that only the Raft group has. Without a name, these get their address."""
-    servers = list(examination.servers)
+    own_ids = {report.node: report.voter_id for report in examination.reports}
+    servers = [replace(server, id=own_ids.get(server.node) or server.id) for server in examination.servers]
     known = {server.address for server in servers}
     known_ids = {server.id for server in servers}
     names = {server.address: server for server in lost.values()}
