@@ -299,7 +299,7 @@ class Reporter:
             leader=consensus.leader_address,
             voters=tuple([member.address for member in group if member.voter]),
             group=tuple(group),
-            voter_id=consensus.core.id if consensus.has_vote else "",
+            server_id=next((own.id for own in self.servers() if own.short_name == report.node), ""),
             failed_datacenters=self._failed_datacenters(),
             primaries=self._primaries(),
             last_index=consensus.last_index,

@@ -166,7 +166,7 @@ class AgentReport(Record, frozen=True):
     @ivar lan_transport: the name of the transport of LAN gossip; empty if it is not known.
     @ivar unencrypted_wan: what this server sends to other datacenters without encryption: L{WAN_CALLS}, L{WAN_GOSSIP}.
     @ivar read_replica: it is configured as a read replica.
-    @ivar voter_id: its ID, if it has a vote. After a server was rebuilt, gossip may have its former ID for minutes.
+    @ivar server_id: its own ID. After a server was rebuilt, the gossip of others may have the former one for minutes.
     @ivar jobs: None if it does not report them, nor the fields below: it is Consul, or an older txconsul.
     @ivar group: its Raft group.
     @ivar last_index: of its Raft log.
@@ -204,7 +204,7 @@ class AgentReport(Record, frozen=True):
     lan_transport: str = ""
     unencrypted_wan: tuple[str, ...] = ()
     read_replica: Annotated[bool, OMIT_JSON, OMIT_WIRE] = False
-    voter_id: Annotated[str, HIDE_JSON, OMIT_WIRE] = ""
+    server_id: Annotated[str, HIDE_JSON, OMIT_WIRE] = ""
     error: Annotated[str, OMIT_JSON] = ""
     jobs: tuple[JobStatus, ...] | None = None
     group: tuple[GroupMember, ...] = ()

@@ -98,7 +98,7 @@ def _earliest_last(server: LostServer) -> int:
 
 def _present_servers(examination: Examination, best: AgentReport, lost: dict[str, LostServer]) -> list[KnownServer]:
     """Those of gossip, and those that only the Raft group has. Without a name, these get their address."""
-    own_ids = {report.node: report.voter_id for report in examination.reports}
+    own_ids = {report.node: report.server_id for report in examination.reports}
     servers = [replace(server, id=own_ids.get(server.node) or server.id) for server in examination.servers]
     known = {server.address for server in servers}
     known_ids = {server.id for server in servers}
