@@ -349,7 +349,8 @@ class CycleTests(FrameCase):
 
     def test_connections(self) -> None:
         """Closed streams and connections of both kinds leave none, on either side."""
-        gc.collect()
+        gc.freeze()  # what earlier tests have left may become garbage during this one
+        self.addCleanup(gc.unfreeze)
         self.addCleanup(gc.enable)
         gc.disable()
         for framed, close in product((False, True), (self.port.stop, lambda: self.pool.give_up(PEER))):

@@ -60,7 +60,7 @@ class RenewalTests(InvitedTestCase):
         for agent in reversed(cluster.agents.values()):
             agent.start()
         self.assert_works(*cluster.agents.values())
-        cluster.advance(15)
+        cluster.advance(30)  # the client's first reports were refused, and it repeats them after 15 s
         self.assertEqual(self.findings(cluster["client1"]), "")
 
     def test_movedServers(self) -> None:

@@ -242,6 +242,8 @@ class Reporter:
         """What a server can see of findings without a call, for its timeline. A healthy one has none."""
         server = self._server
         assert server is not None
+        if self._pools.lan.node is None:  # it is still starting
+            return []
         states = {
             "no leader": not server.status.leader_known,
             "errors": server.metrics.counter("requests.failed").count,
