@@ -134,7 +134,7 @@ class KubernetesTests(DiscoveryTestCase):
         # A pod as the controller makes it, but without a claim for the volume.
         template = described[-1]["spec"]["template"]
         metadata = {**template["metadata"], "name": "server"}
-        spec = {**template["spec"], "volumes": [{"name": "data", "emptyDir": {}}]}
+        spec = {**template["spec"], "volumes": [*template["spec"]["volumes"], {"name": "data", "emptyDir": {}}]}
         self.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
         status = {"phase": "Running", "podIP": self.bind_host, "podIPs": [{"ip": self.bind_host}]}
         self.kubernetes("PATCH", f"/api/v1/namespaces/{NAMESPACE}/pods/server/status", {"status": status})
