@@ -138,7 +138,7 @@ def _layout(type_: type[Record], entry: bool) -> tuple[int, tuple[_Part, ...]]:
     for field in fields_of(type_):
         if not field.hide_wire and not (entry and field.wire in _IGNORED):
             narrow, label = (name, field.wire) in _NARROW, _hash_str(field.wire)
-            usual = _hash_pair(label, _hash_field(field, field.shape, field.default, narrow))
+            usual = 0 if field.newer else _hash_pair(label, _hash_field(field, field.shape, field.default, narrow))
             digest ^= usual
             parts.append(_Part(field, narrow, label, usual))
     return digest, tuple(parts)
@@ -148,7 +148,8 @@ def _hash_record(record: Record, entry: bool = False) -> int:
     digest, parts = _layout(type(record), entry)
     for field, narrow, label, usual in parts:
         value = getattr(record, field.attribute)
-        if value is not field.default:  # most fields of most records have their defaults
+        # most fields of most records have their defaults
+        if value is not field.default and not (field.newer and field.is_empty(value)):
             if type(value) is str or type(value) is int:
                 digest ^= usual ^ _scalar_hash(label, value, narrow)
             else:

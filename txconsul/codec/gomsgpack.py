@@ -193,10 +193,12 @@ def to_wire(record: type[Record]) -> Callable[[Record], dict[str, Any]]:
     omitted = [f for f in wire_fields if f.omit_wire]
     if not omitted:
         return _compile(f"def f(r): return {{{always}}}", names)
-    any_is_set = " or ".join([f"r.{f.attribute}" for f in omitted])
+    names |= {f"_empty_{f.attribute}": f.is_empty for f in omitted if f.newer}  # an optional 0 is not empty
+    is_set = [f"not _empty_{f.attribute}(r.{f.attribute})" if f.newer else f"r.{f.attribute}" for f in omitted]
+    any_is_set = " or ".join(is_set)
     lines = ["def f(r):", f"    d = {{{always}}}", f"    if not ({any_is_set}): return d"]
-    for f in omitted:
-        lines += [f"    if r.{f.attribute}: d[{f.wire!r}] = {_encoder_source(f.shape, f'r.{f.attribute}', names)}"]
+    for f, condition in zip(omitted, is_set, strict=True):
+        lines += [f"    if {condition}: d[{f.wire!r}] = {_encoder_source(f.shape, f'r.{f.attribute}', names)}"]
     return _compile("\n".join([*lines, "    return dict(sorted(d.items()))"]), names)
 
 

@@ -123,6 +123,9 @@ def _compile_encoder(record: type[Record], writers: Mapping[type, _Writer]) -> C
             is_present += f" != _zero_{f.attribute}"
         elif f.shape.kind is Kind.SCALAR and f.shape.optional:
             is_present += " is not None"  # Go omits a nil pointer, not a pointer to a zero value
+        if f.newer:
+            names[f"_empty_{f.attribute}"] = f.is_empty
+            is_present = f"not _empty_{f.attribute}(r.{f.attribute})"
         value = _field_expression(f, names)
         values.append(f"{value} if {is_present} else _unset" if f.omit_json else value)
     exec(f"def f(r): return _object({', '.join(values)})", names)  # the source is generated only from declarations

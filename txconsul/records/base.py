@@ -46,6 +46,9 @@ DURATION_TEXT = _Mark("DURATION_TEXT")
 DURATION_INPUT = _Mark("DURATION_INPUT")
 #: Omit the field from msgpack when it is empty.
 OMIT_WIRE = _Mark("OMIT_WIRE")
+#: A field of a config entry that Consul 1.21 lacks. While it is empty, the entry has the same JSON, msgpack and hash
+#: as there. Other values are accepted only while all servers know the field.
+NEWER = _Mark("NEWER")
 #: The field exists only in JSON.
 HIDE_WIRE = _Mark("HIDE_WIRE")
 #: A C{bytes} field that is text in JSON, not base64: keys, which need not be UTF-8.

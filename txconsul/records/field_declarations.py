@@ -22,6 +22,7 @@ from txconsul.records.base import (
     HIDE_JSON,
     HIDE_WIRE,
     LOWER_JSON,
+    NEWER,
     OMIT_JSON,
     OMIT_WIRE,
     TEXT,
@@ -67,11 +68,20 @@ class Field(NamedTuple):
     duration_input: bool
     default: Any
     lower_json: bool
+    newer: bool
 
     @property
     def json(self) -> str:
         """The field's name in JSON."""
         return self.wire.lower() if self.lower_json else self.wire
+
+    def is_empty(self, value: Any) -> bool:
+        """Whether a value sets nothing: it is the default, an empty list or map, or a record with only such values."""
+        if value == self.default:
+            return True
+        if self.shape.kind is Kind.RECORD:
+            return all(field.is_empty(getattr(value, field.attribute)) for field in fields_of(type(value)))
+        return self.shape.kind is not Kind.SCALAR and not value
 
 
 @cache
@@ -97,8 +107,8 @@ def fields_of(record: type[Record]) -> tuple[Field, ...]:
                 info.name,
                 info.encode_name,
                 _shape(hint, f"{record.__name__}.{info.name}"),
-                OMIT_JSON in remarks,
-                OMIT_WIRE in remarks,
+                OMIT_JSON in remarks or NEWER in remarks,
+                OMIT_WIRE in remarks or NEWER in remarks,
                 TEXT in remarks,
                 TIME in remarks,
                 UINT in remarks,
@@ -108,6 +118,7 @@ def fields_of(record: type[Record]) -> tuple[Field, ...]:
                 DURATION_INPUT in remarks or DURATION_TEXT in remarks,
                 default,
                 LOWER_JSON in remarks,
+                NEWER in remarks,
             )
         )
     return tuple(fields)

@@ -28,6 +28,8 @@ READ_REPLICAS = "rr"
 FOLLOWER_READS = "fr"
 #: The feature of servers and client agents that apply rate limits and locality-aware routing in the service mesh.
 LIMITS_AND_LOCALITY = "ll"
+#: The feature of servers and client agents that know the config entries of Consul 2.1.
+NEWER_ENTRIES = "ne"
 #: The feature of servers that can store a replicated config entry without validating it against the others.
 UNCHECKED_ENTRIES = "ue"
 #: The feature of servers that have the method C{ACL.CachedToken}.

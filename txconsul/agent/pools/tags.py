@@ -20,6 +20,7 @@ from txconsul.serf.server_members import (
     CACHED_TOKENS,
     FOLLOWER_READS,
     LIMITS_AND_LOCALITY,
+    NEWER_ENTRIES,
     PRIMARY_TAG,
     PROBLEM_REPORTS,
     READ_REPLICAS,
@@ -40,12 +41,13 @@ FEATURES: tuple[str, ...] = (
     LIMITS_AND_LOCALITY,
     SIZED_SNAPSHOTS,
     UNCHECKED_ENTRIES,
+    NEWER_ENTRIES,
     ANNOUNCES_PRIMARY,
     CACHED_TOKENS,
     PROBLEM_REPORTS,
 )
 #: The same for client agents.
-CLIENT_FEATURES: tuple[str, ...] = (LIMITS_AND_LOCALITY, PROBLEM_REPORTS)
+CLIENT_FEATURES: tuple[str, ...] = (LIMITS_AND_LOCALITY, NEWER_ENTRIES, PROBLEM_REPORTS)
 #: Says that a server issues certificates to client agents. Only transports with mutual TLS need it.
 AUTO_ENCRYPT_TAG = "auto_encrypt"
 #: From this version on, node ids must be unique.

@@ -1,7 +1,7 @@
 """
-The settings of config entries that only Consul Enterprise and txconsul have.
+The settings of config entries that the Community Edition of Consul 1.21 lacks.
 
-Servers of Consul's Community Edition and of older releases would store them and ignore them, also in a secondary
+Its servers and those of older releases would ignore or lose them, or stop at an unknown kind, also in a secondary
 datacenter. So they are accepted only while every server of every datacenter announces that it knows them.
 """
 
@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING
 
 from txconsul.errors import NotYetUpgraded
 from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.newer_settings import newer_settings
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
-from txconsul.serf.server_members import LIMITS_AND_LOCALITY
+from txconsul.serf.server_members import LIMITS_AND_LOCALITY, NEWER_ENTRIES
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
@@ -22,8 +23,12 @@ if TYPE_CHECKING:
 
 def require_upgraded_servers(entry: ConfigEntry, leader: LeaderContext) -> None:
     """@raise NotYetUpgraded: a server would ignore a setting of this entry."""
-    setting = _enterprise_setting(entry)
-    if setting and (others := leader.servers_without(LIMITS_AND_LOCALITY)):
+    _require(LIMITS_AND_LOCALITY, _enterprise_setting(entry), leader)
+    _require(NEWER_ENTRIES, next(newer_settings(entry), ""), leader)
+
+
+def _require(feature: str, setting: str, leader: LeaderContext) -> None:
+    if setting and (others := leader.servers_without(feature)):
         raise NotYetUpgraded(
             f"{setting} can be set when all servers of all datacenters support it. "
             f"These run Consul, or an older release: {', '.join(others)}"

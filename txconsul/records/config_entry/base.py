@@ -6,7 +6,7 @@ Source: Consul's documentation of configuration entries; Consul's types C{*Confi
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Annotated, ClassVar, TypeVar
 
 from msgspec.structs import replace
@@ -30,12 +30,14 @@ class ConfigEntry(Record, frozen=True):
     @cvar KIND: the name of its kind.
     @cvar READ: the ACL rule for reading it: C{service}, C{intention}, C{mesh}, or empty for none.
     @cvar WRITE: the one for writing it.
+    @cvar IS_NEWER: Consul 1.21 lacks the kind, so it is accepted only while all servers know it.
     @ivar hash: of all fields that a user can set, for comparisons.
     """
 
     KIND: ClassVar[str] = ""
     READ: ClassVar[str] = "mesh"
     WRITE: ClassVar[str] = "mesh"
+    IS_NEWER: ClassVar[bool] = False
 
     create_index: Uint = 0
     hash: Annotated[int, OMIT_JSON, UINT] = 0
@@ -51,6 +53,10 @@ class ConfigEntry(Record, frozen=True):
     def related_services(self) -> tuple[str, ...]:
         """The services to which it routes requests. Related entries are validated together."""
         return ()
+
+    def newer_values(self) -> Iterator[str]:
+        """Describe its values that Consul 1.21 does not know, in fields that it has. See C{NEWER} for other fields."""
+        return iter(())
 
     def normalize(self: E) -> E:
         """
