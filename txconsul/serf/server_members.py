@@ -36,6 +36,8 @@ UNCHECKED_ENTRIES = "ue"
 CACHED_TOKENS = "ct"
 #: The feature of client agents that report their problems, and of servers that take these reports.
 PROBLEM_REPORTS = "pr"
+#: The feature of servers that have the auth method type C{oidc}.
+OIDC_LOGIN = "oi"
 #: The feature of servers that have L{PRIMARY_TAG} whenever they have the setting.
 ANNOUNCES_PRIMARY = "pd"
 #: The tag with a server's C{primary_datacenter}, if its configuration has that key.

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.agent.doctor.waiting import SharedResults
 from txconsul.errors import NoLeader, Unavailable
+from txconsul.net.shared_results import SharedResults
 from txconsul.records.operator.probes import CommittedEntry
 
 if TYPE_CHECKING:

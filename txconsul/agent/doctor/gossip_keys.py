@@ -11,12 +11,13 @@ from twisted.internet.defer import Deferred, gatherResults, succeed
 
 from txconsul.agent.doctor.own_obstacle import PING_SECONDS, obstacle_in
 from txconsul.agent.doctor.problem_groups import ProblemGroups
-from txconsul.agent.doctor.waiting import SharedResults, within
+from txconsul.agent.doctor.waiting import within
 from txconsul.agent.pools.pools import Pools
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import CallTimedOut
 from txconsul.gossip.pool import GossipPool
 from txconsul.language.duration import SECOND
+from txconsul.net.shared_results import SharedResults
 from txconsul.records.operator.client_problems import (
     FETCHED_KEYS,
     MISSING_GOSSIP_KEY,

@@ -7,11 +7,11 @@ from functools import lru_cache
 
 from twisted.internet.defer import Deferred
 
-from txconsul.agent.doctor.waiting import SharedResults
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints import ui
 from txconsul.endpoints.mesh import config_entries
+from txconsul.net.shared_results import SharedResults
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.locality import FAILOVER, ORDER_BY_LOCALITY

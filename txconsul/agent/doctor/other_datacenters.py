@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from twisted.internet.defer import Deferred, gatherResults
 from twisted.python.failure import Failure
 
-from txconsul.agent.doctor.waiting import SharedResults, error_message, within
+from txconsul.agent.doctor.waiting import error_message, within
 from txconsul.agent.pools.pools import Pools
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import call_method
@@ -16,6 +16,7 @@ from txconsul.endpoints.operator.cluster import replication_state
 from txconsul.endpoints.operator.diagnosis_rules.datacenters import replication_of_acls
 from txconsul.errors import TxconsulError
 from txconsul.metrics.jobs import public_text
+from txconsul.net.shared_results import SharedResults
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.datacenter_links import (
     COPYING_UNKNOWN,

@@ -11,8 +11,9 @@ from twisted.internet.error import ConnectionDone
 from twisted.internet.protocol import Factory, Protocol
 from twisted.python.failure import Failure
 
-from txconsul.agent.doctor.waiting import SharedResults, error_message, within
+from txconsul.agent.doctor.waiting import error_message, within
 from txconsul.interfaces import INetwork
+from txconsul.net.shared_results import SharedResults
 from txconsul.records.operator.doctor import ClosedPort, SilentServer
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.server_port_protocols import FirstByte

@@ -12,7 +12,7 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from txconsul.agent.doctor.commit_probe import CommitProbe
-from txconsul.agent.doctor.waiting import SharedResults, error_message, raise_own_class, within
+from txconsul.agent.doctor.waiting import error_message, raise_own_class, within
 from txconsul.agent.requests.routing import Routing
 from txconsul.door.door_context import DoorContext, NextHop
 from txconsul.door.method_registry import as_server, call_method
@@ -33,6 +33,7 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.metrics.jobs import public_text
 from txconsul.metrics.metrics import Gauge
+from txconsul.net.shared_results import SharedResults
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest
 from txconsul.records.operator.doctor import PrimaryChoice
 from txconsul.records.operator.probes import (

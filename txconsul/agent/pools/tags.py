@@ -21,6 +21,7 @@ from txconsul.serf.server_members import (
     FOLLOWER_READS,
     LIMITS_AND_LOCALITY,
     NEWER_ENTRIES,
+    OIDC_LOGIN,
     PRIMARY_TAG,
     PROBLEM_REPORTS,
     READ_REPLICAS,
@@ -44,6 +45,7 @@ FEATURES: tuple[str, ...] = (
     NEWER_ENTRIES,
     ANNOUNCES_PRIMARY,
     CACHED_TOKENS,
+    OIDC_LOGIN,
     PROBLEM_REPORTS,
 )
 #: The same for client agents.

@@ -8,6 +8,7 @@ Source: Consul's documentation of the ACL HTTP API.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -42,6 +43,7 @@ from txconsul.records.acl.requests import (
 from txconsul.records.command import Command
 
 if TYPE_CHECKING:
+    from txconsul.door.acl_context import LoginIdentity
     from txconsul.door.server_context import ServerContext
 
 # ---- binding rules ----
@@ -141,30 +143,53 @@ async def login(server: ServerContext, request: ACLLoginRequest, authorizer: Aut
         raise InvalidRequest("Invalid Login request: Missing auth parameters")
     if request.token:
         raise InvalidRequest("do not provide a token when logging in")
-    method = server.store.acl_logins.method(auth.auth_method)[1]
-    if method is None:
-        raise ACLNotFound(f"ACL not found: auth method {quote(auth.auth_method)} not found")
+    method = find_method(server, auth.auth_method)
     identity = await server.acl.methods.identify(method, auth.bearer_token)
-    present = server.store.acl_logins.method(auth.auth_method)[1]
-    if present is None or present.create_index != method.create_index:  # the rules are those of another method now
-        raise ACLNotFound(f"ACL not found: auth method {quote(auth.auth_method)} not found")
+    return await store_token(server, token_for(server, method, identity, "token created via login", auth.meta))
+
+
+def find_method(server: ServerContext, name: str) -> ACLAuthMethod:
+    """The auth method of a login. @raise ACLNotFound: there is none with this name."""
+    method = server.store.acl_logins.method(name)[1]
+    if method is None:
+        raise ACLNotFound(f"ACL not found: auth method {quote(name)} not found")
+    return method
+
+
+def token_for(
+    server: ServerContext,
+    method: ACLAuthMethod,
+    identity: LoginIdentity,
+    description: str,
+    meta: Mapping[str, str] | None,
+) -> ACLToken:
+    """
+    The token that the binding rules give to an identity. It is not stored yet.
+
+    @raise PermissionDenied: no rule gives it anything.
+    """
+    if find_method(server, method.name).create_index != method.create_index:  # the rules are another method's now
+        raise ACLNotFound(f"ACL not found: auth method {quote(method.name)} not found")
     token = apply_binding_rules(server.store, method.name, identity, server.status.datacenter)
     if token is None:
         raise PermissionDenied()
-    description = "token created via login"
-    if auth.meta:
-        description += f": {msgspec.json.encode(dict(sorted(auth.meta.items()))).decode()}"
+    if meta:
+        description += f": {msgspec.json.encode(dict(sorted(meta.items()))).decode()}"
     if method.token_locality == "global":
         if server.primary:  # this was the primary datacenter; replication would delete the token
             raise InvalidRequest("TokenLocality 'global' can only be used in the primary datacenter")
         server.check_shared_write()
-    token = replace(
+    return replace(
         token,
         description=description,
         local=method.token_locality != "global",
         auth_method=method.name,
         expiration_ttl=method.max_token_ttl,
     )
+
+
+async def store_token(server: ServerContext, token: ACLToken) -> ACLToken:
+    """Store the token of a login, and return it with its secret."""
     command = prepare_create(token, server.store, server.leader, from_login=True)
     try:
         written: tuple[ACLToken, ...] = await propose(server, Command.ACL_TOKEN_SET, command, "token write")
