@@ -21,7 +21,6 @@ from txconsul.agent.doctor.token_check import permissions_of
 from txconsul.agent.doctor.waiting import (
     HEAD_START_SECONDS,
     AllFailed,
-    SharedResults,
     error_message,
     first_result,
     raise_own_class,
@@ -42,6 +41,7 @@ from txconsul.endpoints.operator.diagnosis_rules.diagnosis import (
     diagnose_without_token,
 )
 from txconsul.errors import InvalidRequest, NoPathToDatacenter, TxconsulError, Unavailable
+from txconsul.net.shared_results import SharedResults
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.client_problems import ReportProblemsReply, ReportProblemsRequest
