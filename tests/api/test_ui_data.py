@@ -26,7 +26,7 @@ class UITests(SynchronousTestCase):
 
     def proxy(self, destination: str, *upstreams: str) -> dict[str, Any]:
         """A proxy's part of a registration."""
-        reached = [{"DestinationName": name, "LocalBindPort": 1} for name in upstreams]
+        reached = [{"DestinationName": name, "LocalBindPort": 9} for name in upstreams]
         return {"DestinationServiceName": destination, "Upstreams": reached}
 
     def register(self, node: str, service: dict[str, Any] | None = None, address: str = "10.0.0.1") -> None:

@@ -80,6 +80,7 @@ class RouteTests(GatewayTestCase):
         self.assertEventually(sql.send, b"db: hello")
         self.assertEventually(lambda: web.get("/", SHOP).application, "shop")
         self.assertEqual(web.get("/", {"host": f"shop.example.com:{web.port}"}).application, "shop")
+        self.assertEqual(web.get("/", {"host": "shop.example.com:443"}).application, "shop")
         self.assertEqual(web.get("/", BLOG).status, 404)
         self.assertEventually(lambda: web.get("/api", SHOP).json()["path"], "/")
         response = web.get("/api/users?a=1", {**SHOP, "x-debug": "1", "x-from": "client"})
@@ -88,6 +89,8 @@ class RouteTests(GatewayTestCase):
             (seen["path"], seen["headers"]["x-from"], "x-debug" in seen["headers"], response.headers["cache-control"]),
             ("/users?a=1", "edge", False, "no-store"),
         )
+        # The service's sidecar would name a timeout of its own here.
+        self.assertIn(seen["headers"].get("x-envoy-expected-rq-timeout-ms"), (None, "60000"))
         statuses = iter([502, 502, 201])
         api.respond = lambda request: Response(next(statuses))
         self.assertEqual(web.get("/api", SHOP).status, 201)
@@ -166,6 +169,10 @@ class RouteTests(GatewayTestCase):
         self.route({"Matches": [path("/p")], "Services": services})
         see("/p/old/x", ("one", "api", "/new/x"), ("two", "shop", "/p/old/x"), ("two", "api", "/p/old/x"))
         self.assertEqual(web.get("/v2/old/x").status, 404)
+        to_api["Destination"]["PrefixRewrite"] = "/"
+        self.cluster.write(Kind="service-router", Name="shop", Routes=[to_api])
+        self.route({"Matches": [path("/p")], "Services": [services[0], services[1] | {"Weight": 0}]})
+        see("/p/old/x", ("one", "api", "/x"))
 
 
 class TLSTests(GatewayTestCase):

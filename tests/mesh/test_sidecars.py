@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from tests.mesh.harness import MeshTestCase, examples, new_address
 
+#: Envoy names its timeout of a request in this header.
+TIMEOUT_HEADER = "x-envoy-expected-rq-timeout-ms"
+
 
 class TrafficTests(MeshTestCase):
     """C{web} reaches C{db} through both sidecars."""
@@ -17,6 +20,17 @@ class TrafficTests(MeshTestCase):
         self.assertEqual(web.envoy.instances("db.default.dc1"), {db.address})
         self.cluster.deny("web", "db")
         self.assertEventually(web.upstreams["db"].send, b"")
+
+    def test_idleTimeout(self) -> None:
+        """The sidecar of a TCP service closes an idle connection, and one without a handshake."""
+        config = {"local_idle_timeout_ms": 300, "handshake_timeout_ms": 300}
+        db = self.cluster.service("db", upstreams=["db"], proxy={"Config": config})
+        self.cluster.allow("db", "db")
+        self.assertEventually(db.upstreams["db"].send, b"db: hello")
+        for address in (db.upstreams["db"], db.address):
+            with address.connect() as connection:
+                self.assertEqual(connection.recv(1), b"")
+        self.assertEventually(lambda: any(db.envoy.stats("tcp.public_listener.idle_timeout").values()), True)
 
     def test_http(self) -> None:
         """Intentions apply to each request, and an instance that fails its check gets none."""
@@ -105,6 +119,10 @@ class ManualTests(MeshTestCase):
         splits = [{"Weight": 0, "ServiceSubset": "v1"}, {"Weight": 100, "ServiceSubset": "v2"}]
         cluster.write(Kind="service-splitter", Name="api", Splits=splits)
         self.assertEventually(lambda: {upstream.get("/").application for _ in range(10)}, {"api-v2"})
+        route = {"Match": {"HTTP": {"PathPrefix": "/a"}}, "Destination": {"Service": "admin", "PrefixRewrite": "/"}}
+        cluster.write(Kind="service-router", Name="api", Routes=[route])
+        self.assertEventually(lambda: upstream.get("/a").json()["path"], "/")
+        self.assertEqual(upstream.get("/a/x?y").json()["path"], "/x?y")
 
     def test_failover(self) -> None:
         """Connections go to the standby while the only instance has a warning."""
@@ -254,4 +272,11 @@ class GatewayTests(MeshTestCase):
         cluster.write(Kind="ingress-gateway", Name="in", Listeners=[listener])
         self.assertEventually(lambda: ingress.address.get("/", {"host": "a.example"}).application, "near")
         self.assertEqual(ingress.address.get("/", {"host": "b.example"}).status, 404)
+        response = ingress.address.get("/", {"host": "a.example:443"})
+        self.assertEqual(response.application, "near")
+        self.assertNotIn(TIMEOUT_HEADER, response.json()["headers"])
+        services[1]["Hosts"] = ["a.example:81"]  # no intention allows it
+        cluster.write(Kind="ingress-gateway", Name="in", Listeners=[listener])
+        self.assertEventually(lambda: ingress.address.get("/", {"host": "a.example:81"}).status, 403)
+        self.assertEqual(ingress.address.get("/", {"host": "a.example:443"}).application, "near")
         self.assertEqual(terminating.envoy.listeners(), {f"x:{out}": out})

@@ -111,7 +111,7 @@ _RULES = repeated('key \\"a\\" { policy = \\"read\\" }\\n', '"', '"')
 
 #: Fields and parameters that the route samples lack.
 _CHECK = {"Name": "c", "TTL": "1h", "Notes": "n", "Header": {"a": ["b"]}}
-_PROXY = {"DestinationServiceName": "web", "Upstreams": [{"DestinationName": "db", "LocalBindPort": 1}], "Config": {}}
+_PROXY = {"DestinationServiceName": "web", "Upstreams": [{"DestinationName": "db", "LocalBindPort": 9}], "Config": {}}
 _SERVICE = {"Name": "web-sidecar-proxy", "Kind": "connect-proxy", "Port": 1, "Tags": [], "Meta": {}, "Proxy": _PROXY}
 _TEMPLATE = {"Type": "name_prefix_match", "Regexp": "a"}
 _SOURCE = {"Name": "db", "Permissions": [{"Action": "allow", "HTTP": {"PathRegex": "a"}}]}

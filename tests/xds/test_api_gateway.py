@@ -19,6 +19,7 @@ from txconsul.codec.config_entry import entry_from
 from txconsul.connect.api_gateways import listeners_by_port
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.gateway_status import ResourceReference
+from txconsul.xds.builders.path_normalization import with_single_slash
 from txconsul.xds.envoy_protobuf import LISTENER, ROUTE, SECRET
 from txconsul.xds.kinds.api_gateway import APIGateway, GatewayPort
 from txconsul.xds.kinds.api_gateway_paths import EXACT, PREFIX, REGEX, NotCombinable, PathRule, combine_paths
@@ -193,6 +194,8 @@ class PathTests(SynchronousTestCase):
             self.assertIn(REGEX, (first.kind, second.kind))
             return
         alone = combine_paths(first, PathRule(PREFIX, "/"))
+        as_route = {"match": second.match_fields(), "route": {"prefix_rewrite": second.rewrite}}
+        router = [PathRule.of(one["match"], second.rewrite) for one in with_single_slash(as_route)]
         starts = {
             first.value,
             second.value,
@@ -201,5 +204,5 @@ class PathTests(SynchronousTestCase):
         }
         for target in (start + end for start in {"/a", "/A", *starts} for end in ("", "a", "/A", "?q=A")):
             between = forwarded(alone, target)
-            expected, actual = between and forwarded([second], between), forwarded(combined, target)
+            expected, actual = between and forwarded(router, between), forwarded(combined, target)
             self.assertEqual(actual and actual.lower(), expected and expected.lower(), target)

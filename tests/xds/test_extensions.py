@@ -16,6 +16,7 @@ from tests.xds.rules import HAS_RULES, real_descriptor
 from tests.xds.snapshots import DB, configuration, found, generated, instance, known, reach
 from txconsul.agent.mesh.envoy_api import load_envoy_api
 from txconsul.records.catalog.services import EnvoyExtension
+from txconsul.records.config_entry.envoy.fields import message as api_message
 from txconsul.records.peering import PeerTrust
 from txconsul.xds.envoy_json import JSON_CHARACTERS_MAX, NOT_INSTALLED, EnvoyAPI, parse_json
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, URLS, encode
@@ -176,6 +177,27 @@ class FilterTests(SynchronousTestCase):
             self.assertTrue(satisfies("1.21.4", constraint), constraint)
         for constraint in ("1.21", "> 1.21.4", ">= 1, < 1.3", "~> 1.20.0", "~> 1.22", "1.21.4-rc1"):
             self.assertFalse(satisfies("1.21.4", constraint), constraint)
+
+
+class PlainInstallationTests(SynchronousTestCase):
+    """The fields of the examples in Consul's documentation need no extra."""
+
+    def test_patches(self) -> None:
+        """Nor does any other field of outlier detection."""
+        values = {"number": 7, "bool": True, "Duration": {"seconds": 7}}
+        fields = api_message("OutlierDetection").fields
+        patches = [patch("cluster", f"/outlier_detection/{name}", values[kind]) for name, kind in fields.items()]
+        cluster = generated(sidecar(extension("property-override", Patches=patches)))[CLUSTER][DB]
+        self.assertEqual(cluster["outlier_detection"].keys(), fields.keys())
+
+    def test_json(self) -> None:
+        """The priority of a circuit breaker, and the timeout of a retry."""
+        routes = [{"route": {"retry_policy": {"per_try_timeout": "1s"}}}]
+        for message, fields in (
+            ("Cluster", {"circuit_breakers": {"thresholds": [{"priority": "DEFAULT"}]}}),
+            ("RouteConfiguration", {"virtual_hosts": [{"routes": routes}]}),
+        ):
+            self.assertEqual(parse_json(NOT_INSTALLED, message, json.dumps({"@type": URLS[message], **fields})), fields)
 
 
 class PropertyOverrideTests(SynchronousTestCase):

@@ -122,7 +122,8 @@ class ResourcesTests(SynchronousTestCase):
             {"Kind": "service-resolver", "Name": "two", "Failover": {"*": {"Datacenters": ["dc2"]}}},
         )
         there = generated(known(reach(chain)))
-        first, last = there[ROUTE]["api"]["virtual_hosts"][0]["routes"]
+        with_slash, first, last = there[ROUTE]["api"]["virtual_hosts"][0]["routes"]
+        self.assertEqual(with_slash, first | {"match": first["match"] | {"prefix": "/a/"}})
         two = "two.default.dc1.internal.t.consul"
         self.assertEqual(first["match"], {"prefix": "/a", "query_parameters": [{"name": "q", "present_match": True}]})
         self.assertEqual(
@@ -158,6 +159,14 @@ class ResourcesTests(SynchronousTestCase):
             )
             (problem,) = configuration(inputs).problems
             self.assertIn("upstream db: limits.max_connections is ignored", problem)
+
+    def test_samePort(self) -> None:
+        """Of two listeners at one address, the one for the mesh stays. At different addresses, both listen."""
+        for host, listeners, log in (("127.0.0.1", 1, "closed"), ("", 2, "problems")):
+            result = configuration(known(reach(compiled("db"), local_bind_port=20000), address=host))
+            self.assertEqual(len(result.resources[LISTENER]), listeners)
+            self.assertIn(f"public_listener:{host or '0.0.0.0'}:20000", result.resources[LISTENER])
+            self.assertIn("the upstream db", getattr(result, log)[0])
 
     def test_exposed(self) -> None:
         """An exposed path is available to all clients on its own port, and nothing else there."""

@@ -15,7 +15,7 @@ from txconsul.xds.builders.routes import UpstreamRouting
 from txconsul.xds.envoy_json import NOT_INSTALLED, EnvoyAPI
 from txconsul.xds.extensions.preparing import customized_options
 from txconsul.xds.output import Output
-from txconsul.xds.proxy_config import ProxySettings, proxy_settings
+from txconsul.xds.proxy_config import ProxySettings, proxy_settings, unused_timeouts
 from txconsul.xds.proxy_options import ProxyOptions
 
 
@@ -98,6 +98,8 @@ class ConfigSnapshot(Record, frozen=True):
             out.missing("RateLimits have no effect at a gateway")
         for name in self.proxy.settings.unused:
             out.missing(f"Config.{name} is not supported")
+        for name in unused_timeouts(self.proxy.settings, self.proxy.service.kind):
+            out.missing(f"Config.{name} has no effect for the kind {self.proxy.service.kind}")
         for problem in self.proxy.settings.problems:
             out.problem(f"Config.{problem}")
         if problem := usable_access_logs(proxy.access_logs)[1]:

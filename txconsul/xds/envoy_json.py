@@ -41,14 +41,22 @@ _WHOLE_NUMBER = re.compile("-?[0-9]{1,20}")
 # Fields that no builder sets, but that are common in users' JSON.
 declare("""
 enum CodecType: AUTO HTTP1 HTTP2
+enum RoutingPriority: DEFAULT HIGH
 enum ZipkinVersion: HTTP_JSON=1 HTTP_PROTO
 Cluster: 5 per_connection_buffer_limit_bytes UInt32Value, 14 http2_protocol_options Http2ProtocolOptions,
     39 respect_dns_ttl bool
 OutlierDetection: 6 enforcing_success_rate UInt32Value, 10 consecutive_gateway_failure UInt32Value,
     11 enforcing_consecutive_gateway_failure UInt32Value, 21 max_ejection_time Duration
-Thresholds: 5 max_retries UInt32Value
+OutlierDetection: 7 success_rate_minimum_hosts UInt32Value, 8 success_rate_request_volume UInt32Value,
+    9 success_rate_stdev_factor UInt32Value, 12 split_external_local_origin_errors bool,
+    13 consecutive_local_origin_failure UInt32Value, 14 enforcing_consecutive_local_origin_failure UInt32Value,
+    15 enforcing_local_origin_success_rate UInt32Value, 16 failure_percentage_threshold UInt32Value,
+    17 enforcing_failure_percentage UInt32Value, 18 enforcing_failure_percentage_local_origin UInt32Value,
+    19 failure_percentage_minimum_hosts UInt32Value, 20 failure_percentage_request_volume UInt32Value,
+    22 max_ejection_time_jitter Duration, 23 successful_active_health_check_uneject_host BoolValue
+Thresholds: 1 priority RoutingPriority, 5 max_retries UInt32Value
 Listener: 5 per_connection_buffer_limit_bytes UInt32Value, 28 stat_prefix
-TcpProxy: 8 idle_timeout Duration
+RetryPolicy: 3 per_try_timeout Duration
 HttpConnectionManager: 1 codec_type CodecType, 7 tracing Tracing, 14 use_remote_address BoolValue,
     15 generate_request_id BoolValue, 24 stream_idle_timeout Duration, 28 request_timeout Duration
 UpgradeConfig: 2 filters HttpFilter*

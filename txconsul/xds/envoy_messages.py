@@ -74,13 +74,14 @@ Listener = envoy.config.listener.v3.Listener: 1 name, 2 address Address, 3 filte
     20 connection_balance_config ConnectionBalanceConfig, 25 default_filter_chain FilterChain
 ConnectionBalanceConfig: 1 exact_balance ExactBalance
 ExactBalance
-FilterChain: 1 filter_chain_match FilterChainMatch, 3 filters Filter*, 6 transport_socket TransportSocket
+FilterChain: 1 filter_chain_match FilterChainMatch, 3 filters Filter*, 6 transport_socket TransportSocket,
+    9 transport_socket_connect_timeout Duration
 FilterChainMatch: 11 server_names *
 Filter: 1 name, 4 typed_config Any
 ListenerFilter: 1 name, 3 typed_config Any
 TlsInspector = envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector
 SniCluster = envoy.extensions.filters.network.sni_cluster.v3.SniCluster
-TcpProxy = envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy: 1 stat_prefix, 2 cluster
+TcpProxy = envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy: 1 stat_prefix, 2 cluster, 8 idle_timeout Duration
 ConnectionLimit = envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit: 1 stat_prefix,
     2 max_connections UInt64Value
 
@@ -104,7 +105,7 @@ MetadataPair: 1 metadata_namespace, 2 key, 6 regex_value_rewrite RegexMatchAndSu
 RegexMatchAndSubstitute: 1 pattern RegexMatcher, 2 substitution
 
 RouteConfiguration = envoy.config.route.v3.RouteConfiguration: 1 name, 2 virtual_hosts VirtualHost*,
-    7 validate_clusters BoolValue
+    7 validate_clusters BoolValue, 14 ignore_port_in_host_matching bool
 VirtualHost: 1 name, 2 domains *, 3 routes Route*, 7 request_headers_to_add HeaderValueOption*,
     10 response_headers_to_add HeaderValueOption*, 11 response_headers_to_remove *, 13 request_headers_to_remove *
 Route: 1 match RouteMatch, 2 route RouteAction, 9 request_headers_to_add HeaderValueOption*,

@@ -66,7 +66,6 @@ class ProxySettings(NamedTuple):
     """
     The settings of a proxy. Timeouts are in ns; None and 0 stand for the default where the type allows them.
 
-    @ivar handshake_timeout: only for the built-in proxy.
     @ivar exact_balance: whether Envoy's threads get equal numbers of inbound connections.
     @ivar problems: the settings that are ignored, for the log; C{unused}: the keys that nothing reads.
     """
@@ -138,6 +137,21 @@ def proxy_settings(config: Mapping[str, object] | None) -> ProxySettings:
         problems=reader.problems,
         unused=reader.unused(_USED_ELSEWHERE),  # after all keys were read
     )
+
+
+def unused_timeouts(config: ProxySettings, kind: str) -> list[str]:
+    """The names of the timeouts that are set, but only apply to other kinds of proxies."""
+    names = {}
+    if kind != "connect-proxy":
+        names = {
+            "local_connect_timeout_ms": config.local_connect_timeout,
+            "local_request_timeout_ms": config.local_request_timeout,
+            "local_idle_timeout_ms": config.local_idle_timeout,
+            "handshake_timeout_ms": config.handshake_timeout,
+        }
+    if kind not in ("mesh-gateway", "terminating-gateway"):
+        names["connect_timeout_ms"] = config.gateway.connect_timeout
+    return [name for name, value in names.items() if value]
 
 
 def _gateway_settings(reader: _Reader) -> GatewaySettings:

@@ -82,7 +82,7 @@ class ServiceTests(RegistrationTestCase):
         proxy = ConnectProxyConfig(
             destination_service_name="web",
             mesh_gateway=MeshGatewayConfig(mode="local"),
-            upstreams=(Upstream(destination_name="db", local_bind_port=1),),
+            upstreams=(Upstream(destination_name="db", local_bind_port=9),),
             expose=ExposeConfig(paths=(ExposePath(path="/", listener_port=2),)),
         )
         self.register("side", kind="connect-proxy", port=1, proxy=proxy)

@@ -52,6 +52,13 @@ class RouteTests(SynchronousTestCase):
         self.assertEqual(problem("tcp-route", Services=services), "tcp-route currently only supports one service")
         self.assertEqual(problem("tcp-route", Services=services[:1], Parents=[{"Name": "gw"}]), "")
 
+    def test_weights(self) -> None:
+        """Only an explicit 0 beside a positive weight stays."""
+        for given, expected in (([2, 0], [2, 0]), ([2, None], [2, 1]), ([None, 0], [1, 0]), ([0, 0], [1, 1])):
+            services = [{"Name": "a"} | ({} if weight is None else {"Weight": weight}) for weight in given]
+            (rule,) = stored("http-route", Rules=[{"Services": services}])["Rules"]
+            self.assertEqual([service["Weight"] for service in rule["Services"]], expected)
+
     def test_filledIn(self) -> None:
         """The defaults are every path, equal weights, and an API gateway as the parent."""
         rule = {"Matches": [{"Method": "get"}], "Services": [{"Name": "a", "Weight": -3}]}

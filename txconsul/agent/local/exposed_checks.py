@@ -14,6 +14,7 @@ from urllib.parse import quote, urlsplit, urlunsplit
 
 import msgspec
 
+from txconsul.connect.proxy_listeners import listeners_of
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.services import CheckType, ExposePath, NodeService
 from txconsul.records.health import HealthCheck
@@ -84,8 +85,8 @@ class ExposedChecks:
 
     def __init__(self, low: int, high: int) -> None:
         self._range = range(low, high + 1)
-        #: The id and address of each proxy that exposes checks, by the id and name of its service.
-        self._proxies: dict[tuple[str, str], tuple[str, str]] = {}
+        #: The id, address and other ports of each proxy that exposes checks, by the id and name of its service.
+        self._proxies: dict[tuple[str, str], tuple[str, str, frozenset[int]]] = {}
         #: The assigned ports, by the id of the check.
         self._ports: dict[str, int] = {}
         #: The id of the proxy of each of these checks; and the listeners of each proxy, by the id of the check.
@@ -121,9 +122,9 @@ class ExposedChecks:
         """
         if proxy.kind != "connect-proxy" or not proxy.proxy.destination_service_id or not proxy.proxy.expose.checks:
             return self.drop(proxy)
-        id_and_address = (proxy.id, proxy.address)
-        changed = self._proxies.get(destination_of(proxy)) != id_and_address
-        self._proxies[destination_of(proxy)] = id_and_address
+        exposing = (proxy.id, proxy.address, frozenset(listener.port for listener in listeners_of(proxy)))
+        changed = self._proxies.get(destination_of(proxy)) != exposing
+        self._proxies[destination_of(proxy)] = exposing
         return changed
 
     def drop(self, proxy: NodeService) -> bool:
@@ -152,7 +153,7 @@ class ExposedChecks:
         http, grpc, port = "", "", 0
         proxy = self._proxies.get((check.service_id, check.service_name))
         if proxy is not None and (path := _checked_path(definition)):
-            port, address = self._assign_port(check.check_id), proxy[1] or "127.0.0.1"
+            port, address = self._assign_port(check.check_id, proxy[2]), proxy[1] or "127.0.0.1"
             self._put_path(check.check_id, proxy[0], msgspec.structs.replace(path, listener_port=port))
             if definition.http:
                 http = through_http(definition.http, address, port)
@@ -180,9 +181,9 @@ class ExposedChecks:
         for changed in [*self._watchers.get(proxy_id, ())]:
             changed()
 
-    def _assign_port(self, check_id: str) -> int:
-        if check_id not in self._ports:
-            taken = set(self._ports.values())
+    def _assign_port(self, check_id: str, proxy_ports: frozenset[int]) -> int:
+        if check_id not in self._ports or self._ports[check_id] in proxy_ports:
+            taken = {*self._ports.values(), *proxy_ports}
             port = next((number for number in self._range if number not in taken), 0)
             if not port:
                 raise InvalidRequest(f"no ports available to expose '{check_id}'")

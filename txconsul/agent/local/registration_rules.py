@@ -15,7 +15,7 @@ from txconsul.agent.configuration.addresses import is_wildcard
 from txconsul.agent.configuration.definition_validation import check_problem, metadata_problem, weight_problem
 from txconsul.agent.definitions.conversion import to_configuration
 from txconsul.agent.definitions.plan import ServicePlan
-from txconsul.endpoints.mesh.service_validation import check_tagged_addresses, service_problem
+from txconsul.endpoints.mesh.service_validation import check_tagged_addresses, port_problem, service_problem
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.records.catalog.services import CheckType, NodeService, ServiceAddress
 from txconsul.records.health import CRITICAL, PASSING, WARNING
@@ -39,12 +39,12 @@ def validate_service(registration: ServicePlan) -> None:
     _refuse("Invalid Service Meta", metadata_problem(definition.meta or {}, definition.kind))
     if definition.connect is not None:
         service = msgspec.structs.replace(service, connect=definition.connect)
-    _refuse("Validation failed", service_problem(service))
+    _refuse("Validation failed", service_problem(service) or port_problem(service))
     _validate_checks(checks, "Invalid check")
     if sidecar is not None:
         _validate_checks(sidecar.checks, "Invalid check in sidecar_service")
         _refuse("Invalid SidecarService", metadata_problem(sidecar.definition.meta or {}, sidecar.definition.kind))
-        _refuse("Failed Validation", service_problem(sidecar.service, complete=False))
+        _refuse("Failed Validation", service_problem(sidecar.service, complete=False) or port_problem(sidecar.service))
 
 
 def _refuse(prefix: str, problem: str) -> None:

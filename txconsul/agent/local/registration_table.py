@@ -20,7 +20,8 @@ from txconsul.agent.local.persistence import CheckState, DefinitionFiles, Persis
 from txconsul.agent.local.registration_rules import STATUSES, tagged_addresses, validate_runnable
 from txconsul.agent.local.running_checks import RunningChecks
 from txconsul.agent.local_state import LocalState
-from txconsul.endpoints.mesh.service_validation import dns_name_warning
+from txconsul.connect.proxy_listeners import listeners_of
+from txconsul.endpoints.mesh.service_validation import dns_name_warning, port_problem
 from txconsul.errors import NotFound
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.quote import quote
@@ -111,19 +112,20 @@ class RegistrationTable:
         for check in registration.checks:
             self._running.validate(check, configured)
         if (sidecar := registration.sidecar) is not None:
-            port = sidecar.service.port or self._sidecar_port(sidecar.service.id)
+            port = sidecar.service.port or self._sidecar_port(sidecar.service, registration.service.port)
             sidecar = complete_sidecar(sidecar, port, self._deregister_sidecars_after)
             for check in sidecar.checks:
                 self._running.validate(check, configured)
             self._add_service(sidecar, sidecar.definition.token or token, replace_checks, configured)
         self._add_service(registration, token, replace_checks, configured)
 
-    def _sidecar_port(self, id: str) -> int:
+    def _sidecar_port(self, sidecar: NodeService, service_port: int) -> int:
         low, high = self._sidecar_ports
-        before = self._local.service(id)
-        if before is not None and low <= before.port <= high:
+        used = {service_port, *(listener.port for listener in listeners_of(sidecar))}
+        before = self._local.service(sidecar.id)
+        if before is not None and low <= before.port <= high and before.port not in used:
             return before.port
-        return free_port(low, high, {service.port for service in self._local.current_services().values()})
+        return free_port(low, high, used | {service.port for service in self._local.current_services().values()})
 
     def _add_service(self, registration: ServicePlan, token: str, replace_checks: bool, configured: bool) -> None:
         service, checks = registration.service, registration.checks
@@ -171,6 +173,8 @@ class RegistrationTable:
         before = self.services.get(id)
         if (before is None or before.service.service != name) and (text := dns_name_warning(name)):
             self._log.warn("{text} service={name}", text=text, name=name)
+        if (text := port_problem(registered.service)) and (before is None or port_problem(before.service) != text):
+            self._log.warn("Ports of a proxy collide: {text} service={id}", text=text, id=id)
         if self.replaced is not None:
             self.replaced.services.setdefault(id, before)
         self.services[id] = registered

@@ -42,6 +42,7 @@ from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog import reads as catalog
 from txconsul.endpoints.catalog import registration as catalog_writes
 from txconsul.endpoints.mesh import gateways
+from txconsul.endpoints.mesh.service_validation import port_problem, service_problem
 from txconsul.errors import (
     BadRequest,
     DatacenterUnreachable,
@@ -406,7 +407,11 @@ def _translate_stream_error(failure: Failure) -> Failure:
 
 
 def _register_request(api: API, call: RouteCall, request: Request) -> RegisterRequest:
-    return _read_write_request(api, RegisterRequest, request.body, registration)
+    record = _read_write_request(api, RegisterRequest, request.body, registration)
+    service = record.service
+    if service is not None and service.kind and not service_problem(service) and (problem := port_problem(service)):
+        raise BadRequest(f"Invalid proxy: {problem}")
+    return record
 
 
 def _deregister_request(api: API, call: RouteCall, request: Request) -> DeregisterRequest:

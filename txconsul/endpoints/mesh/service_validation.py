@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
+from txconsul.connect.proxy_listeners import port_conflicts
 from txconsul.errors import InvalidRequest, several
 from txconsul.language.go.quote import quote
 from txconsul.language.host_port import PORT_MAX, join_address
@@ -38,6 +39,14 @@ def check_service(service: NodeService) -> None:
     problem = service_problem(service)
     if problem:
         raise InvalidRequest(problem)
+
+
+def port_problem(service: NodeService) -> str:
+    """
+    The first conflict among the ports of a sidecar; empty for none. Only the HTTP API refuses it, because an agent
+    must still start with such a stored registration, and send it to the servers.
+    """
+    return str(next(port_conflicts(service), "")) if service.kind else ""
 
 
 def dns_name_warning(name: str) -> str:

@@ -107,13 +107,13 @@ class HTTPService(Record, frozen=True):
     """
     A destination for requests.
 
-    @ivar weight: its share, relative to the other services of the rule.
+    @ivar weight: its share, relative to the other services of the rule; 0 for no requests. An omitted one is 1.
     """
 
     filters: HTTPFilters = HTTPFilters()
     name: str = ""
     response_filters: HTTPResponseFilters = HTTPResponseFilters()
-    weight: int = 0
+    weight: int = 1
 
 
 class HTTPRouteRule(Record, frozen=True):
@@ -143,8 +143,8 @@ class HTTPRouteConfigEntry(ConfigEntry, frozen=True):
 
     def normalize(self) -> HTTPRouteConfigEntry:
         """
-        Set defaults: parents are gateways, the path matches everything, and weights are at least 1. Convert methods to
-        upper case.
+        Set defaults: parents are gateways, the path matches everything, and each rule has a positive weight. Convert
+        methods to upper case.
         """
         rules = self.rules and tuple([_normalize_rule(rule) for rule in self.rules])
         return replace(self, kind=self.KIND, parents=_normalize_parents(self.parents), rules=rules)
@@ -204,10 +204,16 @@ def _normalize_parents(parents: tuple[ResourceReference, ...] | None) -> tuple[R
 
 def _normalize_rule(rule: HTTPRouteRule) -> HTTPRouteRule:
     matches = rule.matches and tuple([_normalize_match(match) for match in rule.matches])
-    services = rule.services and tuple(
-        [service if service.weight > 0 else replace(service, weight=1) for service in rule.services]
-    )
-    return replace(rule, matches=matches, services=services)
+    return replace(rule, matches=matches, services=rule.services and with_weights(rule.services))
+
+
+def with_weights(services: Sequence[HTTPService]) -> tuple[HTTPService, ...]:
+    """
+    The services of a rule with the weights that apply. A 0 stays only beside a positive weight, because Go's clients
+    also send it for an omitted one.
+    """
+    lowest = 0 if any(service.weight > 0 for service in services) else 1
+    return tuple([service if service.weight >= lowest else replace(service, weight=1) for service in services])
 
 
 def _normalize_match(match: HTTPMatch) -> HTTPMatch:

@@ -14,7 +14,7 @@ from txconsul.records.config_entry.mesh import RequestNormalizationMeshConfig
 from txconsul.xds.access_logs import filter_access_logs
 from txconsul.xds.builders.config_source import config_source
 from txconsul.xds.builders.path_normalization import dot_segment_filters, mesh_normalization
-from txconsul.xds.envoy_protobuf import Message, typed
+from txconsul.xds.envoy_protobuf import Message, duration, typed
 from txconsul.xds.output import Output
 
 #: A cluster that never exists.
@@ -33,11 +33,19 @@ def envoy_filter(name: str, message: str, /, **fields: object) -> Message:
     return {"name": f"envoy.filters.{name}", "typed_config": typed(message, **fields)}
 
 
-def tcp_proxy(out: Output, stat_prefix: str, cluster: str = _NOWHERE) -> Message:
-    """A TCP proxy. By default it closes connections, so that a client still sees an open port."""
-    logs = filter_access_logs(out.options.access_logs)
+def tcp_proxy(out: Output, stat_prefix: str, cluster: str = _NOWHERE, idle_timeout: int | None = None) -> Message:
+    """
+    A TCP proxy. By default it closes connections, so that a client still sees an open port.
+
+    @param idle_timeout: in ns; 0 for no limit, None for Envoy's default.
+    """
     return envoy_filter(
-        "network.tcp_proxy", "TcpProxy", stat_prefix=_stat_prefix(stat_prefix), cluster=cluster, access_log=logs
+        "network.tcp_proxy",
+        "TcpProxy",
+        stat_prefix=_stat_prefix(stat_prefix),
+        cluster=cluster,
+        access_log=filter_access_logs(out.options.access_logs),
+        idle_timeout=None if idle_timeout is None else duration(idle_timeout),
     )
 
 

@@ -39,6 +39,7 @@ class Inbound(Record, frozen=True):
     @ivar is_sidecar: as in Consul, only a sidecar offers ALPN, and gives later HTTP filters the client's identity.
     @ivar rate_limit: the HTTP filter that limits the requests that the intentions allow, if any.
     @ivar jwt_providers: those that the intentions name.
+    @ivar idle_timeout: of TCP connections, in ns; 0 for no limit, None for Envoy's default.
     """
 
     protocol: str
@@ -49,6 +50,7 @@ class Inbound(Record, frozen=True):
     is_sidecar: bool = False
     rate_limit: Sequence[Message] = ()
     jwt_providers: JWTProviders = {}
+    idle_timeout: int | None = None
 
 
 def trusted_peers(trust_domain: str, peers: Sequence[PeerTrust]) -> list[PeerTrust]:
@@ -89,7 +91,7 @@ def inbound_filter_chain(
         filters = [_http_filter(out, inbound, authorization, stat_prefix, routes)]
     else:
         rbac = envoy_filter("network.rbac", "NetworkRBAC", rules=rules, stat_prefix="connect_authz")
-        filters = [rbac, tcp_proxy(out, stat_prefix, cluster)]
+        filters = [rbac, tcp_proxy(out, stat_prefix, cluster, inbound.idle_timeout)]
     ids = None if is_http else _allowed_ids(out, inbound)
     tls = downstream_tls(out, inbound.protocol if inbound.is_sidecar else "tcp", inbound.leaf, inbound.roots, ids)
     return {"filters": [*first, *filters], "transport_socket": tls}

@@ -41,6 +41,19 @@ def dot_segment_filters(rules: RequestNormalizationMeshConfig | None) -> list[Me
     return [] if rules is None or rules.insecure_disable_path_normalization else [_DENY_DOT_SEGMENTS]
 
 
+def adds_slash(prefix: str, rewrite: str) -> bool:
+    """Whether a rewrite ends with a slash that its prefix lacks. Replacing C{/api} by C{/} would give C{//users}."""
+    return rewrite.endswith("/") and not prefix.endswith("/")
+
+
+def with_single_slash(route: Message) -> list[Message]:
+    """Envoy's C{Route}. If its rewrite would double a slash, one whose prefix includes that slash comes first."""
+    match = route["match"]
+    if "prefix" in match and adds_slash(match["prefix"], route["route"].get("prefix_rewrite", "")):
+        return [{**route, "match": {**match, "prefix": f"{match['prefix']}/"}}, route]
+    return [route]
+
+
 def confined(route: Message) -> Message:
     """
     Envoy's C{Route}, without the requests of which its rewrite would make a dot segment: replacing C{/public} by
@@ -48,7 +61,7 @@ def confined(route: Message) -> Message:
     """
     match = route["match"]
     prefix, rewrite = match.get("prefix"), route.get("route", {}).get("prefix_rewrite") or ""
-    if prefix is None or prefix.endswith("/") or not rewrite.endswith("/"):
+    if prefix is None or not adds_slash(prefix, rewrite):
         return route
     others = [
         {"name": ":path", "string_match": {"prefix": prefix + dots, "ignore_case": True}, "invert_match": True}

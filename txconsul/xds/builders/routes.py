@@ -14,6 +14,7 @@ from txconsul.connect.envoy_validation import (
     modifiers_problem,
     route_problem,
 )
+from txconsul.language.duration import SECOND, format_duration
 from txconsul.records.base import Record
 from txconsul.records.config_entry.balancing import HashPolicy, LoadBalancer
 from txconsul.records.config_entry.headers import HTTPHeaderModifiers
@@ -21,12 +22,17 @@ from txconsul.records.config_entry.rate_limits import InstanceLevelRouteRateLimi
 from txconsul.records.config_entry.router import ServiceRouteDestination, ServiceRouteHTTPMatch, ServiceRouteMatch
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryGraphNode, DiscoveryRoute
 from txconsul.xds.builders.http_matchers import header_matcher, method_matchers, string_matcher
+from txconsul.xds.builders.path_normalization import with_single_slash
 from txconsul.xds.envoy_protobuf import ROUTE, Message, duration
 from txconsul.xds.output import Output
 
 #: The total weight, in hundredths of a percent.
 _WHOLE = 10_000
 ANY_PATH: Message = {"prefix": "/"}
+#: The timeout of routes behind the caller's proxy. Envoy's default would end requests before the caller's timeout.
+NO_TIMEOUT = duration(0)
+#: Envoy's default timeout of a request.
+_REQUEST_TIMEOUT = 15 * SECOND
 
 
 class UpstreamRouting(Record, frozen=True):
@@ -43,10 +49,17 @@ class UpstreamRouting(Record, frozen=True):
     clusters: dict[str, str]
 
 
-def add_route_configuration(out: Output, name: str, virtual_hosts: list[Message]) -> None:
-    """Add the routes that HTTP connection managers request by this name."""
+def add_route_configuration(
+    out: Output, name: str, virtual_hosts: list[Message], *, ignores_port: bool = False
+) -> None:
+    """
+    Add the routes that HTTP connection managers request by this name.
+
+    @param ignores_port: whether a Host header with any port selects a virtual host.
+    """
     validates = out.options.mesh.validate_clusters or None
-    out.add(ROUTE, {"name": name, "virtual_hosts": virtual_hosts, "validate_clusters": validates})
+    fields = {"validate_clusters": validates, "ignore_port_in_host_matching": ignores_port or None}
+    out.add(ROUTE, {"name": name, "virtual_hosts": virtual_hosts, **fields})
 
 
 def inline_routes(name: str, routes: list[Message]) -> Message:
@@ -64,17 +77,19 @@ def any_host(name: str, routes: list[Message]) -> Message:
 
 def routes_to(out: Output, routing: UpstreamRouting) -> list[Message]:
     """Envoy's C{Route}s to an HTTP service, without those that Envoy would reject."""
+    return [one for route in chain_routes(out, routing) for one in with_single_slash(route)]
+
+
+def chain_routes(out: Output, routing: UpstreamRouting) -> list[Message]:
+    """Likewise, but with one for each route of the router. So their rewrites may still double a slash."""
     for problem in _chain_problems(routing.chain):
         out.problem(f"upstream {routing.name}: {problem}")
     nodes = routing.chain.nodes or {}
     start = nodes[routing.chain.start_node]
     if start.routes is not None:
         valid = [route for route in start.routes if route.definition is None or not route_problem(route.definition)]
-        return [_route(routing, route, nodes[route.next_node]) for route in valid]
-    action = _route_action(routing, start)
-    if start.resolver is not None and start.resolver.request_timeout:
-        action["timeout"] = duration(start.resolver.request_timeout)
-    return [{"match": ANY_PATH, "route": action}]
+        return [_route(out, routing, route, nodes[route.next_node]) for route in valid]
+    return [_route(out, routing, DiscoveryRoute(), start)]
 
 
 def _chain_problems(chain: CompiledDiscoveryChain) -> Iterator[str]:
@@ -96,7 +111,7 @@ def balancer_problems(balancer: LoadBalancer | None) -> Iterator[str]:
             yield f"a hash policy is left out: {problem}"
 
 
-def _route(routing: UpstreamRouting, route: DiscoveryRoute, next_node: DiscoveryGraphNode) -> Message:
+def _route(out: Output, routing: UpstreamRouting, route: DiscoveryRoute, next_node: DiscoveryGraphNode) -> Message:
     definition = route.definition
     match, action = route_match(definition.match if definition else None), _route_action(routing, next_node)
     fields: Message = {"match": match, "route": action}
@@ -104,7 +119,22 @@ def _route(routing: UpstreamRouting, route: DiscoveryRoute, next_node: Discovery
     if destination:
         action |= destination_options(destination)
         fields |= header_fields(destination.request_headers, destination.response_headers)
+    if "timeout" not in action:
+        action |= _resolver_timeout(out, routing, next_node)
     return fields
+
+
+def _resolver_timeout(out: Output, routing: UpstreamRouting, node: DiscoveryGraphNode) -> Message:
+    """The C{RequestTimeout} of the resolvers behind a node. A route has one timeout, so splits share the longest."""
+    nodes = routing.chain.nodes or {}
+    ends = [nodes[split.next_node] for split in node.splits or () if split.weight > 0] or [node]
+    timeouts = {end.resolver.request_timeout for end in ends if end.resolver is not None}
+    if not any(timeouts):
+        return {}
+    longest = max(timeout or _REQUEST_TIMEOUT for timeout in timeouts)
+    if timeouts - {0, longest}:
+        out.missing(f"upstream {routing.name}: all splits have the longest RequestTimeout, {format_duration(longest)}")
+    return {"timeout": duration(longest)}
 
 
 def _route_action(routing: UpstreamRouting, node: DiscoveryGraphNode) -> Message:
@@ -116,7 +146,7 @@ def _route_action(routing: UpstreamRouting, node: DiscoveryGraphNode) -> Message
     for split in node.splits or ():
         resolver = nodes[split.next_node].resolver
         weight = round(split.weight * _WHOLE / 100)
-        if resolver is not None and weight:
+        if resolver is not None and weight > 0:
             share = {"name": routing.clusters[resolver.target], "weight": weight}
             definition = split.definition
             shares.append(

@@ -36,7 +36,7 @@ from txconsul.xds.builders.custom_resources import add_custom_cluster, add_custo
 from txconsul.xds.builders.endpoints import Instances, add_endpoints
 from txconsul.xds.builders.filters import gateway_connection_manager, http_connection_manager, tcp_proxy
 from txconsul.xds.builders.path_normalization import confined
-from txconsul.xds.builders.routes import UpstreamRouting, add_route_configuration, any_host, routes_to
+from txconsul.xds.builders.routes import NO_TIMEOUT, UpstreamRouting, add_route_configuration, any_host, routes_to
 from txconsul.xds.builders.secrets import UpstreamTLS, add_peer_roots, peer_roots_name
 from txconsul.xds.envoy_protobuf import Message
 from txconsul.xds.errors import BadSetting
@@ -270,10 +270,14 @@ def upstream_filter(out: Output, routing: UpstreamRouting, *, is_for_peers: bool
     resolver = (chain.nodes or {})[chain.start_node].resolver
     if resolver is None:
         raise BadSetting(f"the protocol {chain.protocol} cannot be routed or split")
+    if resolver.request_timeout:
+        out.missing(f"upstream {routing.name}: RequestTimeout has no effect with the protocol {chain.protocol}")
     return tcp_proxy(out, routing.stat_prefix, routing.clusters[resolver.target])
 
 
 def _add_upstream_routes(out: Output, routing: UpstreamRouting, is_for_peers: bool) -> None:
     """Add the routes to an HTTP upstream, by its name."""
-    routes = [confined(route) if is_for_peers else route for route in routes_to(out, routing)]
+    routes = routes_to(out, routing)
+    if is_for_peers:
+        routes = [confined({**route, "route": {"timeout": NO_TIMEOUT, **route["route"]}}) for route in routes]
     add_route_configuration(out, routing.name, [any_host(routing.name, routes)])

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from txconsul.xds.builders.path_normalization import adds_slash
 from txconsul.xds.envoy_protobuf import Message
 from txconsul.xds.errors import BadSetting
 
@@ -59,8 +60,14 @@ def combine_paths(gateway: PathRule, router: PathRule) -> list[PathRule]:
 
     @raise NotCombinable: that would need to change or evaluate a regular expression.
     """
-    if gateway.kind == PREFIX and gateway.rewrite.endswith("/") and not gateway.value.endswith("/"):
-        # With /api replaced by /, Envoy would turn /api/users into //users.
+    if router.kind == PREFIX and adds_slash(router.value, router.rewrite):
+        return [*_combine_slash(gateway, router._replace(value=f"{router.value}/")), *_combine_slash(gateway, router)]
+    return _combine_slash(gateway, router)
+
+
+def _combine_slash(gateway: PathRule, router: PathRule) -> list[PathRule]:
+    """Combine them so that the gateway's rewrite does not double a slash."""
+    if gateway.kind == PREFIX and adds_slash(gateway.value, gateway.rewrite):
         with_slash = gateway._replace(value=f"{gateway.value}/")
         others = [rule for rule in _combine(gateway, router) if not rule.value.startswith(with_slash.value)]
         return [*_combine(with_slash, router), *others]

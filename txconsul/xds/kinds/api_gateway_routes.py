@@ -23,16 +23,23 @@ from txconsul.connect.api_gateway_rules import (
     router_match,
 )
 from txconsul.connect.envoy_validation import header_filters_problem, header_problem, http_rule_problem
-from txconsul.records.config_entry.api_gateway_routes import HTTPMatch, HTTPRouteConfigEntry, HTTPRouteRule, HTTPService
+from txconsul.records.config_entry.api_gateway_routes import (
+    HTTPMatch,
+    HTTPRouteConfigEntry,
+    HTTPRouteRule,
+    HTTPService,
+    with_weights,
+)
 from txconsul.steps import Steps
+from txconsul.xds.builders.host_names import assign_domains
 from txconsul.xds.builders.path_normalization import confined
 from txconsul.xds.builders.routes import (
     UpstreamRouting,
     add_route_configuration,
+    chain_routes,
     destination_options,
     header_fields,
     route_match,
-    routes_to,
 )
 from txconsul.xds.envoy_protobuf import Message, declare, prebuilt
 from txconsul.xds.errors import parsed
@@ -86,15 +93,17 @@ def add_http_routes(
             else:
                 by_host.setdefault(host, []).extend(ranked)
     virtual_hosts: list[Message] = []
-    for host, ranked in sorted(by_host.items()):
+    hosts = sorted(by_host)
+    all_domains, ignores_port = assign_domains([[host] for host in hosts], port)
+    for host, domains in zip(hosts, all_domains, strict=True):
         yield
         fields = {
             "name": f"{name}-{crc32(parsed(str.encode, host)):x}",
-            "domains": [host] if ":" in host or f"{host}:{port}" in by_host else [host, f"{host}:{port}"],
-            "routes": [route for _, some in sorted(ranked, key=itemgetter(0)) for route in some],
+            "domains": domains,
+            "routes": [route for _, some in sorted(by_host[host], key=itemgetter(0)) for route in some],
         }
         virtual_hosts.append(prebuilt("VirtualHost", fields))
-    add_route_configuration(out, str(port), virtual_hosts)
+    add_route_configuration(out, str(port), virtual_hosts, ignores_port=ignores_port)
 
 
 def _rule_routes(
@@ -105,12 +114,13 @@ def _rule_routes(
         return []
     if problem := header_filters_problem(rule):
         out.problem(f"{where}: a header is not changed: {problem}")
-    services = rule.services or ()
+    services: Sequence[HTTPService] = rule.services or ()
     if rule.filters.jwt is not None or any(service.filters.jwt is not None for service in services):
         out.problem(f"{where} refuses all requests: JWT is a feature of Consul Enterprise")
         services = ()
-    chains = {name: routes_to(out, routing) for name, routing in routings.items()}
-    weights = [max(service.weight, 1) for service in services]
+    services = [service for service in with_weights(services) if service.weight]
+    chains = {name: chain_routes(out, routing) for name, routing in routings.items()}
+    weights = [service.weight for service in services]
     ranked: list[_Ranked] = []
     for match in rule.matches or (ANY_REQUEST,):
         choices = []

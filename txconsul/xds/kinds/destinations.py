@@ -24,7 +24,7 @@ from txconsul.xds.builders.clusters import Cluster, add_cluster_with_instances, 
 from txconsul.xds.builders.endpoints import Instances, fixed_endpoint
 from txconsul.xds.builders.filters import http_connection_manager, tcp_proxy
 from txconsul.xds.builders.listeners import TLS_INSPECTOR
-from txconsul.xds.builders.routes import ANY_PATH, add_route_configuration, any_host
+from txconsul.xds.builders.routes import ANY_PATH, NO_TIMEOUT, add_route_configuration, any_host
 from txconsul.xds.builders.secrets import UpstreamTLS
 from txconsul.xds.envoy_protobuf import Message, declare, duration, prebuilt
 from txconsul.xds.kinds.original_destination import canonical_ip, prefix_ranges
@@ -193,9 +193,9 @@ def _http_chain(out: Output, port: int, egresses: Sequence[Egress], passthrough:
         routes = [{"match": ANY_PATH, "route": {"cluster": egress.cluster}}]
         virtual_hosts.append({"name": egress.cluster, "domains": [host, f"{host}:{port}"], "routes": routes})
     if passthrough:
-        route = {"match": ANY_PATH, "route": {"cluster": passthrough, "timeout": duration(0)}}
+        route = {"match": ANY_PATH, "route": {"cluster": passthrough, "timeout": NO_TIMEOUT}}
         virtual_hosts.append(any_host(passthrough, [route]))
-    add_route_configuration(out, name, virtual_hosts)
+    add_route_configuration(out, name, virtual_hosts, ignores_port=True)
     protocols = {egress.protocol for egress in egresses}
     protocol = protocols.pop() if len(protocols) == 1 else "http2"  # which also accepts HTTP/1.1
     filters = [http_connection_manager(out, f"upstream.{name}", protocol, name)]

@@ -15,6 +15,7 @@ from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.steps import Steps
 from txconsul.xds.builders.addresses import address
 from txconsul.xds.builders.filters import gateway_connection_manager
+from txconsul.xds.builders.host_names import assign_domains
 from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener
 from txconsul.xds.builders.path_normalization import confined
 from txconsul.xds.builders.routes import UpstreamRouting, add_route_configuration, header_fields, routes_to
@@ -142,26 +143,19 @@ def _http_chains(
 def _add_routes(
     out: Output, name: str, port: int, services: list[tuple[IngressService, UpstreamRouting]]
 ) -> Steps[None]:
-    """
-    Clients may include the port in the host name.
-
-    Envoy refuses all routes if a domain occurs twice, in any letter case. It is assigned to the first service.
-    """
-    taken: set[str] = set()
+    """Add a virtual host for each service."""
+    hosts = [[host.lower() for host in service.hosts or (f"{service.name}.ingress.*",)] for service, _ in services]
+    all_domains, ignores_port = assign_domains(hosts, port)
     virtual_hosts = []
-    for service, routing in services:
+    for (service, routing), domains in zip(services, all_domains, strict=True):
         yield
-        names = [host.lower() for host in service.hosts or (f"{service.name}.ingress.*",)]
-        all_names = [*names, *(f"{host}:{port}" for host in names if host != "*")]
-        domains = [host for host in dict.fromkeys(all_names) if host not in taken]
-        taken.update(domains)
         if problem := header_problem(service.name):
             out.problem(f"service {service.name!r} is left out: its name {problem}")
         elif domains and (
             virtual_host := out.part(_virtual_host, f"service {service.name}", service, routing, domains)
         ):
             virtual_hosts.append(virtual_host)
-    add_route_configuration(out, name, virtual_hosts)
+    add_route_configuration(out, name, virtual_hosts, ignores_port=ignores_port)
 
 
 def _virtual_host(out: Output, service: IngressService, routing: UpstreamRouting, domains: list[str]) -> Message:

@@ -20,9 +20,10 @@ from txconsul.xds.builders.filters import http_connection_manager
 from txconsul.xds.builders.listeners import add_listener, listener_name
 from txconsul.xds.builders.routes import inline_routes
 from txconsul.xds.config_snapshot import Proxy
-from txconsul.xds.envoy_protobuf import Message, declare
+from txconsul.xds.envoy_protobuf import Message, declare, duration
 from txconsul.xds.kinds.bind_addresses import default_host
 from txconsul.xds.output import Output
+from txconsul.xds.proxy_config import ProxySettings
 from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INBOUND
 
 declare("""
@@ -39,8 +40,20 @@ def add_local_cluster(out: Output, proxy: Proxy) -> None:
     """Add the cluster of the service."""
     if (custom := parse_setting(out, LOCAL_CLUSTER, "Cluster", proxy.settings.local_cluster_json)) is not None:
         add_custom_cluster(out, custom, LOCAL)
+        if proxy.settings.local_connect_timeout:
+            out.missing(f"the cluster of {LOCAL_CLUSTER} does not get local_connect_timeout_ms")
     else:
         _add_cluster(out, proxy, LOCAL, _local_address(proxy), proxy.settings.protocol)
+
+
+def local_action(settings: ProxySettings, cluster: str, default_timeout: str | None = None) -> Message:
+    """Envoy's C{RouteAction} for requests to the service. @param default_timeout: None for Envoy's default."""
+    request, idle = settings.local_request_timeout, settings.local_idle_timeout
+    return {
+        "cluster": cluster,
+        "timeout": default_timeout if request is None else duration(request),
+        "idle_timeout": None if idle is None else duration(idle),
+    }
 
 
 def _local_address(proxy: Proxy) -> Message:
@@ -91,7 +104,7 @@ def _add_exposed_path(out: Output, proxy: Proxy, path: ExposePath, cluster: str)
         out.closed(listener_name(prefix, bind_address), DEFAULTS_UNKNOWN)
         return
     name = f"exposed_path_filter_{letters}_{path.listener_port}"
-    routes = inline_routes(name, [{"match": {"path": path.path}, "route": {"cluster": cluster}}])
+    routes = inline_routes(name, [{"match": {"path": path.path}, "route": local_action(proxy.settings, cluster)}])
     chain: Message = {"filters": [http_connection_manager(out, name, path.protocol, routes, is_traced=False)]}
     if path.parsed_from_check:
         chain["filter_chain_match"] = {"source_prefix_ranges": _agent_ranges(proxy)}

@@ -40,7 +40,9 @@ def prefix_ranges(addresses: Iterable[str]) -> list[Message]:
     return [{"address_prefix": address, "prefix_len": 128 if ":" in address else 32} for address in addresses]
 
 
-def permissive_chains(out: Output, config: ConnectProxyConfig, public_port: int, cluster: str) -> list[Message]:
+def permissive_chains(
+    out: Output, config: ConnectProxyConfig, public_port: int, cluster: str, idle_timeout: int | None
+) -> list[Message]:
     """
     With permissive mTLS, the filter chain of the public listener for connections to the service's own port. They pass
     without TLS and intentions. The listener needs L{ORIGINAL_DESTINATION} for it.
@@ -54,5 +56,5 @@ def permissive_chains(out: Output, config: ConnectProxyConfig, public_port: int,
     if not 0 < port <= PORT_MAX or port == public_port:  # otherwise it would match the connections of the mesh
         out.missing("MutualTLSMode permissive needs a LocalServicePort that differs from the proxy's port")
         return []
-    filters = [tcp_proxy(out, "permissive_public_listener", cluster)]
+    filters = [tcp_proxy(out, "permissive_public_listener", cluster, idle_timeout)]
     return [{"filter_chain_match": {"destination_port": port}, "filters": filters}]

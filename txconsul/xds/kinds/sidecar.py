@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from txconsul.records.catalog.services import Upstream
+from txconsul.connect.proxy_listeners import port_conflicts
+from txconsul.records.catalog.services import ExposePath, NodeService, Upstream
+from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.peering import PeerTrust
@@ -20,18 +22,19 @@ from txconsul.xds.builders.inbound import Inbound, inbound_filter_chain, trusted
 from txconsul.xds.builders.jwt_providers import JWTProviders
 from txconsul.xds.builders.listeners import add_listener, listener_name
 from txconsul.xds.builders.rate_limits import limited_routes, rate_limit_filters
-from txconsul.xds.builders.routes import UpstreamRouting, inline_routes
+from txconsul.xds.builders.routes import NO_TIMEOUT, UpstreamRouting, inline_routes
 from txconsul.xds.builders.secrets import LEAF, add_leaf, add_roots
 from txconsul.xds.builders.upstreams import (
     ResolvedUpstream,
     add_custom_upstream_listener,
     add_upstream_clusters,
     upstream_filter,
+    upstream_name,
 )
 from txconsul.xds.config_snapshot import ConfigSnapshot, Proxy
 from txconsul.xds.envoy_protobuf import duration
 from txconsul.xds.kinds.bind_addresses import default_host
-from txconsul.xds.kinds.local_service import add_exposed_paths, add_local_cluster
+from txconsul.xds.kinds.local_service import add_exposed_paths, add_local_cluster, local_action
 from txconsul.xds.kinds.original_destination import ORIGINAL_DESTINATION, permissive_chains
 from txconsul.xds.kinds.transparent_proxy import Outbound, add_outbound
 from txconsul.xds.output import Output
@@ -68,13 +71,15 @@ class Sidecar(ConfigSnapshot, frozen=True):
             out.closed(PUBLIC, INTENTIONS_UNKNOWN)
         elif proxy.service.port and self.intentions is not None:
             out.part(_add_public_listener, PUBLIC, proxy, self._inbound(out, self.intentions))
-        add_exposed_paths(out, proxy, [*(config.expose.paths or ()), *(proxy.check_paths or ())])
+        closed = out.part(_closed_listeners, "the ports", proxy.service, proxy.check_paths or ()) or []
+        paths = [*(config.expose.paths or ()), *(proxy.check_paths or ())]
+        add_exposed_paths(out, proxy, [path for path in paths if path not in closed])
         if self.outbound is not None:
             yield from add_outbound(out, self.outbound)
         for upstream in self.upstreams:
             yield
             name = f"upstream {upstream.routing.name} at port {upstream.upstream.local_bind_port}"
-            yield from out.part_in_steps(_add_upstream, name, upstream)
+            yield from out.part_in_steps(_add_upstream, name, upstream, upstream.routing.name not in closed)
 
     def routings(self) -> Sequence[UpstreamRouting]:
         implicit = [upstream.resolved for upstream in self.outbound.upstreams] if self.outbound else []
@@ -95,7 +100,21 @@ class Sidecar(ConfigSnapshot, frozen=True):
             is_sidecar=True,
             rate_limit=rate_limit_filters(out, proxy.rate_limits, proxy.settings.protocol),
             jwt_providers=self.jwt_providers,
+            idle_timeout=proxy.settings.local_idle_timeout,
         )
+
+
+def _closed_listeners(out: Output, service: NodeService, check_paths: Sequence[ExposePath]) -> list[object]:
+    """The paths, and the names of the upstreams, whose addresses are taken. Envoy would keep any one listener."""
+    closed: list[object] = []
+    for conflict in port_conflicts(service, check_paths):
+        source = conflict.later.source
+        if conflict.is_same_address and source is not None:
+            out.closed(conflict.later.name, f"its address is that of {conflict.earlier.name}")
+            closed.append(upstream_name(source) if isinstance(source, Upstream) else source)
+        else:
+            out.problem(str(conflict))
+    return closed
 
 
 def _add_public_listener(out: Output, proxy: Proxy, inbound: Inbound) -> None:
@@ -106,21 +125,24 @@ def _add_public_listener(out: Output, proxy: Proxy, inbound: Inbound) -> None:
     if isinstance(settings.bind_port, Invalid):
         out.closed(PUBLIC, f"bind_port: {settings.bind_port.why}")
         return
-    bind_address = address(default_host(proxy), settings.bind_port or proxy.service.port)
+    port = settings.bind_port or proxy.service.port
+    bind_address = address(default_host(proxy), port)
     if settings.public_listener_json is not None:
         name = listener_name(PUBLIC, bind_address)
         add_custom_listener(out, name, PUBLIC_LISTENER, settings.public_listener_json, inbound)
         _log_replaced_settings(out, proxy)
         return
-    timeouts = {"timeout": settings.local_request_timeout, "idle_timeout": settings.local_idle_timeout}
-    action = {"cluster": LOCAL, **{key: duration(time) for key, time in timeouts.items() if time is not None}}
-    routes = inline_routes(PUBLIC, limited_routes(out, proxy.rate_limits, action))
+    routes = inline_routes(PUBLIC, limited_routes(out, proxy.rate_limits, local_action(settings, LOCAL, NO_TIMEOUT)))
+    if settings.local_request_timeout and settings.protocol not in HTTP_LIKE:
+        out.missing(f"local_request_timeout_ms has no effect with the protocol {settings.protocol}")
     first = []
     if settings.max_inbound_connections:
         limit = {"stat_prefix": "inbound_connection_limit", "max_connections": settings.max_inbound_connections}
         first.append(envoy_filter("network.connection_limit", "ConnectionLimit", **limit))
     chain = inbound_filter_chain(out, inbound, PUBLIC, LOCAL, routes, *first)
-    without_tls = permissive_chains(out, proxy.service.proxy, settings.bind_port or proxy.service.port, LOCAL)
+    if settings.handshake_timeout:
+        chain["transport_socket_connect_timeout"] = duration(settings.handshake_timeout)
+    without_tls = permissive_chains(out, proxy.service.proxy, port, LOCAL, settings.local_idle_timeout)
     add_listener(
         out,
         PUBLIC,
@@ -144,15 +166,16 @@ def _log_replaced_settings(out: Output, proxy: Proxy) -> None:
         "balance_inbound_connections": settings.exact_balance,
         "local_request_timeout_ms": settings.local_request_timeout is not None,
         "local_idle_timeout_ms": settings.local_idle_timeout is not None,
+        "handshake_timeout_ms": settings.handshake_timeout,
     }
     if names := [name for name, value in is_set.items() if value]:
         out.missing(f"the listener of {PUBLIC_LISTENER} does not get {', '.join(names)}")
 
 
-def _add_upstream(out: Output, upstream: ResolvedUpstream) -> Steps[None]:
+def _add_upstream(out: Output, upstream: ResolvedUpstream, listens: bool) -> Steps[None]:
     yield from add_upstream_clusters(out, upstream)
     routing = upstream.routing
-    if not add_custom_upstream_listener(out, upstream):
+    if not add_custom_upstream_listener(out, upstream) and listens:
         exact_balance = upstream.settings.exact_balance
         out.part(_add_upstream_listener, f"listener {routing.name}", upstream.upstream, routing, exact_balance)
 

@@ -29,6 +29,7 @@ from txconsul.xds.builders.jwt_providers import JWTProviders
 from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener, usable_server_names
 from txconsul.xds.builders.routes import (
     ANY_PATH,
+    NO_TIMEOUT,
     add_route_configuration,
     any_host,
     balancer_problems,
@@ -151,7 +152,7 @@ def _add_destination(
         cluster = Cluster(
             name=name,
             protocol=linked.protocol,
-            connect_timeout=settings.connect_timeout,
+            connect_timeout=resolver.connect_timeout or settings.connect_timeout,
             tls=_tls_to_service(link),
             outlier_detection={},
             keepalive=settings.keepalive,
@@ -173,7 +174,7 @@ def _filter_chain(
         action = {
             "cluster": name,
             "auto_host_rewrite": link.auto_host_rewrite or None,
-            "timeout": duration(resolver.request_timeout) if resolver.request_timeout else None,
+            "timeout": duration(resolver.request_timeout) if resolver.request_timeout else NO_TIMEOUT,
             **hash_policy_fields(resolver.load_balancer),
         }
         add_route_configuration(out, name, [any_host(name, [{"match": ANY_PATH, "route": action}])])

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from txconsul.connect.proxy_listeners import OUTBOUND_PORT
 from txconsul.connect.sni import internal_server_name
 from txconsul.connect.spiffe import ServiceID
 from txconsul.records.base import Record
@@ -35,8 +36,8 @@ from txconsul.xds.kinds.upstream_addresses import Claim, ImplicitUpstream, assig
 from txconsul.xds.output import Output
 from txconsul.xds.unsupported_listeners import OUTBOUND
 
-#: The prefix of the listener's name, and its default port.
-LISTENER, DEFAULT_PORT = "outbound_listener", 15001
+#: The prefix of the listener's name.
+LISTENER = "outbound_listener"
 #: The cluster for addresses outside the mesh.
 PASSTHROUGH = "original-destination"
 #: The most addresses of upstreams that are repeated for the ports of destinations.
@@ -77,7 +78,7 @@ def add_outbound(out: Output, outbound: Outbound) -> Steps[None]:
         yield
         name = f"destination {destination.name}"
         egresses += (yield from out.part_in_steps(add_destination_clusters, name, destination)) or ()
-    yield from out.part_in_steps(_add_listener, LISTENER, outbound.port or DEFAULT_PORT, upstreams, egresses)
+    yield from out.part_in_steps(_add_listener, LISTENER, outbound.port or OUTBOUND_PORT, upstreams, egresses)
 
 
 def _add_upstream(out: Output, upstream: ImplicitUpstream) -> Steps[_Reachable | None]:

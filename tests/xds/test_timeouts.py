@@ -1,0 +1,64 @@
+"""Each timeout of a proxy reaches Envoy, or is named in the log."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.connect.chains import HTTP, compiled
+from tests.xds.snapshots import LEAF, configuration, found, generated, known, reach
+from txconsul.records.catalog.services import ExposeConfig, ExposePath
+from txconsul.xds.envoy_protobuf import LISTENER, ROUTE
+from txconsul.xds.kinds.ingress_gateway import IngressGateway
+
+TIMEOUTS = [f"{name}_timeout_ms" for name in ("local_connect", "local_request", "local_idle", "handshake", "connect")]
+
+
+def resolver(name: str, timeout: str) -> dict[str, Any]:
+    """An entry with a request timeout."""
+    return {"Kind": "service-resolver", "Name": name, "RequestTimeout": timeout}
+
+
+class TimeoutTests(SynchronousTestCase):
+    """Those of C{Config}, and those of config entries."""
+
+    def test_config(self) -> None:
+        """At sidecars of each protocol and at a gateway, each either applies or is named, and never both."""
+        for name in TIMEOUTS:
+            sidecars = [known(config={"protocol": protocol, name: 77_000}) for protocol in ("tcp", "http")]
+            proxy = sidecars[0].proxy
+            proxy = replace(proxy, service=replace(proxy.service, kind="ingress-gateway"))
+            for snapshot in (*sidecars, IngressGateway(proxy=proxy, leaf=LEAF, ports=())):
+                is_named = any(name in line for line in configuration(snapshot).missing)
+                self.assertNotEqual("77s" in str(generated(snapshot)), is_named, name)
+
+    def test_allWaysToTheService(self) -> None:
+        """The idle timeout also applies without TLS, and to exposed paths."""
+        expose = ExposeConfig(paths=(ExposePath(path="/a", listener_port=1, local_path_port=2),))
+        config = {"local_idle_timeout_ms": 2000}
+        snapshot = known(config=config, expose=expose, mode="transparent", mutual_tls_mode="permissive")
+        self.assertEqual(found(generated(snapshot)[LISTENER], "idle_timeout"), ["2s"] * 3)
+
+    def test_resolvers(self) -> None:
+        """A route's own timeout comes first. Splits with requests share the longest."""
+        routes = [{"Destination": {"Service": "b", **own}} for own in ({"RequestTimeout": "1s"}, {})]
+        splits = [{"Service": name, "Weight": weight} for name, weight in (("b", 50), ("c", 50), ("d", 0))]
+        chain = compiled(
+            "a",
+            HTTP,
+            {"Kind": "service-router", "Name": "a", "Routes": routes},
+            {"Kind": "service-splitter", "Name": "a", "Splits": splits},
+            *(resolver(name, timeout) for name, timeout in (("b", "20s"), ("c", "30s"), ("d", "40s"))),
+        )
+        snapshot = known(reach(chain))
+        self.assertEqual(found(generated(snapshot)[ROUTE], "timeout"), ["1s", "20s", "30s"])
+        self.assertEqual(
+            configuration(snapshot).missing, ["upstream a: all splits have the longest RequestTimeout, 30s"]
+        )
+
+    def test_tcp(self) -> None:
+        """A request timeout needs requests."""
+        [line] = configuration(known(reach(compiled("a", resolver("a", "1s"))))).missing
+        self.assertEqual(line, "upstream a: RequestTimeout has no effect with the protocol tcp")
