@@ -87,7 +87,7 @@ class OperationTests(SynchronousTestCase):
         proxy = {
             **_filled(ConnectProxyConfig),
             "Upstreams": [{"destination_name": "db", "local_bind_port": 1, "Config": {"a": 1}}],
-            "Expose": {"Checks": True, "Paths": [{"Path": "/p", "ListenerPort": 2}]},
+            "Expose": {"Checks": True, "Paths": [{"Path": "/p", "ListenerPort": 7}]},
         }
         common = {**_filled(NodeService), "PeerName": "", "Connect": None, "Ports": None}
         services = [

@@ -35,7 +35,7 @@ def _address(rng):
 
 
 def _service(rng):
-    upstreams = [{"DestinationName": "db", "LocalBindPort": 9}][: rng.randint(0, 1)]
+    upstreams = [{"DestinationName": "db", "LocalBindPort": 1}][: rng.randint(0, 1)]
     proxy = {"DestinationServiceName": rng.choice(("web", "web", "db")), "Upstreams": upstreams}
     service = rng.choice(
         (
