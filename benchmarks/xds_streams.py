@@ -188,7 +188,8 @@ def main() -> None:
     parser.add_argument("--profile", action="store_true")
     options = parser.parse_args()
     raise_file_limit()
-    settings = f"ports {{ grpc = {GRPC_PORT} }} limits {{ rpc_max_conns_per_client = {CONNECTIONS} }}"
+    limits = f"rpc_max_conns_per_client = {CONNECTIONS} grpc_max_conns_per_client = 0"
+    settings = f"ports {{ grpc = {GRPC_PORT} }} limits {{ {limits} }}"
     with tempfile.NamedTemporaryFile() as file:
         agent = Server(f"-hcl={settings}", program=options.program, profile=file.name if options.profile else "")
         try:

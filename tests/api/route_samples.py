@@ -271,7 +271,14 @@ SAMPLES = [
     Sample("DELETE", _exact("old"), before=("PUT", _exact("old"), {"Action": "deny"})),
     *_lifecycle(_INTENTION, "connect/intentions"),
     *_reads("internal/federation-states", "internal/federation-states/mesh-gateways", "internal/federation-state/dc1"),
-    *_reads("exported-services", "peerings", "peering/east", "agent/connect/ca/roots", scope=Scope.DATACENTER),
+    *_reads(
+        "exported-services",
+        "imported-services",
+        "peerings",
+        "peering/east",
+        "agent/connect/ca/roots",
+        scope=Scope.DATACENTER,
+    ),
     Sample("POST", "peering/token", {"PeerName": "west$N", "Meta": {"a": "b"}}, scope=Scope.DATACENTER),
     Sample(
         "POST",

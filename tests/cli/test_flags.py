@@ -107,6 +107,10 @@ class FlagTests(SynchronousTestCase):
         # Only a fault has consequences.
         diagnosis = b'{"Findings": [{"Cause": "a", "Consequences": [{"Title": "b", "Cause": "c"}]}]}'
         self.responses["/v1/txconsul/diagnosis"] = SimpleNamespace(status=200, headers={}, body=diagnosis)
+        # Only a cluster with a peer has this.
+        for query in ("", "?stale="):
+            imports = SimpleNamespace(status=200, headers={}, body=b'[{"Service": "web", "SourcePeer": "east"}]')
+            self.responses[f"/v1/imported-services{query}"] = imports
         # Only a secured cluster has these.
         for target in ("/v1/invitations", "/v1/operator/agents"):
             for query in ("", "?stale="):

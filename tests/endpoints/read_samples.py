@@ -88,6 +88,7 @@ FIELDS: dict[str, list[Fields]] = {
     "ConfigEntry.ResolveServiceConfig": _with(
         {"name": "web"}, {"upstream_service_names": (PeeredServiceName(service_name=ServiceName(name="db")),)}
     ),
+    "ConfigEntry.ImportedServices": _ONE,
     "ConfigEntry.ResolvedExportedServices": _ONE,
     "ConnectCA.Roots": _ONE,
     "Coordinate.ListNodes": _ONE,

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from txconsul.agent.local_state import LocalState
     from txconsul.agent.mesh.update_rate import UpdateRate
     from txconsul.http.server import HTTPFactory
+    from txconsul.net.connection_limit import ClientLimit
     from txconsul.net.tls.contexts import RenewableOptions
 
 #: Makes a prepared change. Only the first change may raise L{TxconsulError}. A long one returns a generator of its
@@ -206,6 +207,15 @@ def connections(factory: HTTPFactory) -> Part:
 
     def change(configuration: AgentConfiguration) -> None:
         factory.connections_per_client_max = configuration.limits.http_max_conns_per_client
+
+    return at_once(change)
+
+
+def grpc_connections(limit: ClientLimit) -> Part:
+    """Reloads C{limits.grpc_max_conns_per_client}, for new connections."""
+
+    def change(configuration: AgentConfiguration) -> None:
+        limit.maximum = configuration.limits.grpc_max_conns_per_client
 
     return at_once(change)
 

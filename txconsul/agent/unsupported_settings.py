@@ -13,6 +13,7 @@ import msgspec
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.schema import SETTINGS
+from txconsul.api.body_limits import BODY_BYTES_MAX
 from txconsul.plugins import CA_PROVIDERS
 
 
@@ -31,6 +32,10 @@ def check(configuration: AgentConfiguration) -> AgentConfiguration:
         f"connect.ca_provider: {connect.ca_provider} is not supported in this release of txconsul;"
         " use consul, the servers' own certificate authority, or install a plugin with this name",
         "connect.ca_provider",
+    )
+    values.warn_if(
+        configuration.limits.http_max_request_body_size > BODY_BYTES_MAX,
+        f"limits.http_max_request_body_size: above {BODY_BYTES_MAX} bytes it is without effect",
     )
     ignored = keys_without_effect(configuration.origins, configuration.raw)
     values.warn_if(ignored, f"without effect in this release of txconsul: {', '.join(ignored)}")

@@ -83,7 +83,7 @@ class Bodies:
             return self._settings.txn_max_req_len, None
         if path == _SNAPSHOT:
             return ARCHIVE_BYTES_MAX, Spool(partial(self._authorize, request)) if request.method == b"PUT" else None
-        return BODY_BYTES_MAX, None
+        return min(self._settings.body_bytes_max or BODY_BYTES_MAX, BODY_BYTES_MAX), None
 
     def refusal_response(self, request: Request, reason: Exception) -> HTTPResponse:
         """The response to a request whose body was refused."""
@@ -98,9 +98,13 @@ class Bodies:
         """The error, with the setting that raises its limit, if there is one."""
         path = _path(request)
         setting = "kv_max_value_size" if path.startswith(_KV) else "txn_max_req_len" if path == _TXN else ""
-        if not setting or not isinstance(reason, BodyTooLarge):
+        if not isinstance(reason, BodyTooLarge):
             return reason
-        return TooLarge(f"{reason}. See {_SETTINGS_PAGE}#{setting}.")
+        if setting:
+            return TooLarge(f"{reason}. See {_SETTINGS_PAGE}#{setting}.")
+        if path != _SNAPSHOT and 0 < self._settings.body_bytes_max < BODY_BYTES_MAX:
+            return TooLarge(f"{reason}. See limits.http_max_request_body_size in the agent configuration.")
+        return reason
 
 
 def _path(request: Request) -> bytes:

@@ -10,8 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
+from txconsul.errors import BadRequest
 from txconsul.language.duration import SECOND
 from txconsul.records.base import wire_name
+from txconsul.records.catalog.enterprise_fields import AI, DESTINATION_PORT, LOCAL_SERVICE_PORTS, EnterpriseField
 from txconsul.records.field_declarations import fields_of
 from txconsul.records.health import HealthCheckDefinition
 
@@ -58,6 +60,17 @@ def _replace_aliases(parsed: object, spellings: Mapping[str, str]) -> object:
     return renamed
 
 
+def _without(field: EnterpriseField, parsed: object) -> object:
+    """An object without a field of Consul Enterprise. @raise BadRequest: the field is not empty."""
+    spellings = (field.key, field.name.lower())
+    if not isinstance(parsed, dict) or not any(map(spellings.__contains__, map(str.lower, parsed))):
+        return parsed
+    for name, value in parsed.items():
+        if name.lower() in spellings and (problem := field.problem(value)):
+            raise BadRequest(f"{field.name}: {problem}")
+    return {name: value for name, value in parsed.items() if name.lower() not in spellings}
+
+
 def _replace_check_aliases(parsed: object, spellings: Mapping[str, str]) -> object:
     """Replace alternative names in a check definition. H2PING checks use TLS unless it is set to false."""
     fields = _replace_aliases(parsed, spellings)
@@ -98,7 +111,7 @@ def standalone_check(parsed: object) -> object:
 def service_definition(parsed: object) -> object:
     """Replace alternative names in a service definition."""
     return _convert_fields(
-        _replace_aliases(parsed, _SERVICE_SPELLINGS),
+        _replace_aliases(_without(AI, parsed), _SERVICE_SPELLINGS),
         {
             "check": _convert_check,
             "checks": _for_each(_convert_check),
@@ -124,7 +137,7 @@ def deregistration(parsed: object) -> object:
 
 
 def _convert_catalog_service(parsed: object) -> object:
-    return _convert_fields(parsed, {"connect": _convert_connect, "proxy": _convert_proxy})
+    return _convert_fields(_without(AI, parsed), {"connect": _convert_connect, "proxy": _convert_proxy})
 
 
 def _clean_catalog_check(parsed: object) -> object:
@@ -174,13 +187,13 @@ def _convert_connect(parsed: object) -> object:
 
 def _convert_proxy(parsed: object) -> object:
     return _convert_fields(
-        _replace_aliases(parsed, _PROXY_SPELLINGS),
+        _replace_aliases(_without(LOCAL_SERVICE_PORTS, parsed), _PROXY_SPELLINGS),
         {"upstreams": _for_each(_convert_upstream), "expose": _convert_expose},
     )
 
 
 def _convert_upstream(parsed: object) -> object:
-    return _replace_aliases(parsed, _UPSTREAM_SPELLINGS)
+    return _replace_aliases(_without(DESTINATION_PORT, parsed), _UPSTREAM_SPELLINGS)
 
 
 def _convert_expose(parsed: object) -> object:

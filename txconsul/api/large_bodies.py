@@ -21,8 +21,9 @@ from txconsul.errors import TooLarge
 from txconsul.http.request import Request
 from txconsul.records.acl.requests import LargeRequest
 from txconsul.records.query import Context
+from txconsul.records.txn import TXN_OPS
 
-#: A body is large above one of these. A transaction with 128 reads is not.
+#: A body is large above one of these. A transaction with as many reads as the agent allows is not.
 SMALL_BYTES_MAX = 128 << 10
 SMALL = json.Size(values=6000, objects=640)
 #: The limits of large bodies. Only administrators may send more, up to the limits of all bodies and of L{json.parse}.
@@ -42,17 +43,20 @@ class _Rule(NamedTuple):
     unlimited: tuple[str, ...] = ()
     small_bytes_max: int = SMALL_BYTES_MAX
     large_bytes_max: int = LARGE_BYTES_MAX
+    small: json.Size = SMALL
 
 
 _CONFIG_ENTRY = _Rule(("service", "intention", "mesh", "operator"), ("intention", "mesh", "operator"))
+#: Its bytes have a setting.
+_TXN = _Rule(("key", "node", "service"), small_bytes_max=256 << 10, large_bytes_max=sys.maxsize)
+#: What the read of a key adds to a transaction, as Consul's Go client sends it.
+_READ_BYTES, _READ = 256, json.Size(values=16, objects=2)
 #: By the start of the path. The first match counts. None stands for bodies that are not decoded.
 _RULES: dict[bytes, _Rule | None] = {
     b"/v1/kv/": None,
     b"/v1/txconsul/kv/": None,
     b"/v1/snapshot": None,
-    b"/v1/txn": _Rule(
-        ("key", "node", "service"), small_bytes_max=256 << 10, large_bytes_max=sys.maxsize
-    ),  # it has a setting
+    b"/v1/txn": _TXN,
     b"/v1/config": _CONFIG_ENTRY,
     b"/v1/txconsul/config/": _CONFIG_ENTRY._replace(small_bytes_max=4 << 10),  # it may be HCL
     b"/v1/catalog/": _Rule(("service", "node")),
@@ -76,7 +80,10 @@ def serve_with_limits(api: API, call: RouteCall, request: Request) -> object:
     """
     body, path = request.body, call.target.path
     rule = next(rule for start, rule in _RULES.items() if path.startswith(start))
-    if rule is None or (len(body) <= rule.small_bytes_max and json.fits(body, SMALL)):
+    if rule is _TXN and (more := api.settings.txn_max_ops - TXN_OPS) > 0:
+        small = json.Size(SMALL.values + more * _READ.values, SMALL.objects + more * _READ.objects)
+        rule = _TXN._replace(small=small, small_bytes_max=_TXN.small_bytes_max + more * _READ_BYTES)
+    if rule is None or (len(body) <= rule.small_bytes_max and json.fits(body, rule.small)):
         return call.action.serve(api, call, request)
     if not rule.resources:
         raise _too_large(body, rule.small_bytes_max, SMALL)

@@ -49,6 +49,25 @@ _NOT_API = (
     "Invalid URL path: if attempting to use the HTTP API, ensure the path starts with '/v1/'\n",
     "Invalid URL path: not a recognized HTTP API endpoint\n",
 )
+#: The features of Consul Enterprise that have routes, by the start of their paths.
+_ENTERPRISE = {
+    b"/v1/namespace": "namespaces",
+    b"/v1/partition": "admin partitions",
+    b"/v1/operator/area": "network areas",
+    b"/v1/operator/segment": "network segments",
+    b"/v1/operator/license": "licenses",
+    b"/v1/operator/utilization": "reports of license utilization",
+    b"/v1/operator/audit-hash": "hashes in the audit log",
+}
+
+
+def _why_no_route(path: bytes) -> str:
+    """Clients find out from the status 404 that a feature is missing, so that is the same for all."""
+    text = _NOT_API[b"/v1/" in path]
+    for start, feature in _ENTERPRISE.items():
+        if path.startswith(start):
+            return f"{text}txconsul does not support {feature}, a feature of Consul Enterprise\n"
+    return text
 
 
 class NotAPath(Misdirected):
@@ -183,7 +202,7 @@ class RequestResolver:
         if (route is None or suffix) and target.path + b"/" in self._prefixes:
             raise Redirected(target.path + b"/", query)
         if route is None:
-            raise NotAPath(_NOT_API[b"/v1/" in target.path])
+            raise NotAPath(_why_no_route(target.path))
         return route, target, suffix
 
     def _refuse_blocked(self, verb: bytes, target: RequestTarget) -> None:

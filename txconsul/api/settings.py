@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Network, IPv6Network
 
 from txconsul.api.request_target import ReadDefaults
+from txconsul.records.txn import TXN_OPS
 
 
 def _canonical(name: str) -> str:
@@ -22,6 +23,7 @@ class HTTPSettings:
     @ivar is_server: whether this agent is a server.
     @ivar write_networks: the networks of clients that may write; empty for all.
     @ivar blocked: path prefixes of blocked endpoints.
+    @ivar body_bytes_max: C{limits.http_max_request_body_size}; 0 if it is not set.
     @ivar prometheus: whether metrics are available in Prometheus' format.
     @ivar coordinates: whether network coordinates are enabled.
     """
@@ -41,6 +43,8 @@ class HTTPSettings:
         txn_max_req_len: int,
         always_pretty: bool,
         keep_unprintable: bool,
+        txn_max_ops: int = TXN_OPS,
+        body_bytes_max: int = 0,
         prometheus: bool = False,
         coordinates: bool = True,
         is_server: bool = True,
@@ -64,6 +68,8 @@ class HTTPSettings:
         self.read_defaults = read_defaults
         self.kv_max_value_size = kv_max_value_size
         self.txn_max_req_len = max(txn_max_req_len, kv_max_value_size)
+        self.txn_max_ops = txn_max_ops
+        self.body_bytes_max = body_bytes_max
         self.always_pretty = always_pretty
         self.keep_unprintable = keep_unprintable
         self.prometheus = prometheus

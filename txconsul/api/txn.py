@@ -24,10 +24,10 @@ from txconsul.errors import BadRequest, TooLarge
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.go.quote import quote
-from txconsul.records.txn import TxnOp, TxnReadRequest, TxnRequest, TxnResponse
+from txconsul.records.txn import TXN_OPS_MAX, TxnOp, TxnReadRequest, TxnRequest, TxnResponse
 
-#: The most operations in one transaction, as in Consul.
-OPS_MAX = 128
+#: The most operations on nodes, services and checks. Each takes four times as long as one on a key.
+CATALOG_OPS_MAX = TXN_OPS_MAX // 4
 #: The longest key that a transaction stores. With escapes, it still fits into the target of a request.
 KEY_BYTES_MAX = 20 << 10
 
@@ -39,13 +39,21 @@ def _read_ops(api: API, body: bytes) -> tuple[TxnOp, ...]:
             return ()
         if not isinstance(items, list):
             raise json.BadJSON("json: cannot unmarshal a value that is no array into a list of operations")
-        if len(items) > OPS_MAX:
-            raise TooLarge(f"Transaction contains too many operations ({len(items)} > {OPS_MAX})")
+        if len(items) > api.settings.txn_max_ops:
+            raise TooLarge(f"Transaction contains too many operations ({len(items)} > {api.settings.txn_max_ops})")
+        if len(items) > CATALOG_OPS_MAX and (count := sum(map(_is_about_catalog, items))) > CATALOG_OPS_MAX:
+            raise TooLarge(
+                f"Transaction contains too many operations on nodes, services and checks ({count} > {CATALOG_OPS_MAX})"
+            )
         inputs = [read_operation(item) for item in items]
         ops = [_convert_operation(api, item) for item in inputs]
     except json.BadJSON as error:
         raise BadRequest(f"Failed to parse body: {error}") from None
     return tuple([op for op in ops if op is not None])
+
+
+def _is_about_catalog(item: object) -> bool:
+    return isinstance(item, dict) and any(value is not None and name.lower() != "kv" for name, value in item.items())
 
 
 def _convert_operation(api: API, op: OpInput) -> TxnOp | None:

@@ -26,6 +26,17 @@ class CommandRow(NamedTuple):
     on_windows: bool = True
 
 
+#: Commands of Consul's documentation for features that txconsul does not have.
+ENTERPRISE_COMMANDS = {
+    ("connect", "mcp-gateway"),
+    ("license",),
+    ("namespace",),
+    ("operator", "area"),
+    ("operator", "audit"),
+    ("operator", "utilization"),
+    ("partition",),
+}
+
 COMMANDS: dict[tuple[str, ...], CommandRow] = {
     ("acl",): CommandRow("Manage tokens, policies, roles and auth methods"),
     ("acl", "auth-method"): CommandRow("Manage auth methods: how users log in"),
@@ -197,6 +208,9 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
     ("services", "deregister"): CommandRow("Deregister services from an agent", ".commands.services:deregister"),
     ("services", "export"): CommandRow("Export a service to peered clusters", ".commands.exported_services:export"),
     ("services", "exported-services"): CommandRow("List the exported services", ".commands.exported_services:list_"),
+    ("services", "imported-services"): CommandRow(
+        "List the imported services", ".commands.exported_services:list_imported"
+    ),
     ("services", "register"): CommandRow("Register services with an agent", ".commands.services:register"),
     ("snapshot",): CommandRow("Save, restore and inspect the servers' state"),
     ("snapshot", "decode"): CommandRow("Show a snapshot's records as JSON", ".commands.snapshot.decode:run"),

@@ -14,7 +14,7 @@ from importlib import import_module
 from typing import BinaryIO
 
 from txconsul.cli.command_call import CommandFunction, Connect, write_line
-from txconsul.cli.command_table import COMMANDS, SHOW_HELP, CommandRow
+from txconsul.cli.command_table import COMMANDS, ENTERPRISE_COMMANDS, SHOW_HELP, CommandRow
 from txconsul.cli.go_error_messages import go_quoted, to_bytes
 from txconsul.errors import not_on_windows
 
@@ -106,6 +106,8 @@ def _unknown_command_message(word: str, group: tuple[str, ...], table: Table) ->
     """The message for a word that is none of a group's commands."""
     from difflib import get_close_matches
 
+    if (*group, word) in ENTERPRISE_COMMANDS:
+        return f"There is no command {go_quoted(' '.join((*group, word)))}: it belongs to Consul Enterprise"
     names = [subcommand for subcommand, _ in _subcommands(group, table)]
     similar = get_close_matches(word, names, 1) or [name for name in names if name.startswith(word)][:1]
     hint = f"; did you mean {go_quoted(' '.join((*group, *similar)))}?" if similar else ""

@@ -12,6 +12,7 @@ from dataclasses import KW_ONLY, dataclass, field
 from typing import Protocol
 
 from txconsul.door.pending_writes import PendingWrites
+from txconsul.errors import NotYetUpgraded
 from txconsul.records.catalog.coordinates import Coordinate
 from txconsul.records.kv.keys import DirEntry
 from txconsul.records.kv.sessions import Session
@@ -102,6 +103,17 @@ class LeaderContext:
     timers: SessionTimers
     servers_without: Callable[[str], list[str]] = lambda feature: []
     pending: PendingWrites = field(default_factory=PendingWrites, init=False)
+
+    def require_servers_with(self, feature: str, setting: str) -> None:
+        """
+        @param setting: the name of what needs the feature, for the error; empty if nothing does.
+        @raise NotYetUpgraded: a server does not announce the feature, so it would ignore or lose the setting.
+        """
+        if setting and (others := self.servers_without(feature)):
+            raise NotYetUpgraded(
+                f"{setting} can be set when all servers of all datacenters support it. "
+                f"These run Consul, or an older release: {', '.join(others)}"
+            )
 
     def fresh_id(self, is_known: Callable[[str], bool]) -> str:
         """

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
+from functools import partial
 
 from twisted.internet.interfaces import (
     IAddress,
@@ -18,6 +20,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.net.factory_wrapper import FactoryWrapper
+from txconsul.net.throttled_log import ThrottledLog
 
 #: File descriptors that are not for accepted connections: the log, snapshots, listeners, and outgoing connections.
 FILES_RESERVED = 128
@@ -69,6 +72,10 @@ class ConnectionLimit:
         """Whether the next connection must be refused."""
         return self.count >= self.maximum and not self._has_spare()
 
+    def add(self, change: int) -> None:
+        """Count a connection that was opened (1) or closed (-1)."""
+        self.count += change
+
     def refuse(self) -> Protocol | None:
         """Log that the limit is reached, and return a protocol that sends the refusal; None to close at once."""
         now = self._clock.seconds()
@@ -100,11 +107,61 @@ class LimitedFactory(FactoryWrapper):
             return self._factory.buildProtocol(addr) or _Refusal(b"")
         if self.limit.is_reached():
             return self.limit.refuse()
-        protocol = self._factory.buildProtocol(addr)
-        if protocol is None:
-            return None
-        kind = _HalfCloseableCounted if IHalfCloseableProtocol.providedBy(protocol) else _Counted
-        return kind(self.limit, protocol)
+        return _counted(self._factory.buildProtocol(addr), self.limit.add)
+
+
+class ClientLimit:
+    """
+    Counts the connections of each client address, and closes those that are too many. Unix sockets are not counted.
+
+    @param setting: the key of the limit, for the log.
+    @ivar maximum: 0 or less for no limit. It may be changed; open connections stay.
+    """
+
+    def __init__(self, setting: str, maximum: int, clock: IReactorTime) -> None:
+        self.maximum = maximum
+        self._setting = setting
+        self._counts: Counter[str] = Counter()
+        self._log = ThrottledLog(clock)
+
+    def apply_to(self, factory: IProtocolFactory) -> IProtocolFactory:
+        """Wrap a protocol factory. With TLS, wrap the TLS factory, so that unfinished handshakes count."""
+        return _ClientLimitedFactory(self, factory)
+
+    def allows(self, host: str) -> bool:
+        """Whether this client may open another connection. A refusal is logged."""
+        if 0 < self.maximum <= self._counts[host]:
+            text = "Refusing a connection: its address has too many ({setting}): from={peer}"
+            self._log.warn(host, text, setting=self._setting, peer=host)
+            return False
+        return True
+
+    def add(self, host: str, change: int) -> None:
+        """Count a connection that was opened (1) or closed (-1)."""
+        self._counts[host] += change
+        if not self._counts[host]:
+            del self._counts[host]
+
+
+@implementer(IProtocolFactory)
+class _ClientLimitedFactory(FactoryWrapper):
+    def __init__(self, limit: ClientLimit, factory: IProtocolFactory) -> None:
+        super().__init__(factory)
+        self._limit = limit
+
+    def buildProtocol(self, addr: IAddress) -> IProtocol | None:
+        host = getattr(addr, "host", "")
+        if not host:
+            return self._factory.buildProtocol(addr)
+        if not self._limit.allows(host):
+            return _Refusal(b"")  # not None: Twisted's WrappingFactory would take it for a protocol
+        return _counted(self._factory.buildProtocol(addr), partial(self._limit.add, host))
+
+
+def _counted(protocol: IProtocol | None, count: Callable[[int], None]) -> IProtocol | None:
+    if protocol is None:
+        return None
+    return (_HalfCloseableCounted if IHalfCloseableProtocol.providedBy(protocol) else _Counted)(count, protocol)
 
 
 class _Refusal(Protocol):
@@ -121,12 +178,12 @@ class _Refusal(Protocol):
 class _Counted:
     """Unlike with Twisted's C{ProtocolWrapper}, the protocol gets the real transport, so writes cost nothing extra."""
 
-    def __init__(self, limit: ConnectionLimit, protocol: IProtocol) -> None:
-        self._limit = limit
+    def __init__(self, count: Callable[[int], None], protocol: IProtocol) -> None:
+        self._count = count
         self._protocol = protocol
 
     def makeConnection(self, transport: ITransport) -> None:
-        self._limit.count += 1
+        self._count(1)
         self._protocol.makeConnection(transport)
 
     def connectionMade(self) -> None:
@@ -136,7 +193,7 @@ class _Counted:
         self._protocol.dataReceived(data)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
-        self._limit.count -= 1
+        self._count(-1)
         self._protocol.connectionLost(reason)
 
 

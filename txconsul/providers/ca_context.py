@@ -102,6 +102,7 @@ class CAContext:
     @ivar now: returns the time of day, in seconds since 1970.
     @ivar entropy: returns so many unpredictable bytes.
     @ivar environment: the environment variables of the server.
+    @ivar credential_directories: C{token_dirs}: files with credentials must be below one of them; empty for all.
     @ivar cache: the plugin's own dict in this server's memory, for what its operations share, such as a login.
     @ivar report: call it after each round of C{maintain}, with the error or with None. The doctor shows repeated
         errors, so they must not have secrets.
@@ -120,5 +121,6 @@ class CAContext:
     worker: CAWorker
     storage: CAStorage
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
+    credential_directories: tuple[str, ...] = ()
     cache: dict[str, object] = field(default_factory=dict, repr=False)
     report: Callable[[Exception | None], object] = field(default=lambda error: None, repr=False)

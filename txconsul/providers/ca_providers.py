@@ -36,12 +36,14 @@ class CAPlugins(NamedTuple):
     @ivar worker: their own thread, so that one that blocks, even in its import, does not stop the built-in authority.
     @ivar given: the plugins that the program gave to the agent.
     @ivar environment: the environment variables.
+    @ivar credential_directories: see L{CAContext}.
     """
 
     network: INetwork
     worker: Worker
     given: tuple[object, ...] = ()
     environment: Mapping[str, str] = {}
+    credential_directories: tuple[str, ...] = ()
 
 
 class _BoundedWorker:
@@ -87,6 +89,7 @@ class CAProviders:
         """
         self._network = plugins.network
         self._environment = plugins.environment
+        self._credential_directories = plugins.credential_directories
         self._factories = PluginLookup(CA_PROVIDERS.including(plugins.given), plugins.worker, plugins.network.clock)
         self._own_worker, self._plugins_worker = worker, _BoundedWorker(plugins.worker)
         self._datacenter = datacenter
@@ -156,6 +159,7 @@ class CAProviders:
             worker=self._own_worker if configuration.provider == "consul" else self._plugins_worker,
             storage=CAStorage(configuration.provider, self._rows, self._change),
             environment=self._environment,
+            credential_directories=self._credential_directories,
             cache=self._caches.setdefault(configuration.provider, {}),
             report=self._report,
         )

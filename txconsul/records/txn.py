@@ -16,6 +16,10 @@ from txconsul.records.kv.keys import DirEntry
 from txconsul.records.kv.sessions import Session
 from txconsul.records.query import QueryMeta, ReadRequest, WriteRequest
 
+#: The default of C{limits.txn_max_ops}, which is Consul's fixed limit, and its highest value. A server applies a
+#: transaction in one turn.
+TXN_OPS, TXN_OPS_MAX = 128, 1024
+
 
 class TxnKVOp(Record, frozen=True):
     """

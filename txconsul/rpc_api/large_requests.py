@@ -29,6 +29,8 @@ SMALL = BodySize(values=16_000, containers=2500)
 SMALL_BYTES_MAX = 384 << 10
 #: The same for methods that store values of keys.
 SMALL_VALUES_BYTES_MAX = 1 << 20
+#: The same for a transaction that only reads. It may have as many keys as any agent's C{limits.txn_max_ops} allows.
+SMALL_TXN_READ = BodySize(values=18_000, containers=3200)
 #: The limit of large bodies.
 LARGE = BodySize(values=500_000, containers=50_000)
 #: Above L{LARGE}, or above so many items in one list or map, a body needs the permission to write one of these. No HTTP
@@ -87,7 +89,7 @@ def is_small(method: str, form: RequestForm, body: bytes) -> bool:
     """Whether a body may be decoded for any token."""
     if len(body) > (SMALL_VALUES_BYTES_MAX if method.startswith("KV") else SMALL_BYTES_MAX):
         return False
-    return _body_fits(form, body, SMALL)
+    return _body_fits(form, body, SMALL_TXN_READ if method == "Txn.Read" else SMALL)
 
 
 def needs_administration(form: RequestForm, body: bytes) -> bool:

@@ -193,6 +193,10 @@ class _RecordedTables(Tables):
         self._recording.touch(_of_kind(kind), "names_of_kind", kind)
         return self._recording.tables.names_of_kind(kind)
 
+    def imported_names(self, peer: str) -> tuple[int, list[str]]:
+        self._recording.touch([peer_key(peer, _SERVICES)], "imported_names", peer)
+        return self._recording.tables.imported_names(peer)
+
 
 class _Gateways(Gateways):
     """The mesh keys of a service are touched whenever its terminating gateways change; see L{Tables.mesh_names}."""

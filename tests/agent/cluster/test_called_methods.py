@@ -139,6 +139,7 @@ _GRPC = "Our servers get it by RPC. Consul's get their gRPC method, see rpc_api/
 #: The part, the methods that are not called, those that are called instead, and the reason.
 DIFFERENCES = [
     ("exported-services", "GetResolvedExportedServices", "ConfigEntry.ResolvedExportedServices", _GRPC),
+    ("imported-services", "", "ConfigEntry.ImportedServices", "Consul 1.21 does not have the route"),
     ("operator/raft/transfer-leader", "TransferLeader", "Operator.TransferLeader", _GRPC),
     ("peering/", "PeeringRead PeeringDelete", "Peering.List Peering.Delete", _GRPC),
     ("peering/establish", "Establish", "Peering.Establish", _GRPC),

@@ -57,3 +57,16 @@ class LimitTests(Files):
         clients = self.connect(PORTS["https"], 3)
         self.cluster.advance(LINGER_SECONDS)
         self.assertEqual(sum(client.is_open for client in clients), 1)
+
+    def test_grpcPerClient(self) -> None:
+        """The gRPC ports share a limit for each address, which counts unfinished handshakes, and can be reloaded."""
+        self.start(limits={"grpc_max_conns_per_client": 3})
+        clients = [*self.connect(PORTS["grpc"], 2), *self.connect(PORTS["grpc_tls"], 2)]
+        self.assertEqual([client.is_open for client in clients], [True, True, True, False])
+        clients[2].transport.loseConnection()
+        self.cluster.advance(0.1)
+        self.assertEqual([client.is_open for client in self.connect(PORTS["grpc"], 2)], [True, False])
+        server = self.cluster["server1"]
+        server.configuration |= {"limits": {"grpc_max_conns_per_client": 0}}
+        self.assertEqual(server.ask("PUT", "/v1/agent/reload").status, 200)
+        self.assertEqual([client.is_open for client in self.connect(PORTS["grpc"], 2)], [True, True])

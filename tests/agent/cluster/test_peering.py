@@ -11,6 +11,8 @@ from twisted.internet.protocol import Factory, Protocol, connectionDone
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.agent.cluster.connected import Connected
+from tests.cli.invoking import invoke
 from txconsul.testing import MemoryCluster
 
 SHARED = {"Kind": "exported-services", "Name": "default", "Services": [{"Name": "web", "Consumers": [{"Peer": "two"}]}]}
@@ -94,6 +96,22 @@ class PeeringTests(TwoClusters):
         self.ask("server1", "DELETE", "config/exported-services/default")
         self.cluster.advance(1)
         self.assertEqual(self.seen(), [])
+
+    def test_imported(self) -> None:
+        """The list of imported services has no proxies, and its blocking query returns when it changes."""
+        client = self.cluster["dc2-client1"]
+        first = client.ask("GET", "/v1/imported-services")
+        self.assertEqual(first.json(), [])
+        waiting = client.request("GET", f"/v1/imported-services?index={first.headers['x-consul-index']}")
+        self.share()
+        self.assertEqual(self.successResultOf(waiting).json(), [{"Service": "web", "SourcePeer": "one"}])
+        for peer, expected in (
+            ("one", b"Service  Source Peer\nweb      one\n"),
+            ("x", b"No imported services found\n"),
+        ):
+            outcome = invoke("services", "imported-services", f"-filter=SourcePeer=={peer}", agent=Connected(client))
+            self.assertEqual(outcome.out, expected)
+        self.assertEqual(self.ask("server1", "GET", "imported-services"), [])
 
     def test_gateways(self) -> None:
         """In the mesh, the way to a service is by the other cluster's gateways, as soon as there are any."""

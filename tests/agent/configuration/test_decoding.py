@@ -26,7 +26,7 @@ from txconsul.records.weak_decode import go_value
 #: Words in the reference's lists that are not keys: units of time, values, obsolete keys that Consul refuses, and
 #: names within values without a declared type.
 _NO_KEYS = {"h", "m", "ms", "ns", "s", "us", "disabled", "enforcing", "permissive", "file", "json", "node"}
-_NO_KEYS |= {"reap", "acl_enforce_version_8", "auth_method", "mount_path", "params", *CA_KEYS}
+_NO_KEYS |= {"acl_enforce_version_8", "auth_method", "mount_path", "params", *CA_KEYS}
 
 
 def _within(kind: ValueKind, depth: int = 0) -> set[str]:

@@ -71,6 +71,7 @@ _OURS = frozenset(
         "ACL.CachedToken",
         "Catalog.NameWithSuffix",
         "Catalog.ReverseLookup",
+        "ConfigEntry.ImportedServices",
         "ConfigEntry.ResolvedExportedServices",
         "ConfigEntry.Validate",
         "Health.Changes",

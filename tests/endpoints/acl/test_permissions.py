@@ -443,6 +443,7 @@ _WITHOUT_WORDS = (
     *(
         "Catalog.NameWithSuffix",
         "Catalog.VirtualIP",
+        "ConfigEntry.ImportedServices",
         "ConfigEntry.Resolve",
         "ConfigEntry.Validate",
         "ConnectCA.",

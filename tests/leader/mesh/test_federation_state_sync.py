@@ -56,6 +56,17 @@ class FederationTests(SynchronousTestCase):
         self.change(Command.DEREGISTER, DeregisterRequest(node="n1", service_id="mesh-gateway"))
         self.assertEqual(self.published(), [])
 
+    def test_interval(self) -> None:
+        """Changes within the interval are published together, at its end."""
+        self.duty = Federation(self.served.context, "dc1", 5)
+        self.duty.startService()
+        self.served.clock.pump([0, 0])
+        self.register("mesh-gateway")
+        self.served.clock.pump([4.9])
+        self.assertEqual(self.published(), [])
+        self.served.clock.pump([0.1, 0, 0])
+        self.assertEqual(self.published(), ["mesh-gateway"])
+
     def test_nextLeader(self) -> None:
         """The next leader does not repeat it."""
         for _ in range(2):

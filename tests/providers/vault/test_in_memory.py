@@ -49,7 +49,7 @@ class VaultCase(SynchronousTestCase):
         globalLogPublisher.addObserver(self._record)
         self.addCleanup(globalLogPublisher.removeObserver, self._record)
         self.addCleanup(lambda: self.assertNotRegex("\n".join(self.log), "hvs\\.|a-secret"))
-        keys: dict[str, Any] = {"primary_datacenter": "dc1"}
+        keys: dict[str, Any] = {"primary_datacenter": "dc1", **more.pop("configuration", {})}
         if vault is not None:
             keys["connect"] = {"ca_provider": "vault", "ca_config": {**VAULT, **vault}}
         self.cluster = MemoryCluster(servers, clients, configuration=keys, **more)
@@ -368,6 +368,21 @@ class TokenTests(VaultCase):
             self.vault.tokens.clear()
             self.assertIn("has a secret of this cluster", self.refused("GET", next(self.services)))
         self.assertEqual([request.document for request in self.vault.requests("login")], [{"role_id": "a"}])
+
+    def test_tokenDirs(self) -> None:
+        """With C{token_dirs}, no file is read from elsewhere: not through a link, or from a longer name."""
+        folder = Path(self.mktemp()).absolute()
+        path, other = folder / "allowed" / "role", folder / "allowed-not" / "role"
+        for file in (path, other):
+            file.parent.mkdir(parents=True)
+            file.write_text(file.parent.name)
+        method = {"Type": "approle", "Params": {"role_id_file_path": str(path)}}
+        self.start(vault={"Token": "", "AuthMethod": method}, configuration={"token_dirs": f"/none, {path.parent}"})
+        path.unlink()
+        path.symlink_to(other)
+        self.vault.tokens.clear()
+        self.assertIn("is not in a directory of token_dirs", self.refused("GET", next(self.services)))
+        self.assertEqual([request.document for request in self.vault.requests("login")], [{"role_id": "allowed"}])
 
     def test_quotedSecret(self) -> None:
         """A secret in Vault's error is not passed on."""

@@ -91,6 +91,10 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     domain: str = setting("The domain that DNS answers for.", "DNSDomain", "consul.", flag="domain")
     alt_domain: str = setting("A second domain that DNS answers for.", "DNSAltDomain", flag="alt-domain")
     data_dir: str = setting("Directory for persistent state.", "DataDir", flag="data-dir")
+    token_dirs: str = setting(
+        "Directories, separated by commas, from which a server may read [credentials for Vault](mesh/vault.md).",
+        otherwise="all",
+    )
     server: bool = setting("Run as a server.", "ServerMode", False, dev=True, flag="server")
     dev_mode: bool = computed_field("DevMode")
     bootstrap: bool = setting(
@@ -216,6 +220,11 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     )
     primary_gateways_interval: float = setting(
         "Interval between lookups of providers and programs in `primary_gateways`.", "PrimaryGatewaysInterval", "30s"
+    )
+    federation_state_interval: float = setting(
+        "Minimum interval between two updates of this datacenter's mesh gateways in the primary datacenter.",
+        key="federation_state_anti_entropy_sync_interval",
+        default="1s",
     )
     retry_interval: float = setting(
         "Interval between attempts to join.", "RetryJoinIntervalLAN", "30s", flag="retry-interval"
@@ -405,6 +414,11 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     def issues_agent_certificates(self) -> bool:
         """Whether this server gives certificates of the service mesh CA to client agents, and accepts them."""
         return self.auto_encrypt.allow_tls or self.auto_config_authorization.enabled
+
+    @property
+    def token_directories(self) -> tuple[str, ...]:
+        """The directories of C{token_dirs}."""
+        return tuple(filter(None, map(str.strip, self.token_dirs.split(","))))
 
     @property
     def rpc_source_address(self) -> str:

@@ -20,6 +20,7 @@ from txconsul.agent.definitions.sidecar import as_service
 from txconsul.endpoints.mesh.service_validation import service_problem
 from txconsul.language.duration import BadDuration, parse_duration
 from txconsul.language.go.quote import quote
+from txconsul.records.catalog.enterprise_fields import AI, DESTINATION_PORT, LOCAL_SERVICE_PORTS, EnterpriseField
 from txconsul.records.catalog.services import NodeService, ServiceConnect, ServiceDefinition
 
 _PAIRS_MAX = 64
@@ -83,6 +84,7 @@ def _validate_service(values: MergedValues, service: _Definition) -> None:
         "services",
         f"service {name} cannot have both socket path {service.get('socket_path')} and address/port",
     )
+    _refuse_enterprise(values, AI, service)
     _validate_proxy(values, service.get("proxy", {}))
     sidecar = service.get("connect", {}).get("sidecar_service")
     if sidecar is not None:
@@ -102,9 +104,16 @@ def _validate_proxy(values: MergedValues, proxy: _Definition) -> None:
             not re.fullmatch("[0-7]{1,11}", mode), "services", f"local_bind_socket_mode: invalid mode: {mode}"
         )
         _validate_mesh_gateway(values, upstream)
+        _refuse_enterprise(values, DESTINATION_PORT, upstream)
+    _refuse_enterprise(values, LOCAL_SERVICE_PORTS, proxy)
     _validate_mesh_gateway(values, proxy)
     mode = proxy.get("mode", "")
     values.add_error_if(mode not in ("", "direct", "transparent"), "services", f"Invalid Proxy Mode: {quote(mode)}")
+
+
+def _refuse_enterprise(values: MergedValues, field: EnterpriseField, block: _Definition) -> None:
+    problem = field.problem(block.get(field.key))
+    values.add_error_if(problem, "services", f"{field.key}: {problem}")
 
 
 def _validate_mesh_gateway(values: MergedValues, block: _Definition) -> None:

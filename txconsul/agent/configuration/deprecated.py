@@ -40,7 +40,9 @@ _MOVED_TLS = {
     "verify_server_hostname": "tls.internal_rpc.verify_server_hostname",
 }
 _MOVED_UI = {"ui": "ui_config.enabled", "ui_dir": "ui_config.dir", "ui_content_path": "ui_config.content_path"}
-OLD_KEYS = _MOVED_ACL | _MOVED_JOINS | _MOVED_TLS | _MOVED_UI
+#: Consul's reference lists this key in both places.
+_MOVED_XDS = {"enable_xds_load_balancing": "performance.enable_xds_load_balancing"}
+OLD_KEYS = _MOVED_ACL | _MOVED_JOINS | _MOVED_TLS | _MOVED_UI | _MOVED_XDS
 #: Older names of TLS versions.
 _TLS_VERSIONS = {"tls10": "TLSv1_0", "tls11": "TLSv1_1", "tls12": "TLSv1_2", "tls13": "TLSv1_3"}
 
@@ -76,6 +78,8 @@ def move_deprecated(values: dict[str, Any]) -> list[str]:
         if old == "verify_incoming":
             # The old key never applied to gRPC.
             _set_default(values, "tls.grpc.verify_incoming", False)
+    for _, new, value in _pop_old_keys(values, _MOVED_XDS, warnings):
+        _set_default(values, new, value)
     if values.pop("tls_prefer_server_cipher_suites", None) is not None:
         warnings.append("The 'tls_prefer_server_cipher_suites' field is deprecated and will be ignored.")
     return warnings

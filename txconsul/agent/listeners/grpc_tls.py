@@ -21,6 +21,7 @@ from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.listeners.https import grpc_options
 from txconsul.agent.listeners.ports import Ports
 from txconsul.interfaces import INetwork
+from txconsul.net.connection_limit import ClientLimit
 from txconsul.net.dialing import TLSHandshake, factory_for
 from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.contexts import RenewableOptions, wrap
@@ -47,6 +48,7 @@ class GRPCTLSPort:
     The gRPC port with TLS. It is open while it serves Envoys or cluster peers.
 
     @ivar fallback: while the port is open only for peers, this serves clients that do not ask for the peers' name.
+    @ivar client_limit: counts the connections to this port, and to the gRPC port without TLS.
     """
 
     def __init__(self, configuration: AgentConfiguration, network: INetwork) -> None:
@@ -57,6 +59,8 @@ class GRPCTLSPort:
         self._peers: _Service | None = None
         self._ports = Ports(network, configuration)
         self._changing = DeferredLock()
+        maximum = configuration.limits.grpc_max_conns_per_client
+        self.client_limit = ClientLimit("limits.grpc_max_conns_per_client", maximum, self.clock)
 
     async def serve_envoys(self, options: RenewableOptions, grpc: GRPCServer) -> None:
         """
@@ -114,7 +118,7 @@ class GRPCTLSPort:
                 await self._ports.close()
 
     async def _listen(self) -> None:
-        factory = wrap(self, _AfterTLS(self), self.clock)  # type: ignore[arg-type]
+        factory = self.client_limit.apply_to(wrap(self, _AfterTLS(self), self.clock))  # type: ignore[arg-type]
         try:
             for address in wildcard_last(self._addresses):
                 await self._ports.listen("gRPC with TLS", address, factory)

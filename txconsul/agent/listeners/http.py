@@ -35,6 +35,8 @@ def http_settings(configuration: AgentConfiguration) -> HTTPSettings:
         ),
         kv_max_value_size=configuration.limits.kv_max_value_size,
         txn_max_req_len=configuration.limits.txn_max_req_len,
+        txn_max_ops=configuration.limits.txn_max_ops,
+        body_bytes_max=configuration.limits.http_max_request_body_size,
         always_pretty=configuration.dev_mode,
         keep_unprintable=configuration.disable_http_unprintable_char_filter,
         prometheus=configuration.telemetry.prometheus_retention_time > 0,

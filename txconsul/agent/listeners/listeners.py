@@ -148,8 +148,9 @@ class Listeners:
         self.dns = dns_server(config, self._dns_door, self._network, self._metrics, self._environment, self._api.budget)
         if has_grpc:
             self._envoys = self._make_xds_server(self.dns)
+            limited = self._grpc_tls.client_limit.apply_to(self._envoys)
             for address in wildcard_last(config.grpc_addresses):
-                await self._ports.listen("Envoy (gRPC)", address, self._envoys)
+                await self._ports.listen("Envoy (gRPC)", address, limited)
             if serves_envoys(config):
                 await self._serve_envoys_with_tls(self._envoys)
             elif config.acl.enabled and config.acl.default_policy == "deny" and not config.tls.grpc.verify_incoming:
@@ -243,6 +244,7 @@ class Listeners:
     def reloadable(self) -> list[reloading.Part]:
         """Return the parts that a reload can change."""
         parts = [reloading.at_once(self._change_log_level), self._change_audit_log, *self.certificates()]
+        parts.append(reloading.grpc_connections(self._grpc_tls.client_limit))
         if self._http is not None:
             parts.append(reloading.connections(self._http))
         if self.dns is not None:

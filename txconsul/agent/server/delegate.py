@@ -109,7 +109,9 @@ class ServerDelegate(ReportingMultiService):
             environment,
             transport=self.port.raft,
             clock=network.clock,
-            ca_plugins=CAPlugins(network, stores.plugins, configuration.plugins, environment.environment),
+            ca_plugins=CAPlugins(
+                network, stores.plugins, configuration.plugins, environment.environment, configuration.token_directories
+            ),
             failed=failed,
             metrics=metrics,
             budget=budget,

@@ -181,7 +181,7 @@ class LeaderDuties(ReportingMultiService):
         if self._settings.connect:
             yield self._first_writes("features", lambda: features(server.store, datacenter))
             yield APIGateways(server.store, server.consensus.propose, self._wall, server.clock)
-            yield Federation(server, datacenter)
+            yield Federation(server, datacenter, self._settings.federation_state_interval)
 
     def _acl_duties(self) -> Iterator[Service]:
         """The duties for ACLs. The primary datacenter owns policies and roles; the others replicate them."""

@@ -50,6 +50,7 @@ class ServerSettings(Record, frozen=True):
     @ivar authority: the first configuration of the certificate authority; None without a mesh.
     @ivar domain: of DNS.
     @ivar primary: the primary datacenter; empty if this is it.
+    @ivar federation_state_interval: the fewest seconds between two updates of its mesh gateways there.
     @ivar access: C{acl.default_policy}; empty if ACLs are disabled.
     @ivar key_lists: C{acl.enable_key_list_policy}.
     @ivar initial_token: the secret of the initial management token; empty for none.
@@ -81,6 +82,7 @@ class ServerSettings(Record, frozen=True):
     authority: CAConfiguration | None = None
     domain: str = "consul."
     primary: str = ""
+    federation_state_interval: float = 0.0
     access: str = ""
     key_lists: bool = False
     initial_token: str = ""
@@ -117,6 +119,7 @@ def server_settings(configuration: AgentConfiguration, node_id: str, registratio
         connect=configuration.connect.enabled,
         authority=_authority(configuration),
         domain=configuration.domain,
+        federation_state_interval=configuration.federation_state_interval,
         config_entries=tuple(map(parse_bootstrap_entry, configuration.config_entries))
         if configuration.primary_datacenter == configuration.datacenter
         else (),

@@ -152,6 +152,7 @@ ROUTES = [
         b"/v1/exported-services",
         {"GET": reads(config_entries.exported_services, of_datacenter, tenancy=PARTITION, meta_on_error=True)},
     ),
+    Route(b"/v1/imported-services", {"GET": reads(config_entries.imported_services, of_datacenter, tenancy=PARTITION)}),
     Route(b"/v1/config", {"PUT": Action(_serve_put)}),
     Route(
         b"/v1/config/",

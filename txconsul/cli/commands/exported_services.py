@@ -1,9 +1,9 @@
-"""C{txconsul services export} and C{exported-services}: services that peered clusters may use."""
+"""C{txconsul services export}, C{exported-services} and C{imported-services}: what peered clusters share."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from txconsul.cli.api_client import APIClient, ApiError, StatusError
@@ -93,13 +93,16 @@ def _write_entry(client: APIClient, entry: Mapping[str, object]) -> None:
         raise Failed("Config entry was changed during update. Please try again")
 
 
-@command(
+_LIST_FLAGS = (
     Flag("filter", STRING, "Filter expression."),
     Flag("format", STRING, "Output format: pretty or json.", default="pretty"),
     *CLIENT_FLAGS,
     *SERVER_FLAGS,
     *(flag for flag in TENANCY_FLAGS if flag.name == "partition"),
 )
+
+
+@command(*_LIST_FLAGS)
 def list_(call: Call) -> None:
     """
     Usage: txconsul services exported-services [options]
@@ -110,30 +113,43 @@ def list_(call: Call) -> None:
           $ txconsul services exported-services
           $ txconsul services exported-services -filter='"east" in Consumers.Peers'
     """
+    _list(call, "exported", "Consumer Peers", lambda row: ", ".join((row.get("Consumers") or {}).get("Peers") or ()))
+
+
+@command(*_LIST_FLAGS)
+def list_imported(call: Call) -> None:
+    """
+    Usage: txconsul services imported-services [options]
+
+      Lists the services that peered clusters export to this one.
+
+          $ txconsul services imported-services -filter='SourcePeer == "east"'
+    """
+    _list(call, "imported", "Source Peer", lambda row: row.get("SourcePeer", ""))
+
+
+def _list(call: Call, what: str, heading: str, peers: Callable[[dict[str, Any]], str]) -> None:
+    """@param what: C{exported} or C{imported}. @param peers: returns the column below the heading."""
     wants_json = call.wants_json("Invalid format, valid formats are {pretty|json}")
     client = call.client("Error connect to Consul agent: ")
-    exported = client.call("GET", "/v1/exported-services", error_prefix="Error reading exported services").objects()
+    services = client.call("GET", f"/v1/{what}-services", error_prefix=f"Error reading {what} services").objects()
     if call.flags["filter"]:
-        exported = _apply_filter(exported, call.flags["filter"])
-    if not exported:
-        call.print("No exported services found")
+        services = _apply_filter(services, call.flags["filter"], what)
+    if not services:
+        call.print(f"No {what} services found")
     elif wants_json:
-        call.print(json.dumps(exported, indent=4, ensure_ascii=False))
+        call.print(json.dumps(services, indent=4, ensure_ascii=False))
     else:
-        rows = [
-            (str(service.get("Service")), ", ".join((service.get("Consumers") or {}).get("Peers") or ()))
-            for service in exported
-        ]
-        call.print(table([("Service", "Consumer Peers"), *rows]))
+        call.print(table([("Service", heading), *((str(row.get("Service")), peers(row)) for row in services)]))
 
 
-def _apply_filter(exported: list[dict[str, object]], expression: str) -> list[dict[str, object]]:
+def _apply_filter(services: list[dict[str, object]], expression: str, what: str) -> list[dict[str, object]]:
     from txconsul.codec.json import from_json, to_json
     from txconsul.errors import RequestRefused
-    from txconsul.records.config_entry.exported_services import ResolvedExportedService
+    from txconsul.records.config_entry.exported_services import ImportedService, ResolvedExportedService
     from txconsul.records.filter import filter_for
 
+    record = ImportedService if what == "imported" else ResolvedExportedService
     with failing("Error while creating filter", RequestRefused):
-        entry_filter = filter_for(expression, ResolvedExportedService)
-    records = [from_json(ResolvedExportedService, item) for item in exported]
-    return [to_json(ResolvedExportedService)(record) for record in entry_filter.select(records)]
+        entry_filter = filter_for(expression, record)
+    return [to_json(record)(row) for row in entry_filter.select([from_json(record, item) for item in services])]

@@ -55,7 +55,8 @@ class _Operation(NamedTuple):
 
 class Transaction:
     """
-    Operations on keys that are all applied, in their order, or none. Agents accept up to 128.
+    Operations on keys that are all applied, in their order, or none. Agents accept up to 128, unless
+    C{limits.txn_max_ops} allows more.
 
     Each method adds an operation and returns this object. C{client.kv.transact} sends them, and returns a list with one
     result for each.

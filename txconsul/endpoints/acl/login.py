@@ -20,7 +20,7 @@ from txconsul.door.method_registry import Rule, server
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.binding_rule_evaluation import apply_binding_rules, validate_binding_rule
 from txconsul.endpoints.acl.redirects import require_tokens
-from txconsul.endpoints.acl.token_preparation import TTL_MIN, prepare_create
+from txconsul.endpoints.acl.token_preparation import TTL_MIN, fresh_token_id, prepare_create
 from txconsul.endpoints.acl.tokens import call_in_primary, propose
 from txconsul.errors import InvalidRequest, PermissionDenied, invalid_as
 from txconsul.language.duration import format_duration
@@ -41,6 +41,7 @@ from txconsul.records.acl.requests import (
     ACLLogoutRequest,
 )
 from txconsul.records.command import Command
+from txconsul.serf.server_members import NEWER_ENTRIES
 
 if TYPE_CHECKING:
     from txconsul.door.acl_context import LoginIdentity
@@ -119,9 +120,21 @@ async def set_method(server: ServerContext, request: ACLAuthMethodSetRequest, au
         raise InvalidRequest(f"{prefix}: TokenLocality 'global' can only be used in the primary datacenter")
     with invalid_as(prefix):
         await auth_methods.check(method)
+    if method.token_name_format:
+        server.leader.require_servers_with(NEWER_ENTRIES, "TokenNameFormat")
+        variables = dict.fromkeys((await auth_methods.empty_identity(method)).variables, "fake")
+        with invalid_as(f"{prefix}: invalid TokenNameFormat"):
+            _format_token_name(method, variables)
     command = ACLAuthMethodBatchSetRequest(auth_methods=(method,))
     written: ACLAuthMethod = (await propose(server, Command.ACL_AUTH_METHOD_SET, command, "auth method upsert"))[0]
     return written
+
+
+def _format_token_name(method: ACLAuthMethod, variables: Mapping[str, str]) -> str:
+    from txconsul.language.query_template import interpolate  # loaded by servers at their start
+
+    own = {"auth_method_type": method.type, "auth_method_name": method.name}
+    return interpolate(method.token_name_format, {**variables, **own})
 
 
 # ---- logging in and out ----
@@ -179,6 +192,9 @@ def token_for(
         if server.primary:  # this was the primary datacenter; replication would delete the token
             raise InvalidRequest("TokenLocality 'global' can only be used in the primary datacenter")
         server.check_shared_write()
+    if method.token_name_format:  # as in Consul, a random number tells the tokens of one user apart
+        number = int(fresh_token_id(server.store, server.leader).replace("-", "")[:16], 16)
+        token = replace(token, name=f"{_format_token_name(method, identity.variables)}-{number}")
     return replace(
         token,
         description=description,

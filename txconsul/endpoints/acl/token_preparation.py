@@ -20,6 +20,7 @@ from txconsul.language.uuids import UUID_TEXT
 from txconsul.records.acl.objects import ACLToken, ACLTokenBatchSetRequest
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.secrets import same_secret
+from txconsul.serf.server_members import NEWER_ENTRIES
 from txconsul.state.acl.hashes import token_hash
 from txconsul.state.schema.acl_tables import expires
 
@@ -58,6 +59,8 @@ def prepare_create(
     @param from_login: a login may lack policies and roles that do not exist, but not all of them.
     @raise InvalidRequest: the token is not valid.
     """
+    if token.name and not from_login:
+        leader.require_servers_with(NEWER_ENTRIES, "The Name of a token")
     ids = {}
     for field, name in (("accessor_id", "AccessorID"), ("secret_id", "SecretID")):
         requested = getattr(token, field)
@@ -124,6 +127,8 @@ def prepare_update(token: ACLToken, store: Store, leader: LeaderContext) -> ACLT
         raise InvalidRequest(f"Cannot toggle local mode of {accessor}")
     if token.auth_method and token.auth_method != existing.auth_method:
         raise InvalidRequest(f"Cannot change AuthMethod of {accessor}")
+    if token.name not in ("", existing.name):
+        leader.require_servers_with(NEWER_ENTRIES, "The Name of a token")
     expiration = existing.expiration_time if expires(existing) else None
     requested = token.expiration_time if expires(token) else None
     if token.expiration_ttl or (

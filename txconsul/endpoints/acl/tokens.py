@@ -296,7 +296,8 @@ async def clone_token(server: ServerContext, request: ACLTokenSetRequest, author
     if original.auth_method:
         raise InvalidRequest("Cannot clone a token created from an auth method")
     description = request.acl_token.description or original.description
-    copy = replace(original, accessor_id="", secret_id="", description=description)
+    name = request.acl_token.name or original.name
+    copy = replace(original, accessor_id="", secret_id="", description=description, name=name)
     command = prepare_create(copy, server.store, server.leader)
     written: tuple[ACLToken, ...] = await propose(server, Command.ACL_TOKEN_SET, command, "token write")
     return written[0]

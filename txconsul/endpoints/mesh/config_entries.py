@@ -18,7 +18,7 @@ from txconsul.codec.gohash import hash_in_steps
 from txconsul.connect.certificate_parsing import BadCertificate
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import NoCommit, Rule, read, server, write
+from txconsul.door.method_registry import NoCommit, Rows, Rule, read, server, write
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.endpoints.mesh.envoy_customizations import of_entry, require_for_changes
 from txconsul.endpoints.mesh.required_release import require_upgraded_servers
@@ -31,6 +31,7 @@ from txconsul.records.config_entry.certificates import InlineCertificateConfigEn
 from txconsul.records.config_entry.exported_services import (
     Consumers,
     ExportedServicesConfigEntry,
+    ImportedService,
     ResolvedExportedService,
 )
 from txconsul.records.config_entry.kinds import record_of
@@ -41,7 +42,7 @@ from txconsul.records.config_entry.requests import (
     ConfigEntryRequest,
 )
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
-from txconsul.state.db.watches import config_entries, config_entry, table
+from txconsul.state.db.watches import Key, config_entries, config_entry, peer_key, table
 from txconsul.state.mesh.exported_services import EXPORTED, peers_by_service
 from txconsul.steps import Steps
 
@@ -254,6 +255,30 @@ def exported_services(
         for name in sorted(peers)
     ]
     return max(store.config_entries.index, store.catalog.services_index()), exports
+
+
+def _imported_keys(store: Store, request: DCSpecificRequest) -> list[Key]:
+    return [peer_key(peering.name.lower(), table("services")) for peering in store.peerings.all()]
+
+
+@read(
+    "ConfigEntry.ImportedServices",
+    DCSpecificRequest,
+    lambda request: (table("peering"),),
+    watch_state=_imported_keys,
+    reply=Rows("Services", ImportedService),
+)
+def imported_services(
+    store: Store, request: DCSpecificRequest, authorizer: Authorizer
+) -> tuple[int, list[ImportedService]]:
+    """The services that peers export to this cluster, without their proxies."""
+    authorizer.require("read", "mesh")
+    index, imports = store.peerings.index, []
+    for peering in store.peerings.all():
+        changed, names = store.tables.imported_names(peering.name.lower())
+        index = max(index, changed)
+        imports += [ImportedService(service=name, source_peer=peering.name) for name in names]
+    return index or 1, sorted(imports, key=lambda one: (one.service, one.source_peer))
 
 
 @read("ConfigEntry.ListAll", ConfigEntryListAllRequest, lambda request: (table("config-entries"),))

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from txconsul.errors import NotYetUpgraded
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.newer_settings import newer_settings
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
@@ -23,16 +22,8 @@ if TYPE_CHECKING:
 
 def require_upgraded_servers(entry: ConfigEntry, leader: LeaderContext) -> None:
     """@raise NotYetUpgraded: a server would ignore a setting of this entry."""
-    _require(LIMITS_AND_LOCALITY, _enterprise_setting(entry), leader)
-    _require(NEWER_ENTRIES, next(newer_settings(entry), ""), leader)
-
-
-def _require(feature: str, setting: str, leader: LeaderContext) -> None:
-    if setting and (others := leader.servers_without(feature)):
-        raise NotYetUpgraded(
-            f"{setting} can be set when all servers of all datacenters support it. "
-            f"These run Consul, or an older release: {', '.join(others)}"
-        )
+    leader.require_servers_with(LIMITS_AND_LOCALITY, _enterprise_setting(entry))
+    leader.require_servers_with(NEWER_ENTRIES, next(newer_settings(entry), ""))
 
 
 def _enterprise_setting(entry: ConfigEntry) -> str:

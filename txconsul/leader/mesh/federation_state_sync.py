@@ -23,10 +23,12 @@ class Federation(StateWatcher):
 
     name = "federation"
 
-    def __init__(self, server: ServerContext, datacenter: str) -> None:
+    def __init__(self, server: ServerContext, datacenter: str, interval: float = 0.0) -> None:
+        """@param interval: the fewest seconds between two updates, so that a flapping gateway causes few writes."""
         super().__init__(server.store, server.clock)
         self._server = server
         self._datacenter = datacenter
+        self._interval = interval
         self._sent: FederationState | None = None
         #: This datacenter's state in its own store, at the last check.
         self._replicated: FederationState | None = None
@@ -67,4 +69,4 @@ class Federation(StateWatcher):
 
     def _on_sent(self, result: object, state: FederationState) -> None:
         self._sent = state
-        self._check_in(0)
+        self._check_in(self._interval)

@@ -9,8 +9,9 @@ from __future__ import annotations
 import os
 import re
 import stat
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
+from pathlib import PurePath
 
 import msgspec
 from twisted.internet.defer import DeferredLock
@@ -62,6 +63,7 @@ class VaultSession:
         self.settings = settings
         self.client = VaultClient(settings, context)
         self._worker = context.worker
+        self._directories = context.credential_directories
         self._token = settings.token
         self._logging_in = DeferredLock()
 
@@ -118,7 +120,7 @@ class VaultSession:
     async def _log_in(self, login: Login) -> str:
         document = dict(login.values)
         for name, path in login.files.items():
-            if value := await self._worker.run(_read_credential, name, path):
+            if value := await self._worker.run(_read_credential, name, path, self._directories):
                 document[name] = value
         secrets = [str(value) for name, value in document.items() if name != "role"]
         body = await self.client.request(
@@ -139,8 +141,11 @@ def session_for(settings: ConnectionSettings, context: CAContext) -> VaultSessio
     return session
 
 
-def _read_credential(name: str, path: str) -> str:
-    """Read the value of a field of a login. This blocks."""
+def _read_credential(name: str, path: str, directories: Sequence[str] = ()) -> str:
+    """Read the value of a field of a login. This blocks. @param directories: those that may have it; empty for all."""
+    real = PurePath(os.path.realpath(path))
+    if directories and not any(real.is_relative_to(os.path.realpath(directory)) for directory in directories):
+        raise InvalidRequest(f"cannot read the {name} for Vault: {path} is not in a directory of token_dirs")
     try:
         if not stat.S_ISREG(os.stat(path).st_mode):
             raise InvalidRequest(f"cannot read the {name} for Vault: {path} is not a file")
@@ -151,6 +156,6 @@ def _read_credential(name: str, path: str) -> str:
     value = data.decode("latin-1").strip()
     if len(data) > CREDENTIAL_BYTES_MAX or not (_JWT if name == "jwt" else _ONE_WORD).fullmatch(value):
         raise InvalidRequest(f"cannot read the {name} for Vault: {path} contains something else")
-    if os.path.basename(os.path.realpath(path)) == "management.token" or _INVITATION.search(value):
+    if real.name == "management.token" or _INVITATION.search(value):
         raise InvalidRequest(f"cannot read the {name} for Vault: {path} has a secret of this cluster")
     return value

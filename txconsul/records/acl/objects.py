@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any
 
-from txconsul.records.base import LOWER_JSON, OMIT_JSON, TIME, DurationText, Record, Time, Uint
+from txconsul.records.base import LOWER_JSON, OMIT_JSON, OMIT_WIRE, TIME, DurationText, Record, Time, Uint
 from txconsul.records.raft.log import NO_TIME
 
 
@@ -79,6 +79,7 @@ class ACLToken(Record, frozen=True):
     @ivar expiration_ttl: the same as a duration, for a new token; not stored.
     @ivar hash: as in L{ACLPolicy}.
     @ivar local: whether it is valid only in this datacenter.
+    @ivar name: for people; it need not be unique.
     """
 
     accessor_id: str = ""
@@ -91,6 +92,7 @@ class ACLToken(Record, frozen=True):
     hash: bytes | None = None
     local: bool = False
     modify_index: Uint = 0
+    name: Annotated[str, OMIT_JSON, OMIT_WIRE] = ""
     node_identities: Annotated[tuple[ACLNodeIdentity, ...] | None, OMIT_JSON] = None
     policies: Annotated[tuple[ACLLink, ...] | None, OMIT_JSON] = None
     roles: Annotated[tuple[ACLLink, ...] | None, OMIT_JSON] = None
@@ -143,6 +145,7 @@ class ACLAuthMethod(Record, frozen=True):
     @ivar config: the configuration for its type.
     @ivar max_token_ttl: how long its tokens are valid; 0 for no limit.
     @ivar token_locality: C{local}, or C{global} for tokens that are valid in all datacenters; empty is local.
+    @ivar token_name_format: the template for the names of its tokens; empty for no names.
     @ivar type: such as C{jwt}.
     """
 
@@ -154,6 +157,7 @@ class ACLAuthMethod(Record, frozen=True):
     modify_index: Uint = 0
     name: str = ""
     token_locality: Annotated[str, OMIT_JSON] = ""
+    token_name_format: Annotated[str, OMIT_JSON, OMIT_WIRE] = ""
     type: str = ""
 
 

@@ -87,3 +87,10 @@ def _consumer_problem(consumer: ServiceConsumer) -> str:
     if consumer.partition == "*":
         return "exporting to all partitions (wildcard) is not supported"
     return "exporting to all peers (wildcard) is not supported" if consumer.peer_name == "*" else ""
+
+
+class ImportedService(Record, frozen=True):
+    """A service that a peer exports to this cluster."""
+
+    service: str = ""
+    source_peer: str = ""

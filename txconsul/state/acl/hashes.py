@@ -18,7 +18,7 @@ _HASH_BYTES = 32
 def token_hash(token: ACLToken) -> bytes:
     """A token's hash; its links must have their ids."""
     links = [link.id for link in (*(token.policies or ()), *(token.roles or ()))]
-    return _hash([token.description, "local" if token.local else "global", *links, *_identity_parts(token)])
+    return _hash([token.name, token.description, "local" if token.local else "global", *links, *_identity_parts(token)])
 
 
 def role_hash(role: ACLRole) -> bytes:

@@ -297,6 +297,15 @@ class Tables:
         """The names, in lower case, of the services of a kind; see L{kinds_and_names}."""
         return [pair[1] for pair in self.services_by_kind_and_name.names() if type(pair) is tuple and pair[0] == kind]
 
+    def imported_names(self, peer: str) -> tuple[int, list[str]]:
+        """The index and the names of a peer's services, without proxies. @param peer: in lower case."""
+        tables = self.imported.get(peer)
+        if tables is None:
+            return 0, []
+        services, by_kind = tables.services.rows, tables.services_by_kind_and_name
+        names = [services[by_kind.keys(("typical", name))[0]].service for name in tables.names_of_kind("typical")]
+        return tables.index(PEER + "services"), names
+
     def index(self, *names: str) -> int:
         """The highest of these index table entries; 0 if there is none."""
         rows = self.indexes.rows

@@ -24,6 +24,7 @@ from txconsul.agent.configuration.setting_declaration import (
 )
 from txconsul.agent.configuration.value_types import STRING, UINT32, BlockKind, BlockList
 from txconsul.language.go.quote import quote
+from txconsul.records.txn import TXN_OPS, TXN_OPS_MAX
 from txconsul.sized_cache import CLIENT_BYTES, SERVER_BYTES
 
 #: Consul's limit for the data of one Raft command, which limits values and transactions.
@@ -163,6 +164,18 @@ class LimitsSection(Section, frozen=True, kw_only=True):
     )
     kv_max_value_size: Size = setting("Maximum size of a KV value, in bytes.", "KVMaxValueSize", _DATA_BYTES)
     txn_max_req_len: Size = setting("Maximum size of a transaction, in bytes.", "TxnMaxReqLen", _DATA_BYTES)
+    txn_max_ops: int = setting(
+        f"Maximum number of operations in a [transaction](http.md#limits), at most {TXN_OPS_MAX:,}.", default=TXN_OPS
+    )
+    http_max_request_body_size: Size = setting(
+        "Maximum size of a request's body, in bytes, except for KV values, transactions and snapshots.",
+        otherwise="[8 MiB](http.md#large-bodies)",
+    )
+    grpc_max_conns_per_client: int = setting(
+        "Maximum number of connections from one client address to the gRPC ports; 0: no limit.",
+        default=1000,
+        reload=True,
+    )
     rpc_client_timeout: float = setting(
         "Timeout for an agent's RPC call to a server.", "RPCClientTimeout", "60s", reload=True
     )
@@ -212,6 +225,8 @@ class LimitsSection(Section, frozen=True, kw_only=True):
 
     @staticmethod
     def derive_fields(values: MergedValues) -> dict[str, object]:
+        key = "limits.txn_max_ops"
+        values.add_error_if(not 0 < values.number(key) <= TXN_OPS_MAX, key, f"{key} must be from 1 to {TXN_OPS_MAX}")
         key = "limits.request_limits.mode"
         mode = values.string(key)
         values.add_error_if(

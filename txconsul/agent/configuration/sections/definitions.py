@@ -11,6 +11,7 @@ from txconsul.agent.configuration.value_types import (
     DURATION,
     INT,
     OPAQUE,
+    OPAQUES,
     STRING,
     STRINGS,
     BlockKind,
@@ -23,6 +24,7 @@ from txconsul.agent.definitions.conversion import key_of
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.base import Record
 from txconsul.records.catalog import services
+from txconsul.records.catalog.enterprise_fields import AI, DESTINATION_PORT, LOCAL_SERVICE_PORTS
 from txconsul.records.field_declarations import Kind, Shape, fields_of
 
 #: The fields that a file cannot set.
@@ -73,7 +75,11 @@ CHECK = _BLOCKS[services.CheckType] = BlockKind(
     whole=True,
 )
 _BLOCKS[services.ExposeConfig] = BlockKind(_keys(services.ExposeConfig) | {"port": INT})
+_BLOCKS[services.Upstream] = BlockKind(_keys(services.Upstream) | {DESTINATION_PORT.key: STRING})
+_BLOCKS[services.ConnectProxyConfig] = BlockKind(
+    _keys(services.ConnectProxyConfig) | {LOCAL_SERVICE_PORTS.key: OPAQUES}
+)
 # A sidecar is a service within a service, to any depth: the description must contain itself.
 _SERVICE_KEYS: dict[str, ValueKind] = {}
 SERVICE = _BLOCKS[services.ServiceDefinition] = BlockKind(_SERVICE_KEYS, whole=True)
-_SERVICE_KEYS |= _keys(services.ServiceDefinition)
+_SERVICE_KEYS |= _keys(services.ServiceDefinition) | {AI.key: OPAQUE}

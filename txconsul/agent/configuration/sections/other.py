@@ -109,6 +109,17 @@ OTHER_SETTINGS: tuple[Setting, ...] = (
     ),
     *_settings(STRINGS, "ui_config.metrics_provider_files"),
     *_settings(_CLOUD, "cloud"),
+    *_settings(BOOL, "global_registry.enabled reap", neutral=False),
+    *_settings(BOOL, "global_registry.tls_skip_verify"),
+    *_settings(
+        STRING,
+        "global_registry.address global_registry.ca_file global_registry.cluster_id global_registry.token"
+        " global_registry.token_file",
+    ),
+    *_settings(
+        INT, "global_registry.delta_flush_interval global_registry.snapshot_interval limits.rpc_max_header_bytes"
+    ),
+    *_settings(DURATION, "reporting.snapshot_retention_time"),
     *_settings(
         BlockList(BlockKind({"accessor_id": STRING, "secret_id": STRING})), "acl.tokens.managed_service_provider"
     ),

@@ -19,6 +19,7 @@ _FIELD_FLAGS = (
     Flag("max-token-ttl", DURATION, "How long the tokens of logins are valid; for ever by default."),
     _NAME,
     Flag("token-locality", STRING, "local, or global for tokens that are valid in all datacenters."),
+    Flag("token-name-format", STRING, "Template for the names of tokens, such as ${auth_method_name}-${value.user}."),
     Flag("kubernetes-ca-cert", STRING, "Authority of the Kubernetes API, as PEM, or @ and the name of a file with it."),
     Flag("kubernetes-host", STRING, "Address of the Kubernetes API."),
     Flag("kubernetes-service-account-jwt", STRING, "Token of a service account that may review other tokens."),
@@ -117,6 +118,8 @@ def create(call: Call) -> None:
         "MaxTokenTTL": max(flags["max-token-ttl"], 0),
         "Config": config or None,
     }
+    if flags["token-name-format"]:  # older agents do not know the field
+        fields["TokenNameFormat"] = flags["token-name-format"]
     show_auth_method(call, AUTH_METHOD.create(call.client(), fields))
 
 
@@ -147,6 +150,7 @@ def update(call: Call) -> None:
         "display-name": ("DisplayName", flags["display-name"]),
         "description": ("Description", flags["description"]),
         "token-locality": ("TokenLocality", flags["token-locality"]),
+        "token-name-format": ("TokenNameFormat", flags["token-name-format"]),
         "max-token-ttl": ("MaxTokenTTL", flags["max-token-ttl"]),
     }
     fixed_fields = {"Name": current["Name"], "Type": current["Type"]}

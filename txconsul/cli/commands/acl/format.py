@@ -128,6 +128,8 @@ def token_head(item: Item, meta: bool) -> Iterator[str]:
     """The output lines for a token, without its policies, roles and identities."""
     yield f"AccessorID:       {item['AccessorID']}"
     yield f"SecretID:         {item['SecretID']}"
+    if item.get("Name"):
+        yield f"Name:             {item['Name']}"
     yield f"Description:      {item['Description']}"
     yield f"Local:            {str(item['Local']).lower()}"
     if item.get("AuthMethod"):
@@ -217,6 +219,8 @@ def show_auth_method(call: Call, item: Item) -> None:
         lines.append(f"DisplayName:   {item['DisplayName']}")
     lines.append(f"Description:   {item.get('Description', '')}")
     lines += [f"{name + ':':<15}{item[name]}" for name in ("MaxTokenTTL", "TokenLocality") if item.get(name)]
+    if item.get("TokenNameFormat"):
+        lines.append(f"TokenNameFormat: {item['TokenNameFormat']}")
     if _wants_meta(call):
         lines += _meta_lines(item, 15, with_hash=False)
     config = json.dumps(item.get("Config"), indent=2, sort_keys=True, ensure_ascii=False)

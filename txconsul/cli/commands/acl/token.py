@@ -30,6 +30,7 @@ _ACCESSOR_FLAGS = (
     Flag("accessor-id", STRING, "Accessor ID of the token; its beginning is enough."),
     Flag("id", STRING, "The older name of -accessor-id.", hidden=True),
 )
+_NAME = Flag("name", STRING, "Name of the token; it need not be unique.")
 _MISSING = "Must specify the -accessor-id parameter"
 _MISSING_UPDATE = "Cannot update a token without specifying the -accessor-id parameter"
 
@@ -98,6 +99,7 @@ def read(call: Call) -> None:
     Flag("description", STRING, "What the token is for."),
     Flag("expires-ttl", DURATION, "How long the token is valid; for ever by default."),
     Flag("local", BOOL, "Make a token that is valid in this datacenter only."),
+    _NAME,
     Flag("secret", STRING, "Secret of the token, a UUID; random by default."),
     FORMAT,
     META,
@@ -132,6 +134,8 @@ def create(call: Call) -> None:
         "Policies": links(client, POLICY, flags["policy-name"], flags["policy-id"]),
         "Roles": links(client, ROLE, flags["role-name"], flags["role-id"]),
     }
+    if flags["name"]:  # older agents do not know the field
+        fields["Name"] = flags["name"]
     if flags["expires-ttl"] > 0:
         fields["ExpirationTTL"] = flags["expires-ttl"]
     show(call, TOKEN.create(client, fields), token_lines)
@@ -139,6 +143,7 @@ def create(call: Call) -> None:
 
 @command(
     Flag("description", STRING, "What the token is for."),
+    _NAME,
     FORMAT,
     META,
     *_ACCESSOR_FLAGS,
@@ -168,7 +173,9 @@ def update(call: Call) -> None:
     client = call.client()
     id = _accessor_id(call, client, _MISSING_UPDATE, "Error determining token Accessor ID")
     fields: Item = call_api(client, "GET", api_path(TOKEN.path, id), "Error when retrieving current token")
-    fields |= changed_fields(call, {"description": ("Description", flags["description"])})
+    fields |= changed_fields(
+        call, {"description": ("Description", flags["description"]), "name": ("Name", flags["name"])}
+    )
     fields["Policies"] = _links_after_update(call, client, POLICY, fields.get("Policies"))
     fields["Roles"] = _links_after_update(call, client, ROLE, fields.get("Roles"))
     fields["ServiceIdentities"] = _identities_after_update(call, "service", fields.get("ServiceIdentities"))

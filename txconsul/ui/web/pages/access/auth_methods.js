@@ -43,6 +43,7 @@ const Details = ({ dc, method, rules }) => html`
     ["Description", method.Description],
     ["Tokens expire", method.MaxTokenTTL ? `after ${exactDuration(method.MaxTokenTTL)}` : "never"],
     ["Tokens are valid", method.TokenLocality === "global" ? "in all datacenters" : `only in ${dc}`],
+    ["Tokens are named", method.TokenNameFormat],
     ["Tokens from logins", html`<${Users} dc=${dc} kind="tokens" by="authmethod" id=${method.Name} />`],
   ]} />
   <${BindingRules} dc=${dc} method=${method.Name} rules=${rules || []} />

@@ -14,7 +14,7 @@ await loadStyles("access");
 export const ACL_WRITE = [["acl", "write"]];
 const USERS_MAX = 20; // that are named on the page of a policy, role or auth method
 
-export const nameOfToken = (token) => token.Description || token.AccessorID;
+export const nameOfToken = (token) => token.Name || token.Description || token.AccessorID;
 
 export const Create = ({ dc, to, kind = "main", children }) =>
   html`<${Action} dc=${dc} kind=${kind} needs=${ACL_WRITE} run=${() => go(to)}>${children}<//>`;

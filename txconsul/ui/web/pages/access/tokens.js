@@ -40,7 +40,7 @@ const CHOICES = [
   },
 ];
 const SEARCH = {
-  ...searchIn("Description", "AccessorID", "AuthMethod"),
+  ...searchIn("Name", "Description", "AccessorID", "AuthMethod"),
   Role: (token) => token.Roles?.map(({ Name }) => Name),
   Policy: (token) => grantsOf({ ...token, Roles: null }),
 };
@@ -75,7 +75,8 @@ function TokenActions({ editor, back, readOnly }) {
   const { dc, id, stored: token } = editor;
   const name = nameOfToken(token);
   const clone = async () => {
-    const copy = await write("PUT", url`/v1/acl/token/${id}/clone?dc=${dc}`, { Description: `Copy of ${name}` });
+    const names = { [token.Name ? "Name" : "Description"]: `Copy of ${name}` };
+    const copy = await write("PUT", url`/v1/acl/token/${id}/clone?dc=${dc}`, names);
     leave(address(dc, "acls", "tokens", copy.AccessorID), "This is the copy.");
   };
   const undeletable =
