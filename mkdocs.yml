@@ -48,6 +48,7 @@ nav:
       - docs/tls.md
       - docs/transports.md
       - docs/acl.md
+      - docs/oidc.md
       - docs/metrics.md
       - docs/troubleshooting.md
       - docs/migrating.md

@@ -127,6 +127,7 @@ PROBE_ALERTS = {
     "sign": "ConsulSigningFails",
     "datacenter": "ConsulDatacenterFails",
     "primary": "ConsulPrimariesDiffer",
+    "login": "ConsulLoginFails",
 }
 FAULTS |= {
     f"probe {name}": ({series("consul_probe_failing", name=name): changing(0, 1)}, PROBE_ALERTS[name])

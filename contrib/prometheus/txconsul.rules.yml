@@ -136,6 +136,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The datacenter {{ $labels.subject }} has another primary than {{ $labels.instance }}.
+      - alert: ConsulLoginFails
+        expr: consul_probe_failing{name="login"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The OIDC provider of the auth method {{ $labels.subject }} does not respond to {{ $labels.instance }}.
   # One rule for each area of background jobs. `txconsul operator doctor` has the error, and what to do.
   - name: txconsul-jobs
     rules:

@@ -64,6 +64,13 @@ print(*sys.modules)
         }
         self.assertEqual(loaded & unwanted, set())
 
+    def test_oidc(self):
+        """A server without such an auth method loads none of its provider, nor does a login with a bearer token."""
+        loaded = loaded_by(
+            "txconsul.agent.server.delegate", "txconsul.providers.factories", "txconsul.cli.commands.login"
+        )
+        self.assertEqual(loaded & {"txconsul.providers.oidc", "txconsul.cli.commands.acl.browser_login"}, set())
+
     def test_endpoint_modules(self):
         """Servers load at their start each module that an endpoint or a config entry imports inside a function."""
         package = Path(txconsul.__file__).parent

@@ -319,6 +319,9 @@ SAMPLES = [
     Sample("POST", "txconsul/acl/explain", {"Token": {"Policies": [{"ID": "00000000-0000-0000-0000-000000000001"}]}}),
     Sample("POST", "acl/login", {"AuthMethod": "method", "BearerToken": "$JWT", "Meta": {"a": "b"}}),
     Sample("POST", "acl/logout", status=403),
+    Sample("POST", "acl/oidc/auth-url", {"AuthMethod": "method", "RedirectURI": "a:", "Meta": {"a": "b"}}, 500),
+    Sample("POST", "acl/oidc/callback", {"AuthMethod": "method", "State": "s", "Code": "c", "ClientNonce": "n"}, 500),
+    *_reads("internal/ui/oidc-auth-methods"),
     # operators
     *_reads("status/leader", "status/peers", "operator/raft/configuration", "operator/autopilot/configuration"),
     *_reads("operator/autopilot/health", "operator/autopilot/state", "operator/usage?global", "snapshot"),

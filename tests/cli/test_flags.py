@@ -24,6 +24,7 @@ from txconsul.cli.api_client import APIClient, APIResponse
 from txconsul.cli.command_table import COMMANDS
 from txconsul.cli.commands import debug, watch
 from txconsul.cli.commands import exec as remote_exec
+from txconsul.cli.commands.acl import browser_login
 from txconsul.cli.commands.mesh.firewall import Firewall
 from txconsul.cli.commands.troubleshoot import ports
 from txconsul.cli.dispatch import command_function, dispatch
@@ -49,6 +50,8 @@ FILES = {
     "entry.json": '{"Kind": "service-defaults", "Name": "web"}',
     "intention.json": '{"SourceName": "a", "DestinationName": "b", "Action": "allow"}',
     "keys.json": '[{"key": "a", "value": "YQ=="}]',
+    "sso": "secret",
+    "sso.oidc-logout": "https://id.example.com/logout",
     "templated.json": '{"TemplatedPolicy": {"builtin/service": [{"Name": "web"}]}}',
     "token": "secret",
 }
@@ -126,6 +129,8 @@ class FlagTests(SynchronousTestCase):
         self.patch(watch, "sleep", self.effects.append)
         self.patch(watch, "run_child", lambda words, *_: self.finish(words))
         self.patch(Firewall, "apply", lambda firewall, rules: self.finish((vars(firewall), rules)))
+        self.patch(browser_login, "log_in", lambda call, address: self.finish(address))
+        self.patch(browser_login, "open_browser", lambda call, url: self.finish(url))
         self.patch(ports, "_is_open", lambda host, port: False)
 
     def write_files(self):

@@ -63,6 +63,7 @@ _UPSTREAMS = _each("default_allow", True, False, service_name="web")
 FIELDS: dict[str, list[Fields]] = {
     "ACL.AuthMethodList": _ONE,
     "ACL.AuthMethodRead": [{"auth_method_name": "a"}],
+    "ACL.OIDCMethodList": _ONE,
     "ACL.BindingRuleList": _each("auth_method", "", "a"),
     "ACL.BindingRuleRead": [{"binding_rule_id": IDS[0]}],
     "ACL.PolicyBatchRead": [{"policy_ids": IDS}],

@@ -343,7 +343,7 @@ class AuthMethodTests(ClusterCase):
         self.patch(PluginKind, "installed", lambda kind: searches.append(kind.noun) or iter(installed))
         for name in ("a", "b", "late"):
             error = self.refused("PUT", "/v1/acl/auth-method", {"Name": "n", "Type": name})
-            self.assertEqual(error, "Invalid Auth Method: Type should be one of: [jwt kubernetes password]")
+            self.assertEqual(error, "Invalid Auth Method: Type should be one of: [jwt kubernetes oidc password]")
         self.assertEqual(searches, ["auth method type"])
         installed.append(("late", PasswordFactory()))
         self.cluster.advance(SEARCH_INTERVAL_SECONDS)

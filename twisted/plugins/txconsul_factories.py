@@ -7,6 +7,7 @@ vault = factories.VaultFactory()
 
 jwt = factories.JWTFactory()
 kubernetes = factories.KubernetesFactory()
+oidc = factories.OIDCFactory()
 
 statsd = factories.StatsdFactory()
 dogstatsd = factories.DogStatsDFactory()

@@ -65,6 +65,7 @@ _RULES: dict[bytes, _Rule | None] = {
     b"/v1/connect/intentions": _Rule(("intention",)),
     b"/v1/connect/ca/": _Rule(("operator",)),
     b"/v1/acl/login": _Rule(),
+    b"/v1/acl/oidc/": _Rule(small_bytes_max=32 << 10),
     b"/v1/acl/": _Rule(("acl",), ("acl",)),
     b"/v1/txconsul/acl/explain": _Rule(("acl",)),
     b"": _Rule(),

@@ -35,6 +35,8 @@ _TOKEN_IN_PATH = re.compile(rb"(/v1/acl/(?:create|update|destroy|info|clone|list
 #: What is searched for in the values of keys, at the API and in the address of the web UI. It may be a password.
 _SEARCHED_VALUE = re.compile(rb"([?&](?:value|filter)=)[^&]*")
 _SEARCH = re.compile(rb"/v1/txconsul/kv/search\?|[?&]in=values")
+#: What an OpenID provider sends back to the web UI.
+_CALLBACK_QUERY = re.compile(rb"(/oidc/callback/?\?).+", re.DOTALL)
 #: Values that are logged without quotes, as by Go's C{hclog}.
 _PLAIN = re.compile(r"[-.-~]*")
 
@@ -45,7 +47,10 @@ def redact_target(target: bytes) -> str:
 
     >>> redact_target(b"/v1/kv/a?token=b1f4&raw")
     '/v1/kv/a?token=<hidden>&raw'
+    >>> redact_target(b"/ui/oidc/callback?code=c&state=s")
+    '/ui/oidc/callback?<hidden>'
     """
+    target = _CALLBACK_QUERY.sub(_HIDDEN, target)
     if _SEARCH.search(target):
         target = _SEARCHED_VALUE.sub(_HIDDEN, target)
     return without_tokens(_TOKEN_IN_PATH.sub(_HIDDEN, target)).decode("utf-8", "surrogateescape")

@@ -6,12 +6,13 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, field
-from typing import NoReturn, Protocol
+from typing import NoReturn, Protocol, runtime_checkable
 
-from twisted.internet.defer import Deferred, succeed
+from twisted.internet.defer import Deferred, DeferredLock, succeed
 
 from txconsul.errors import InvalidRequest
 from txconsul.records.acl.objects import ACLAuthMethod
+from txconsul.records.acl.oidc import ACLOIDCAuthURLParams, ACLOIDCCallbackParams, PendingLogin
 from txconsul.records.acl.requests import ACLReplicationStatus, ACLTokenResponse
 from txconsul.records.base import Record
 
@@ -26,6 +27,35 @@ class LoginIdentity(Record, frozen=True):
 
     fields: Record
     variables: Mapping[str, str]
+
+
+@runtime_checkable
+class BrowserLogin(Protocol):
+    """
+    The steps of a login at an OpenID provider; L{txconsul.providers.oidc.method.OIDCMethod} implements it. C{key} is a
+    secret for this auth method that all servers have.
+    """
+
+    async def probe(self) -> None:
+        """@raise InvalidRequest: the provider does not respond as one."""
+
+    async def auth_url(self, key: bytes, id: str, params: ACLOIDCAuthURLParams) -> str:
+        """
+        Begin a login, and return where the browser must go. Nothing is stored.
+
+        @param id: a new random UUID.
+        """
+
+    def read_state(self, key: bytes, params: ACLOIDCCallbackParams) -> PendingLogin:
+        """@raise PermissionDenied: the state has expired, or is not from L{auth_url} with this key and client nonce."""
+
+    async def redeem(self, key: bytes, login: PendingLogin, code: str, source: str) -> tuple[LoginIdentity, str]:
+        """
+        Exchange a code for the user's identity, and for the URL of the logout at the provider, which may be empty.
+
+        @param source: the address of the client.
+        @raise PermissionDenied: the provider refuses the code, or its ID token is not valid for this login.
+        """
 
 
 class AuthMethodTypes(Protocol):
@@ -46,6 +76,9 @@ class AuthMethodTypes(Protocol):
 
     def identify(self, method: ACLAuthMethod, bearer_token: str) -> Deferred[LoginIdentity]:
         """Verify a bearer token. It fails with L{InvalidRequest} if that is not valid."""
+
+    async def browser_login(self, method: ACLAuthMethod) -> BrowserLogin:
+        """@raise InvalidRequest: the method is not of the type C{oidc}."""
 
 
 class PrimaryTokenCache(Protocol):
@@ -76,7 +109,7 @@ class _NoMethods:
     def check(self, method: ACLAuthMethod, bearer_token: str = "") -> NoReturn:
         raise InvalidRequest(f"no auth method registered with type: {method.type}")
 
-    empty_identity = identify = check
+    empty_identity = identify = browser_login = check
 
 
 @dataclass(eq=False, repr=False)
@@ -91,6 +124,7 @@ class ACLContext:
     @ivar reset_index: the index with which an operator allows a second bootstrap; 0 for none.
     @ivar forget_reset: deletes that index, so that it works only once.
     @ivar methods: the types of auth methods.
+    @ivar oidc_writes: held while a login with OIDC reads and then writes the system metadata.
     @ivar primary_tokens: None in the primary datacenter.
     @ivar replication: returns the status of the replication from the primary datacenter.
     """
@@ -104,6 +138,7 @@ class ACLContext:
     reset_index: Callable[[], Awaitable[int]] = lambda: succeed(0)
     forget_reset: Callable[[], Awaitable[None]] = lambda: succeed(None)
     methods: AuthMethodTypes = field(default_factory=_NoMethods)
+    oidc_writes: DeferredLock = field(default_factory=DeferredLock)
     replication: Callable[[], ACLReplicationStatus] = ACLReplicationStatus
     primary_tokens: PrimaryTokenCache | None = None
 

@@ -16,7 +16,7 @@ from twisted.internet.defer import Deferred, TimeoutError
 
 from txconsul.door.method_registry import call_method
 from txconsul.door.token_resolver import has_replicated_policies, primary_tokens_in_use
-from txconsul.endpoints.acl import login, object_writes, tokens
+from txconsul.endpoints.acl import login, object_writes, oidc, tokens
 from txconsul.endpoints.mesh import config_entries, intentions
 from txconsul.errors import TxconsulError
 from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
@@ -158,6 +158,7 @@ REPLICATED_WRITES: dict[str, Callable[[ServerContext, Any, Any, str], Coroutine[
     tokens.set_token.name: _token_set,
     tokens.clone_token.name: _token_set,
     login.login.name: _token_set,
+    oidc.callback.name: _token_set,
     tokens.delete_token.name: _token_deleted,
     login.logout.name: _logged_out,
     object_writes.set_policy.name: _policy_set,

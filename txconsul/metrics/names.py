@@ -28,6 +28,7 @@ _TABLE = """
     acl.bindingrule.* | sample | | Writing and deleting ACL objects of this type
     acl.login | sample | | Logins with an auth method
     acl.logout | sample | | Logouts
+    acl.oidc.callback | sample | | Logins with OIDC
     acl.policy.* | sample | | Writing and deleting ACL objects of this type
     acl.ResolveToken | sample | | Resolving the permissions of a token, unless they are cached
     acl.role.* | sample | | Writing and deleting ACL objects of this type

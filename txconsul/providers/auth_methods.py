@@ -11,7 +11,7 @@ from copy import deepcopy
 
 from twisted.internet.defer import Deferred
 
-from txconsul.door.acl_context import LoginIdentity
+from txconsul.door.acl_context import BrowserLogin, LoginIdentity
 from txconsul.errors import InvalidRequest, RequestRefused
 from txconsul.interfaces import IAuthMethod, IAuthMethodFactory, INetwork
 from txconsul.language.go.quote import quote
@@ -54,6 +54,12 @@ class VerifiedMethod:
     def empty_identity(self) -> LoginIdentity:
         """An identity with all fields and variables, all of them empty."""
         return self._schema.empty_identity()
+
+    def browser_login(self) -> BrowserLogin:
+        """@raise InvalidRequest: this method takes bearer tokens."""
+        if not isinstance(self._method, BrowserLogin):
+            raise InvalidRequest(f"{self._caller.label} has no login with OIDC")
+        return self._method
 
     async def identify(self, token: str) -> LoginIdentity:
         """Verify a bearer token, and return its identity."""
@@ -124,3 +130,6 @@ class AuthMethods:
 
     async def _identify(self, method: ACLAuthMethod, bearer_token: str) -> LoginIdentity:
         return await (await self._cached_method(method)).identify(bearer_token)
+
+    async def browser_login(self, method: ACLAuthMethod) -> BrowserLogin:
+        return (await self._cached_method(method)).browser_login()

@@ -88,6 +88,18 @@ class JWTFactory:
 
 
 @implementer(IPlugin, IAuthMethodFactory)
+class OIDCFactory:
+    """Logins in a browser, at an OpenID provider."""
+
+    name = "oidc"
+
+    def method(self, config: Mapping[str, object], context: AuthMethodContext) -> IAuthMethod:
+        from txconsul.providers.oidc.method import OIDCMethod
+
+        return OIDCMethod(config, context)
+
+
+@implementer(IPlugin, IAuthMethodFactory)
 class KubernetesFactory:
     """Logins with the token of a Kubernetes service account."""
 

@@ -1,5 +1,5 @@
 """
-Fetches JSON documents over HTTP for auth methods: the keys that sign tokens, and reviews of tokens by Kubernetes.
+Fetches JSON documents over HTTP for auth methods: signing keys, ID tokens, and reviews of tokens by Kubernetes.
 
 As in Consul, requests use the proxies of the environment, and follow redirects.
 """
@@ -16,13 +16,13 @@ from txconsul.codec import json
 from txconsul.errors import InvalidRequest, PeerMisbehaved
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
-from txconsul.net.http.client import HTTPClient
+from txconsul.net.http.client import HTTPClient, MayFollow
 from txconsul.net.http.http1 import Response
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, TLSUnusable, certificates
 
 #: The largest document that is accepted.
 DOCUMENT_BYTES_MAX = 1 << 20
-#: Seconds for a document, including redirects.
+#: The default of the seconds for a document.
 TIMEOUT = 30.0
 
 
@@ -49,11 +49,19 @@ class Fetcher:
 
     @param authority: the authority's certificate, as PEM; empty for the system's authorities.
     @param environment: may name proxies; see L{txconsul.net.http.proxy_settings}.
+    @param timeout: seconds for a document, including redirects.
     @raise InvalidRequest: C{authority} is invalid.
     """
 
-    def __init__(self, network: INetwork, authority: str = "", environment: Mapping[str, str] | None = None) -> None:
+    def __init__(
+        self,
+        network: INetwork,
+        authority: str = "",
+        environment: Mapping[str, str] | None = None,
+        timeout: float = TIMEOUT,
+    ) -> None:
         self._network = network
+        self._timeout = timeout
         self._environment = environment or {}
         identity = ANONYMOUS
         if authority:
@@ -64,7 +72,13 @@ class Fetcher:
         self._secure = TLSOptions(OutgoingTLS(identity))
 
     async def document(
-        self, url: str, *, method: str = "GET", headers: Mapping[str, str] | None = None, body: bytes = b""
+        self,
+        url: str,
+        *,
+        method: str = "GET",
+        headers: Mapping[str, str] | None = None,
+        body: bytes = b"",
+        may_follow: MayFollow = _stays_secure,
     ) -> object:
         """
         Fetch a JSON document.
@@ -73,11 +87,11 @@ class Fetcher:
         @raise InvalidRequest: the request failed; the text says why.
         """
         verb = method[:1] + method[1:].lower()
-        requested = Deferred.fromCoroutine(self._request(url, method, headers or {}, body))
+        requested = Deferred.fromCoroutine(self._request(url, method, headers or {}, body, may_follow))
         try:
-            response = await requested.addTimeout(TIMEOUT, self._network.clock)
+            response = await requested.addTimeout(self._timeout, self._network.clock)
         except DeferredTimeout:
-            raise InvalidRequest(f'{verb} "{url}": no answer within {TIMEOUT:g} s') from None
+            raise InvalidRequest(f'{verb} "{url}": no answer within {self._timeout:g} s') from None
         except (CannotDial, PeerMisbehaved, ValueError) as error:
             raise InvalidRequest(f'{verb} "{url}": {error}') from None
         if not 200 <= response.status <= 299:
@@ -89,13 +103,15 @@ class Fetcher:
         except json.BadJSON as error:
             raise InvalidRequest(f'{verb} "{url}": {error}') from None
 
-    async def _request(self, url: str, method: str, headers: Mapping[str, str], body: bytes) -> Response:
+    async def _request(
+        self, url: str, method: str, headers: Mapping[str, str], body: bytes, may_follow: MayFollow
+    ) -> Response:
         client = HTTPClient(
             self._network,
             self._secure,
             self._environment,
-            _stays_secure,
-            timeout=TIMEOUT,
+            may_follow,
+            timeout=self._timeout,
             body_size_max=DOCUMENT_BYTES_MAX,
             # No "Accept": Kubernetes has its keys only as application/jwk-set+json.
             defaults={"Content-Type": "application/json"} if body else {},

@@ -1,5 +1,5 @@
 """
-The claims of a JWT: validation of its times and audience, and their mapping.
+The claims of a JWT: validation of its times, issuer and audience, and their mapping.
 
 Source: RFC 7519; RFC 6901 (JSON pointers); Consul's documentation of the JWT auth method. Errors are in the words that
 Consul's clients see.
@@ -19,6 +19,8 @@ LEEWAY = 150
 SKEW = 60
 #: The same for C{nbf} in tokens of OpenID providers.
 _OIDC_SKEW = 300
+#: Issuers with a second name: Google omits the scheme in some tokens.
+_ISSUER_ALIASES = {"https://accounts.google.com": "accounts.google.com"}
 
 
 # ---- validation ----
@@ -79,6 +81,14 @@ def check_oidc_times(claims: Mapping[str, object], now: float) -> None:
     if starts > now + _OIDC_SKEW:
         raise InvalidRequest(
             f"error validating signature: oidc: current time {now:.0f} before the nbf time: {starts:g}"
+        )
+
+
+def check_issuer(claims: Mapping[str, object], issuer: str) -> None:
+    """@raise InvalidRequest: the token has another issuer, or none."""
+    if claims.get("iss") not in (issuer, _ISSUER_ALIASES.get(issuer, issuer)):
+        raise InvalidRequest(
+            "error validating claims: go-jose/go-jose/jwt: validation failed, invalid issuer claim (iss)"
         )
 
 
@@ -160,3 +170,26 @@ def map_list_claims(claims: Mapping[str, object], mappings: Mapping[str, str]) -
             raise InvalidRequest(f"{quote(source)} list claim could not be converted to string list")
         mapped[target] = tuple([string for string in strings if string])
     return mapped
+
+
+class ClaimMapper:
+    """
+    The C{ClaimMappings} and C{ListClaimMappings} of an auth method.
+
+    @ivar fields: see L{IAuthMethod<txconsul.interfaces.IAuthMethod>}; likewise C{variables}.
+    @raise InvalidRequest: several claims are mapped to one name.
+    """
+
+    def __init__(self, single: Mapping[str, str], lists: Mapping[str, str]) -> None:
+        for field, mappings in (("ClaimMappings", single), ("ListClaimMappings", lists)):
+            targets = list(mappings.values())
+            duplicate = next((target for target in targets if targets.count(target) > 1), None)
+            if duplicate is not None:
+                raise InvalidRequest(f"{field} contains multiple mappings for key {quote(duplicate)}")
+        self._single, self._lists = single, lists
+        self.fields = {"value": dict[str, str], "list": dict[str, list[str]]}
+        self.variables = [f"value.{name}" for name in single.values()]
+
+    def values(self, claims: Mapping[str, object]) -> dict[str, object]:
+        """The value of each field. @raise InvalidRequest: a claim has the wrong type."""
+        return {"value": map_claims(claims, self._single), "list": map_list_claims(claims, self._lists)}

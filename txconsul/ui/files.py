@@ -46,10 +46,11 @@ _TYPES = {".html": b"text/html", ".js": b"text/javascript", ".css": b"text/css"}
 _KEEP = b"Cache-Control: max-age=31536000, immutable\r\n"
 _DO_NOT_KEEP = b"Cache-Control: no-cache\r\n"
 #: Only the program's own files are loaded, the page has no inline script, and other pages cannot embed it. So
-#: registered names cannot become code.
+#: registered names cannot become code. No request repeats the page's address, which has a code after a login with OIDC.
 _POLICY = (
     b"Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self';"
     b" img-src 'self' data:; base-uri 'self'; form-action 'self'; frame-ancestors 'none'\r\n"
+    b"Referrer-Policy: strict-origin\r\n"
 )
 
 _log = Logger("txconsul.http")

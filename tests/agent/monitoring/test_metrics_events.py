@@ -10,6 +10,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 
 from tests.agent.monitoring.changing import MetricsTestCase, changes
+from tests.providers.mock_openid import CONFIG, REDIRECT, RULE, MockOpenID
 from txconsul.endpoints.methods import METHODS
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.mesh.implicit_upstreams import IntentionUpstreamsRequest, PartitionSpecificRequest
@@ -366,6 +367,16 @@ class AccessTests(MetricsTestCase):
         """The first token is made."""
         self.begin(1, acl={"enabled": True, "default_policy": "deny"})
         self.ask("PUT", "acl/bootstrap")
+
+    @changes("acl.oidc.callback")
+    def test_oidc(self) -> None:
+        """A user logs in at a provider."""
+        self.begin(1, acl={"enabled": True, "tokens": {"initial_management": ROOT, "default": ROOT}})
+        provider = MockOpenID(self.cluster)
+        self.ask("PUT", "acl/auth-method", {"Name": "sso", "Type": "oidc", "Config": CONFIG})
+        self.ask("PUT", "acl/binding-rule", RULE)
+        url = self.ask("POST", "acl/oidc/auth-url", {"AuthMethod": "sso", "RedirectURI": REDIRECT}).json()["AuthURL"]
+        self.ask("POST", "acl/oidc/callback", {"AuthMethod": "sso", **provider.authorize(url)})
 
     @changes(
         "acl.policy.* acl.role.* acl.bindingrule.* acl.authmethod.* acl.token.clone acl.token.delete",

@@ -69,6 +69,9 @@ _OURS = frozenset(
     {
         "ACL.AuthorizeAny",
         "ACL.CachedToken",
+        "ACL.OIDCAuthURL",
+        "ACL.OIDCCallback",
+        "ACL.OIDCMethodList",
         "Catalog.NameWithSuffix",
         "Catalog.ReverseLookup",
         "ConfigEntry.ImportedServices",

@@ -61,6 +61,7 @@ NOT_SAMPLED = {
     "they issue certificates, and only count serial numbers": (
         *("AutoEncrypt.Sign", "ConnectCA.Leaf", "ConnectCA.Sign", "ConnectCA.SignIntermediate"),
     ),
+    "it needs a provider's code instead of a token; see tests/providers/test_oidc": ("ACL.OIDCCallback",),
     "a peer calls it with a secret instead of a token": ("Peering.ExchangeSecret",),
 }
 #: Sampled methods that change no row here.

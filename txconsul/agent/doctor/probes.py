@@ -1,4 +1,4 @@
-"""Tries what users need of this agent: a write, a read, a certificate, and the other datacenters."""
+"""Tries what users need of this agent: a write, a read, a certificate, a login, and the other datacenters."""
 
 from __future__ import annotations
 
@@ -34,11 +34,13 @@ from txconsul.language.go.time import pack_time
 from txconsul.metrics.jobs import public_text
 from txconsul.metrics.metrics import Gauge
 from txconsul.net.shared_results import SharedResults
+from txconsul.records.acl.oidc import OIDC
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest
 from txconsul.records.operator.doctor import PrimaryChoice
 from txconsul.records.operator.probes import (
     COMMIT,
     DATACENTER,
+    LOGIN,
     PROBE_FAILED,
     PROBE_OK,
     PROBE_UNKNOWN,
@@ -57,6 +59,8 @@ from txconsul.serf.server_members import ServerParts
 
 if TYPE_CHECKING:
     from txconsul.consensus.consensus import Consensus
+    from txconsul.door.acl_context import AuthMethodTypes
+    from txconsul.records.acl.objects import ACLAuthMethod
 
 #: A probe without a result after so many seconds has failed. A server's report must not take much longer.
 PROBE_SECONDS = 2.5
@@ -185,6 +189,9 @@ class Probes:
             return
         if server.status.is_leader and hasattr(server, "authority"):
             yield self._probe(SIGN, partial(server.authority.probe, SIGNATURE_SECONDS))
+        for method in server.store.acl_logins.methods()[1] if server.status.is_leader else ():
+            if method.type == OIDC:
+                yield self._probe(LOGIN, partial(self._reach_provider, server.acl.methods, method), method.name)
         choices = self._primaries()
         for name in server.other_datacenters():
             yield self._probe(DATACENTER, partial(self._read, name), name)
@@ -280,6 +287,9 @@ class Probes:
             await call_method(self._context.ask, node_services, request, ITSELF)
         else:
             raise NoLeader()
+
+    async def _reach_provider(self, methods: AuthMethodTypes, method: ACLAuthMethod) -> None:
+        await (await methods.browser_login(method)).probe()
 
     async def _compare_leaders(self) -> None:
         """Servers that do not respond are left out. A difference counts if it is still there after a pause."""

@@ -22,6 +22,8 @@ _ROWS = """
     PUT                /v1/acl/bootstrap
     POST               /v1/acl/login
     POST               /v1/acl/logout
+    POST               /v1/acl/oidc/auth-url
+    POST               /v1/acl/oidc/callback
     GET                /v1/acl/replication
     GET                /v1/acl/policies
     PUT                /v1/acl/policy
@@ -45,6 +47,7 @@ _ROWS = """
     GET                /v1/acl/templated-policy/name/
     POST               /v1/acl/templated-policy/preview/
     POST               /v1/internal/acl/authorize
+    GET                /v1/internal/ui/oidc-auth-methods
     POST               /v1/txconsul/acl/authorize-any
     POST               /v1/txconsul/acl/explain
 """

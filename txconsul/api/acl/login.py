@@ -1,5 +1,5 @@
 """
-C{/v1/acl/}: login and logout.
+C{/v1/acl/}: login, also with OIDC, and logout.
 
 Source: Consul's documentation of the ACL HTTP API.
 """
@@ -10,11 +10,25 @@ from twisted.internet.defer import Deferred
 
 from txconsul.api.acl.tokens import NO_TOKEN, read_acl_body
 from txconsul.api.actions import API, Action, RouteCall
-from txconsul.api.route_definition import Route, call_door, datacenter, render_result, render_value
-from txconsul.endpoints.acl import login
+from txconsul.api.route_definition import (
+    Route,
+    call_door,
+    datacenter,
+    of_datacenter,
+    reads,
+    render_result,
+    render_value,
+)
+from txconsul.endpoints.acl import login, oidc
 from txconsul.errors import TxconsulError
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
+from txconsul.records.acl.oidc import (
+    ACLOIDCAuthURLParams,
+    ACLOIDCAuthURLRequest,
+    ACLOIDCCallbackParams,
+    ACLOIDCCallbackRequest,
+)
 from txconsul.records.acl.requests import ACLLoginParams, ACLLoginRequest, ACLLogoutRequest
 
 
@@ -31,6 +45,23 @@ def _serve_login(api: API, call: RouteCall, request: Request) -> HTTPResponse | 
     return render_result(api, call_door(api.door, login.login, record, NO_TOKEN), call, render_value)
 
 
+def _serve_auth_url(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+    auth = read_acl_body(ACLOIDCAuthURLParams, "Failed to decode request body", request.body)
+    record = ACLOIDCAuthURLRequest(datacenter=datacenter(api, call.target), auth=auth)
+    return render_result(api, call_door(api.door, oidc.auth_url, record, NO_TOKEN), call, _render_auth_url)
+
+
+def _render_auth_url(api: API, call: RouteCall, url: str) -> HTTPResponse:
+    return render_value(api, call, {"AuthURL": url})
+
+
+def _serve_callback(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
+    auth = read_acl_body(ACLOIDCCallbackParams, "Failed to decode request body", request.body)
+    source = request.client.rpartition(":")[0]
+    record = ACLOIDCCallbackRequest(datacenter=datacenter(api, call.target), auth=auth, source=source)
+    return render_result(api, call_door(api.door, oidc.callback, record, NO_TOKEN), call, render_value)
+
+
 def _serve_logout(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     if not call.context.token:
         raise NoToken()
@@ -41,4 +72,7 @@ def _serve_logout(api: API, call: RouteCall, request: Request) -> HTTPResponse |
 ROUTES = [
     Route(b"/v1/acl/login", {"POST": Action(_serve_login)}),
     Route(b"/v1/acl/logout", {"POST": Action(_serve_logout)}),
+    Route(b"/v1/acl/oidc/auth-url", {"POST": Action(_serve_auth_url)}),
+    Route(b"/v1/acl/oidc/callback", {"POST": Action(_serve_callback)}),
+    Route(b"/v1/internal/ui/oidc-auth-methods", {"GET": reads(oidc.list_methods, of_datacenter)}),
 ]

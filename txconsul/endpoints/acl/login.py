@@ -19,10 +19,11 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rule, server
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl.binding_rule_evaluation import apply_binding_rules, validate_binding_rule
+from txconsul.endpoints.acl.oidc_metadata import ensure_key
 from txconsul.endpoints.acl.redirects import require_tokens
 from txconsul.endpoints.acl.token_preparation import TTL_MIN, fresh_token_id, prepare_create
 from txconsul.endpoints.acl.tokens import call_in_primary, propose
-from txconsul.errors import InvalidRequest, PermissionDenied, invalid_as
+from txconsul.errors import InvalidRequest, NotYetUpgraded, PermissionDenied, invalid_as
 from txconsul.language.duration import format_duration
 from txconsul.language.go.quote import quote
 from txconsul.language.uuids import UUID_TEXT
@@ -34,6 +35,7 @@ from txconsul.records.acl.objects import (
     ACLToken,
     ACLTokenBatchDeleteRequest,
 )
+from txconsul.records.acl.oidc import OIDC
 from txconsul.records.acl.requests import (
     ACLAuthMethodSetRequest,
     ACLBindingRuleSetRequest,
@@ -41,7 +43,7 @@ from txconsul.records.acl.requests import (
     ACLLogoutRequest,
 )
 from txconsul.records.command import Command
-from txconsul.serf.server_members import NEWER_ENTRIES
+from txconsul.serf.server_members import NEWER_ENTRIES, OIDC_LOGIN
 
 if TYPE_CHECKING:
     from txconsul.door.acl_context import LoginIdentity
@@ -118,6 +120,8 @@ async def set_method(server: ServerContext, request: ACLAuthMethodSetRequest, au
         raise InvalidRequest(f"{prefix}: TokenLocality should be one of 'local' or 'global'")
     if method.token_locality == "global" and server.primary:
         raise InvalidRequest(f"{prefix}: TokenLocality 'global' can only be used in the primary datacenter")
+    if method.type == OIDC:
+        _require_oidc_servers(server)
     with invalid_as(prefix):
         await auth_methods.check(method)
     if method.token_name_format:
@@ -125,6 +129,8 @@ async def set_method(server: ServerContext, request: ACLAuthMethodSetRequest, au
         variables = dict.fromkeys((await auth_methods.empty_identity(method)).variables, "fake")
         with invalid_as(f"{prefix}: invalid TokenNameFormat"):
             _format_token_name(method, variables)
+    if method.type == OIDC:
+        await ensure_key(server)
     command = ACLAuthMethodBatchSetRequest(auth_methods=(method,))
     written: ACLAuthMethod = (await propose(server, Command.ACL_AUTH_METHOD_SET, command, "auth method upsert"))[0]
     return written
@@ -135,6 +141,16 @@ def _format_token_name(method: ACLAuthMethod, variables: Mapping[str, str]) -> s
 
     own = {"auth_method_type": method.type, "auth_method_name": method.name}
     return interpolate(method.token_name_format, {**variables, **own})
+
+
+def _require_oidc_servers(server: ServerContext) -> None:
+    """Other datacenters do not count: auth methods are not replicated."""
+    here = f".{server.status.datacenter}"
+    if others := [name for name in server.leader.servers_without(OIDC_LOGIN) if name.endswith(here)]:
+        raise NotYetUpgraded(
+            "An auth method of the type oidc can be written when all servers of this datacenter support it. "
+            f"These run Consul, or an older release: {', '.join(others)}"
+        )
 
 
 # ---- logging in and out ----

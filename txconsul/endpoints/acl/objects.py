@@ -24,6 +24,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.records.acl import objects as acl
 from txconsul.records.acl import requests as acl_requests
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES
+from txconsul.records.acl.oidc import hide_client_secrets
 from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.query import ReadRequest
@@ -54,6 +55,7 @@ class ACLObject(NamedTuple):
     @ivar batch: the request to read several.
     @ivar is_global: the primary datacenter has them for all.
     @ivar check_delete: raises if one must not be deleted.
+    @ivar without_secrets: what a token without C{acl:write} reads of one.
     """
 
     name: str
@@ -71,6 +73,7 @@ class ACLObject(NamedTuple):
     batch: type[ReadRequest] | None = None
     is_global: bool = False
     check_delete: Callable[[Any], object] = lambda record: None
+    without_secrets: Callable[[Any], Record] | None = None
 
     @property
     def plural(self) -> str:
@@ -146,6 +149,7 @@ AUTH_METHOD = ACLObject(
     rows=lambda store, request: store.acl_logins.methods(),
     command=(Command.ACL_AUTH_METHOD_DELETE, acl.ACLAuthMethodBatchDeleteRequest),
     stub=acl_requests.ACLAuthMethodListStub,
+    without_secrets=hide_client_secrets,
 )
 
 
@@ -180,7 +184,10 @@ def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]
         authorizer.require("read", "acl")
         key = getattr(request, kind.key)
         if kind.by_name is None or key:
-            return kind.find(store, key)
+            index, record = kind.find(store, key)
+            if record is None or kind.without_secrets is None or authorizer.may("write", "acl"):
+                return index, record
+            return index, kind.without_secrets(record)
         return kind.by_name(store, getattr(request, kind.key.replace("_id", "_name")))
 
     # Consul writes an empty list of binding rules as a list, and all others as nil.

@@ -60,6 +60,10 @@ class AutopilotSetConfigRequest(WriteRequest, frozen=True):
 
 #: The prefix of the system metadata of a secured cluster. Its values have private keys and tokens.
 SECURE_KEYS = "txconsul/secure/"
+#: The entry with the key that encrypts the states of logins with OIDC.
+OIDC_KEY = "txconsul/oidc/key"
+#: The prefixes of entries whose values are not shown.
+SECRET_KEYS = (SECURE_KEYS, OIDC_KEY)
 
 
 class SystemMetadataEntry(Record, frozen=True):
@@ -71,7 +75,7 @@ class SystemMetadataEntry(Record, frozen=True):
     value: Annotated[str, OMIT_JSON] = ""
 
     def __repr__(self) -> str:
-        value = "<hidden>" if self.key.startswith(SECURE_KEYS) else self.value
+        value = "<hidden>" if self.key.startswith(SECRET_KEYS) else self.value
         return f"SystemMetadataEntry({self.key!r}, {value!r}, {self.create_index}, {self.modify_index})"
 
 

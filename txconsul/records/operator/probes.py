@@ -8,8 +8,8 @@ from txconsul.records.base import OMIT_JSON, TIME, Duration, Record, Uint
 
 #: The names of the probes.
 COMMIT, STORE, READ, SAME_LEADER, SIGN = "commit", "store", "read", "leader", "sign"
-DATACENTER, SAME_PRIMARY = "datacenter", "primary"
-#: What each probe shows if it succeeds. The subject is another datacenter.
+DATACENTER, SAME_PRIMARY, LOGIN = "datacenter", "primary", "login"
+#: What each probe shows if it succeeds. The subject is another datacenter, or an auth method.
 PROBE_TITLES = {
     COMMIT: "Writes are committed",
     STORE: "Each server stores new entries",
@@ -18,6 +18,7 @@ PROBE_TITLES = {
     SIGN: "The mesh's authority signs certificates",
     DATACENTER: "Datacenter {} responds",
     SAME_PRIMARY: "Datacenter {} has the same primary",
+    LOGIN: "The OIDC provider of the auth method {} responds",
 }
 #: The states of a probe. The last one means that it could not be made.
 PROBE_OK, PROBE_FAILED, PROBE_UNKNOWN = "ok", "failed", "unknown"
@@ -28,7 +29,7 @@ class ProbeResult(Record, frozen=True):
     The result of one probe.
 
     @ivar name: a key of L{PROBE_TITLES}.
-    @ivar subject: the other datacenter, if it concerns one.
+    @ivar subject: the other datacenter or the auth method, if it concerns one.
     @ivar error: why it has failed, or could not be made.
     @ivar from_traffic: requests of users were the evidence, so nothing was sent.
     @ivar since: the first of the failures in a row.

@@ -5,7 +5,7 @@ import { startProbes, watchDatacenter } from "./data/connection.js";
 import { Dialogs } from "./dialog.js";
 import { startKeyboard } from "./frame/keyboard.js";
 import { Guarded, Lazy } from "./lazy.js";
-import { Login, useTokenVersion } from "./frame/login.js";
+import { Login, finishLogin, useTokenVersion } from "./frame/login.js";
 import { pageFor } from "./pages.js";
 import { PaletteIfOpen } from "./frame/palette_button.js";
 import { startRouter, useRoute } from "./router.js";
@@ -18,10 +18,14 @@ function skipMenu(event) {
   document.getElementById("main").focus();
 }
 
-function App() {
+function App({ callback }) {
   const { dc, parts, peer } = useRoute();
   const version = useTokenVersion();
   useEffect(() => watchDatacenter(dc), [dc]);
+  // Only now do the hooks above notice a change of the address or the token.
+  useEffect(() => {
+    if (callback) finishLogin(callback);
+  }, []);
   const { module, component, properties } = pageFor(parts);
   return html`<a class="skip" href="#main" onClick=${skipMenu}>Skip to the page</a>
     <${Guarded} what="The menu"><${Sidebar} key=${version} dc=${dc} /><//>
@@ -32,10 +36,11 @@ function App() {
     <${Login} /><${PaletteIfOpen} dc=${dc} /><${Dialogs} />`;
 }
 
-export function startApp() {
+// callback: the parameters with which an OIDC provider has sent the browser back, or null.
+export function startApp(callback) {
   setColours(colours());
   startRouter();
   startKeyboard();
   startProbes();
-  render(html`<${App} />`, document.body);
+  render(html`<${App} callback=${callback} />`, document.body);
 }

@@ -39,9 +39,18 @@ const loadStyle = (href) =>
     addToHead("link", { rel: "stylesheet", href, onload, onerror: () => fail(new Error(`Failed to load ${href}`)) });
   });
 
+// What an OIDC provider has sent back, or null. It leaves the address and the history before anything else is loaded.
+function takeCallback(base) {
+  if (location.pathname !== `${base}oidc/callback`) return null;
+  const callback = Object.fromEntries(new URLSearchParams(location.search));
+  history.replaceState(null, "", base);
+  return callback;
+}
+
 async function start() {
   const segments = baseSegments();
   const base = `${pathOf(segments)}/`;
+  const callback = takeCallback(base);
   const assets = `${base}assets/${meta("version").content}/`;
   addToHead("base", { href: base });
   meta("api-prefix").content = await findAPI(segments);
@@ -49,7 +58,7 @@ async function start() {
     import(`${assets}app.js`),
     ...STYLES.map((name) => loadStyle(assets + name)),
   ]);
-  startApp();
+  startApp(callback);
 }
 
 start().catch((error) => {

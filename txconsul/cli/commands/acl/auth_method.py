@@ -87,7 +87,7 @@ def read(call: Call) -> None:
     show_auth_method(call, AUTH_METHOD.read(call.client(), name))
 
 
-@command(Flag("type", STRING, "Type of the auth method: jwt or kubernetes. Required."), *_FIELD_FLAGS)
+@command(Flag("type", STRING, "Type of the auth method: jwt, kubernetes or oidc. Required."), *_FIELD_FLAGS)
 def create(call: Call) -> None:
     """
     Usage: txconsul acl auth-method create [options]

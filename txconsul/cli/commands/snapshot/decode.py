@@ -23,7 +23,7 @@ from txconsul.records.kv.sessions import Session
 from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CARoot
 from txconsul.records.mesh.federation import FederationStateRequest
 from txconsul.records.mesh.virtual_ip import FreeVirtualIP, ServiceVirtualIP
-from txconsul.records.operator.autopilot import SECURE_KEYS, AutopilotConfig, SystemMetadataEntry
+from txconsul.records.operator.autopilot import SECRET_KEYS, AutopilotConfig, SystemMetadataEntry
 
 #: The record of each type. Other types are shown without one.
 _RECORDS: dict[int, type[Record]] = {
@@ -87,9 +87,9 @@ def _readers() -> dict[int, Callable[[object], object]]:
 
 
 def _read_metadata(value: object) -> SystemMetadataEntry:
-    """Hide the rows of a secured cluster, which have the key of the agents' authority and the gossip keys."""
+    """Hide the rows with keys: those of the agents' authority, of gossip, and of logins with OIDC."""
     entry: SystemMetadataEntry = from_wire(SystemMetadataEntry)(value)
-    return replace(entry, value="<hidden>") if entry.key.startswith(SECURE_KEYS) else entry
+    return replace(entry, value="<hidden>") if entry.key.startswith(SECRET_KEYS) else entry
 
 
 def _read_coordinates(value: object) -> list[Coordinate]:

@@ -26,6 +26,7 @@ from txconsul.records.operator.doctor import (
 from txconsul.records.operator.probes import (
     COMMIT,
     DATACENTER,
+    LOGIN,
     PROBE_FAILED,
     PROBE_OK,
     PROBE_TITLES,
@@ -69,6 +70,11 @@ _FAILURES = {
     SAME_PRIMARY: (
         "Datacenter {subject} has another primary",
         "Set the same primary_datacenter at all servers, and restart those that change, one by one.",
+    ),
+    LOGIN: (
+        "Logins with the auth method {subject} fail",
+        "Check that its OIDC provider runs, that {nodes} can reach it, and OIDCDiscoveryURL and OIDCDiscoveryCACert in "
+        "txconsul acl auth-method read. Existing tokens keep working.",
     ),
 }
 _WORST_FIRST = (PROBE_FAILED, PROBE_OK, PROBE_UNKNOWN)
@@ -173,6 +179,8 @@ def _with_conditions(finding: Finding, probe: ProbeSummary, examination: Examina
         )
     if probe.name == SIGN:
         return replace(finding, breaks=(conditions.SIGNING,), needs=(conditions.SIGNING, conditions.PRIMARY))
+    if probe.name == LOGIN:
+        return replace(finding, severity=WARNING)
     if probe.name == SAME_PRIMARY:
         return replace(finding, severity=WARNING, datacenters=(probe.subject,), needs=(conditions.ONE_PRIMARY,))
     needs = conditions.connected(dict.fromkeys([*servers, *probe.nodes]))

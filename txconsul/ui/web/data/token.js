@@ -10,8 +10,8 @@ export function storedToken() {
   return token?.SecretID ? token : null;
 }
 
-export function storeToken({ AccessorID, SecretID, Namespace, Partition, AuthMethod }) {
-  keep("localStorage", TOKEN, { AccessorID, SecretID, Namespace, Partition, AuthMethod });
+export function storeToken({ AccessorID, SecretID, Namespace, Partition, AuthMethod, IDPLogoutURL }) {
+  keep("localStorage", TOKEN, { AccessorID, SecretID, Namespace, Partition, AuthMethod, IDPLogoutURL });
 }
 
 export const forgetToken = () => forget("localStorage", TOKEN);

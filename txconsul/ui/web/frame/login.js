@@ -1,15 +1,18 @@
-// Logging in and out with a token.
+// Logging in and out: with a token, or at an OIDC provider.
 import { html, useEffect, useState } from "../vendor/preact-htm.js";
 import { write } from "../data/api.js";
 import { Modal, attempt } from "../dialog.js";
 import { forgetDrafts } from "../draft.js";
 import { clearCache, readEvenIfStale, useLive } from "../data/live.js";
+import { beginLogin, endSession, findMethods, redeem, takeLogin } from "../data/oidc.js";
 import { options } from "../options.js";
+import { go } from "../router.js";
 import { TOKEN, forgetToken, storeToken, storedToken } from "../data/token.js";
 
 const SELF = "/v1/acl/token/self";
 const ANONYMOUS = "00000000-0000-0000-0000-000000000002";
 const NO_SUCH_TOKEN = "There is no token with this secret.";
+const NO_RULE = "No binding rule of the auth method gives you permissions.";
 const SELF_SECONDS = 60; // between two checks that the token still exists
 const listeners = new Set();
 let showLogin = () => {};
@@ -49,11 +52,34 @@ export function logInWith(token) {
 // Tokens that a login by an auth method made end with the logout. Others only leave this browser.
 // That comes first: in an outage, the user must not stay logged in while the request waits.
 function logOut(token) {
-  const secret = storedToken()?.SecretID;
+  const { SecretID: secret, IDPLogoutURL: logoutURL } = storedToken() || {};
   forgetToken();
   forgetDrafts();
   changed();
   if (token.AuthMethod) attempt(() => write("POST", "/v1/acl/logout", undefined, { secret }));
+  endSession(logoutURL);
+}
+
+const reasonOf = ({ message }) => (message === "Permission denied" ? NO_RULE : message);
+
+// Finish a login at an OIDC provider, on the page where it began.
+export async function finishLogin(callback) {
+  try {
+    const login = takeLogin(callback);
+    go(login.page, { replace: true });
+    logInWith(await redeem(login, callback));
+  } catch (problem) {
+    showLogin(true, `The login has failed. ${reasonOf(problem)}`);
+  }
+}
+
+function Providers({ onError }) {
+  const [methods, setMethods] = useState([]);
+  useEffect(() => findMethods(setMethods), []);
+  const begin = (method) => beginLogin(method).catch((problem) => onError(reasonOf(problem)));
+  const button = (method) => html`<button type="button" class="main" onClick=${() => begin(method)}>
+    Continue with ${method.DisplayName || method.Name}</button>`;
+  return methods.length > 0 && html`<div class="providers">${methods.map(button)}<p class="soft">or</p></div>`;
 }
 
 export function Account() {
@@ -85,8 +111,8 @@ export function Login() {
   const [error, setError] = useState("");
   const [byMethod, setByMethod] = useState(false);
   const [waiting, setWaiting] = useState(false);
-  showLogin = (next) => {
-    setError("");
+  showLogin = (next, problem = "") => {
+    setError(problem);
     setOpen(next);
   };
   if (!open) return null;
@@ -110,7 +136,7 @@ export function Login() {
     setWaiting(false);
   };
   return html`<${Modal} label="Log in" onClose=${() => setOpen(false)}><form method="post" onSubmit=${logIn}>
-    <h2>Log in</h2><p class="soft">${
+    <h2>Log in</h2><${Providers} onError=${setError} /><p class="soft">${
       byMethod
         ? "With a token of another program, such as a JWT."
         : "With the secret ID of a token. It stays in this browser until you log out."

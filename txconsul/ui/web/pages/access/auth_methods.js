@@ -9,7 +9,7 @@ import { BindingRules } from "./binding_rules.js";
 import { AccessList, Stored, Users, searchIn } from "./lists.js";
 import { Secret } from "./secret.js";
 
-const SECRET_SETTING = /secret|password|jwt$|privatekey/i;
+const SECRET_SETTING = /secret|password|jwt$|privatekey|assertion/i;
 
 const row = (method) => html`<div><strong>${method.DisplayName || method.Name}</strong>
     <div class="soft">${method.Description}</div></div>
@@ -20,7 +20,7 @@ const row = (method) => html`<div><strong>${method.DisplayName || method.Name}</
 export const AuthMethods = ({ dc }) => html`<${AccessList} dc=${dc} title="Auth methods" kind="auth-methods"
   noun="auth method" idOf=${(method) => method.Name} row=${row}
   search=${searchIn("Name", "DisplayName", "Description", "Type")}
-  about="They let users log in with an identity from elsewhere, such as a JWT. Make one with txconsul acl auth-method create." />`;
+  about="They let users log in with an identity from elsewhere, such as a JWT or an OIDC provider. Make one with txconsul acl auth-method create." />`;
 
 // A list or a mapping has one entry a line.
 function textOf(value) {
