@@ -114,6 +114,8 @@ class Recorder:
         self._value, self._found, self._prefix = value, found, prefix
 
     def __getattr__(self, name: str) -> object:
+        if isinstance(self._value, Section) and isinstance(derived := getattr(type(self._value), name), property):
+            return derived.fget(self)
         value = getattr(self._value, name)
         if isinstance(value, Section) and not isinstance(value, SOA):
             return Recorder(value, self._found, f"{self._prefix}{name}.")
@@ -131,7 +133,7 @@ class DeclaredTests(Files):
     COMPUTED = frozenset(("acl.tokens", "telemetry.allowed_prefixes", "telemetry.blocked_prefixes"))
     COMPUTED |= {"cache.grows_with_catalog"}
     #: Read from the new configuration only when they are needed.
-    LATER = frozenset(("audit.sinks", "enable_debug", "tls.https.verify_incoming", "tls.internal_rpc.verify_outgoing"))
+    LATER = frozenset(("audit.sinks", "enable_debug", "tls.internal_rpc.verify_outgoing"))
     LATER |= {"auto_config.intro_token", "auto_config.intro_token_file", "auto_config.server_addresses"}
     LATER |= {"disable_dns_token"}
 
@@ -142,7 +144,7 @@ class DeclaredTests(Files):
         server.configuration |= {
             "ports": {"https": 8501, "grpc_tls": 8503},
             "enable_agent_tls_for_checks": True,
-            "tls": {"grpc": self.files(SERVER)},
+            "tls": {"grpc": self.files(SERVER), "https": self.files(SERVER)},
         }
         cluster.start()
         self.addCleanup(cluster.stop)

@@ -206,6 +206,9 @@ class ProxyTests(SynchronousTestCase):
             (old, new, b""),
             (new, old, b""),
             (old, {**old, "CipherSuites": [suite.replace("256_GCM_SHA384", "128_GCM_SHA256")]}, b""),
+            ({"ECDHCurves": ["P-384", "X25519"]}, {"ECDHCurves": ["P-384"]}, b"HELLO"),
+            ({"ECDHCurves": ["X25519"]}, {"ECDHCurves": ["P-384"]}, b""),
+            (new, {"ECDHCurves": ["P-256"]}, b""),
         ):
             self.write({"Kind": "mesh", "TLS": {"Incoming": incoming, "Outgoing": outgoing}})
             self.assertEqual(self.visit(b"hello").heard, heard, (incoming, outgoing))

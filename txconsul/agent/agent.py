@@ -25,7 +25,7 @@ from txconsul.agent.environment import Environment
 from txconsul.agent.graceful_leave import GracefulLeave
 from txconsul.agent.introspection.agent_self import agent_info
 from txconsul.agent.joining.retry_join_setup import configured_joins
-from txconsul.agent.local.check_settings import check_identity
+from txconsul.agent.local.check_settings import check_identity, check_tls_limits
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.parts.cluster import ClusterParts
@@ -222,7 +222,7 @@ class Agent(ReportingMultiService):
 
     def _check_identities(self, configuration: AgentConfiguration) -> reloading.Change:
         identity = check_identity(configuration, self.tls.issued_identity)
-        return lambda: self._local_parts.check_environment.tls.change(*identity)
+        return lambda: self._local_parts.check_environment.tls.change(*identity, check_tls_limits(configuration))
 
     def _certificate_users(self) -> list[reloading.Part]:
         return [self._check_identities, *self.listeners.certificates()]

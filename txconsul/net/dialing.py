@@ -49,10 +49,17 @@ class OutgoingTLS:
     @param now: see L{ClientTLS}.
     """
 
-    def __init__(self, identity: Identity = ANONYMOUS, server_name: str = "", now: float | None = None) -> None:
+    def __init__(
+        self,
+        identity: Identity = ANONYMOUS,
+        server_name: str = "",
+        limits: TLSLimits = UNLIMITED,
+        *,
+        now: float | None = None,
+    ) -> None:
         self._now = now
         self._contexts: dict[tuple[bool, Sequence[bytes]], ClientTLS] = {}
-        self.change(identity, server_name)
+        self.change(identity, server_name, limits)
 
     def change(self, identity: Identity, server_name: str, limits: TLSLimits = UNLIMITED) -> None:
         """Use another identity for new connections, as after a reload."""

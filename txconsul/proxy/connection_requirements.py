@@ -15,8 +15,10 @@ from typing import Any
 from txconsul.codec.apipath import api_path
 from txconsul.connect.spiffe import DEFAULT, ServiceID, SpiffeID
 from txconsul.net.tls.contexts import TLS_VERSIONS, TLSLimits
+from txconsul.net.tls.curves import curves_problem
 from txconsul.records.catalog.services import EnvoyExtension
 from txconsul.records.config_entry.base import HTTP_LIKE
+from txconsul.records.config_entry.tls import curves_in_use
 from txconsul.watches.plan import Plan
 from txconsul.watches.result_fields import AS_IS
 from txconsul.xds.proxy_config import settings
@@ -84,14 +86,22 @@ class Requirements:
         return {name: value for name, value in config.items() if value and value not in ("0.0.0.0", "::")}
 
     def limits(self, direction: str) -> TLSLimits:
-        """The TLS versions and ciphers that the C{mesh} entry allows."""
-        name = "Incoming" if direction == INBOUND else "Outgoing"
-        tls = (self._entries[_MESH].get("TLS") or {}).get(name) or {}
+        """The TLS versions, ciphers and curves that the C{mesh} entry allows. See also L{refusal_reason}."""
+        tls, curves = self._tls(direction), self._curves(direction)
         return TLSLimits(
             _tls_version(tls.get("TLSMinVersion")),
             _tls_version(tls.get("TLSMaxVersion")),
             tuple(map(cipher_name, tls.get("CipherSuites") or ())),
+            () if curves_problem(curves) else curves,
         )
+
+    def _tls(self, direction: str) -> Mapping[str, Any]:
+        name = "Incoming" if direction == INBOUND else "Outgoing"
+        return (self._entries[_MESH].get("TLS") or {}).get(name) or {}
+
+    def _curves(self, direction: str) -> tuple[str, ...]:
+        tls = self._tls(direction)
+        return curves_in_use(tls.get("ECDHCurves"), tls.get("TLSMinVersion", ""))
 
     def refusal_reason(self, direction: str, upstream: str = "") -> str:
         """Why all connections to the service, or to an upstream, are refused; empty if they are not."""
@@ -106,7 +116,7 @@ class Requirements:
             for entry in (common, service_defaults)
             for extension in entry.get("EnvoyExtensions") or ()
         )
-        reason = extensions_problem(extensions, direction, is_http=is_http)
+        reason = extensions_problem(extensions, direction, is_http=is_http) or curves_problem(self._curves(direction))
         sanitize = (self._entries[_MESH].get("HTTP") or {}).get("SanitizeXForwardedClientCert")
         if not reason and sanitize and direction == INBOUND and is_http:
             return "SanitizeXForwardedClientCert of the mesh entry is not supported"

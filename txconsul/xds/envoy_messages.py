@@ -142,7 +142,8 @@ CombinedValidationContext: 1 default_validation_context ValidationContext,
 SdsSecretConfig: 1 name, 2 sds_config ConfigSource
 Secret = envoy.extensions.transport_sockets.tls.v3.Secret: 1 name, 2 tls_certificate TlsCertificate,
     4 validation_context ValidationContext
-TlsParameters: 1 tls_minimum_protocol_version TlsVersion, 2 tls_maximum_protocol_version TlsVersion, 3 cipher_suites *
+TlsParameters: 1 tls_minimum_protocol_version TlsVersion, 2 tls_maximum_protocol_version TlsVersion, 3 cipher_suites *,
+    4 ecdh_curves *
 TlsCertificate: 1 certificate_chain DataSource, 2 private_key DataSource
 ValidationContext: 1 trusted_ca DataSource, 12 custom_validator_config Validator,
     15 match_typed_subject_alt_names SanMatcher*

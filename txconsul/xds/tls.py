@@ -1,5 +1,5 @@
 """
-The versions and cipher suites of TLS.
+The versions, cipher suites and curves of TLS.
 
 Source: Consul's documentation of C{mesh} entries; Envoy's API reference.
 """
@@ -7,6 +7,7 @@ Source: Consul's documentation of C{mesh} entries; Envoy's API reference.
 from __future__ import annotations
 
 from txconsul.records.config_entry.mesh import MeshDirectionalTLSConfig
+from txconsul.records.config_entry.tls import curves_in_use
 from txconsul.xds.errors import BadSetting
 
 #: Parts of cipher suite names, with the names in OpenSSL and Envoy.
@@ -29,6 +30,18 @@ def tls_parameters(limits: MeshDirectionalTLSConfig | None) -> dict[str, object]
         "tls_maximum_protocol_version": limits.tls_max_version or "TLS_AUTO",
         "cipher_suites": [cipher_name(suite) for suite in limits.cipher_suites or ()],
     }
+
+
+def mesh_tls_parameters(limits: MeshDirectionalTLSConfig | None) -> dict[str, object] | None:
+    """Like L{tls_parameters}, for connections between proxies, which also have curves."""
+    parameters = tls_parameters(limits)
+    curves = limits and curves_in_use(limits.ecdh_curves, limits.tls_min_version)
+    if not parameters or not curves:
+        return parameters
+    if parameters["tls_maximum_protocol_version"] == "TLS_AUTO":
+        # As a client, Envoy would stop at TLS 1.2. That has no post-quantum curve, and needs the certificate's curve.
+        parameters["tls_maximum_protocol_version"] = "TLSv1_3"
+    return {**parameters, "ecdh_curves": [*curves]}
 
 
 def cipher_name(suite: str) -> str:

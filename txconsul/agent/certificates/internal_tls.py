@@ -25,7 +25,8 @@ from txconsul.agent.configuration.sections.cluster import TLSProtocol
 from txconsul.door.agent_context import Introduction
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, TLSUnusable, identity
 from txconsul.net.tls.client import ClientTLS
-from txconsul.net.tls.contexts import protocol_arguments, server_options
+from txconsul.net.tls.contexts import server_options
+from txconsul.net.tls.curves import curves_problem
 from txconsul.net.tls.names import has_name
 from txconsul.net.tls.transport import Creator
 from txconsul.transports.context import MutualTLS, Peers
@@ -65,7 +66,9 @@ class InternalTLS:
         """
         settings = configuration.tls.internal_rpc
         own = identity(settings.cert_file, settings.key_file, settings.ca_file, settings.ca_path)
-        protocol_arguments(settings.tls_min_version, settings.tls_cipher_suites)
+        for name in ("internal_rpc", "https", "grpc"):  # also those that only a later connection would use
+            if problem := curves_problem(getattr(configuration.tls, name).curves):
+                raise TLSUnusable(f"tls.{name}.tls_ecdh_curves: {problem}")
         if self.is_mutual and not configuration.tls.automatic and (problem := identity_problem(own)):
             raise TLSUnusable(f"transports: {problem}")
 
@@ -131,7 +134,7 @@ class InternalTLS:
 
     def _update_options(self) -> None:
         settings = self._configuration.tls.internal_rpc
-        version, suites = settings.tls_min_version, settings.tls_cipher_suites
+        version, suites, curves = settings.tls_min_version, settings.tls_cipher_suites, settings.curves
         presented = self._own if self._own.chain else self._issued
         presented = presented._replace(trusted=(*self._own.trusted, *self._issued.trusted, *self._mesh))
         self.incoming = self.insecure = None
@@ -142,9 +145,12 @@ class InternalTLS:
                 protocols=(),
                 min_version=version,
                 cipher_suites=suites,
+                curves=curves,
                 resume=True,
             )
-            self.insecure = server_options(presented, protocols=(), min_version=version, cipher_suites=suites)
+            self.insecure = server_options(
+                presented, protocols=(), min_version=version, cipher_suites=suites, curves=curves
+            )
         caller = self._issued if self._issued.chain else self._own
         caller = caller._replace(trusted=(*self._own.trusted, *self._received_server_cas))
         # An agent without a certificate may not have the CA's certificate yet.
@@ -153,6 +159,7 @@ class InternalTLS:
             verify=bool(caller.trusted),
             min_version=version,
             cipher_suites=suites,
+            curves=curves,
             # A ticket lacks the intermediate certificates, which server_problem needs for Raft's connections.
             resume=not self._configuration.server,
         )
@@ -164,6 +171,7 @@ class InternalTLS:
             domain=self._configuration.domain.removesuffix("."),
             min_version=version,
             cipher_suites=tuple(suites),
+            curves=curves,
         )
         self._mutual = self._mutual_settings(verify_names=self.verify_server_hostname)
         self._remote_servers: MutualSettings | None = None
@@ -176,6 +184,10 @@ class InternalTLS:
     def settings(self) -> TLSProtocol:
         """The present C{tls.internal_rpc}."""
         return self._configuration.tls.internal_rpc
+
+    def peering_curves(self) -> tuple[str, ...]:
+        """The present C{tls.grpc.tls_ecdh_curves}, for connections with cluster peers."""
+        return self._configuration.tls.grpc.tls_ecdh_curves
 
     @property
     def configured_identity(self) -> Identity:
@@ -229,6 +241,7 @@ class InternalTLS:
             verify=bool(self._own.trusted),
             min_version=settings.tls_min_version,
             cipher_suites=settings.tls_cipher_suites,
+            curves=settings.curves,
         )
         return client.creator(self.server_name(datacenter) if settings.verify_server_hostname else None)
 

@@ -59,6 +59,7 @@ class MutualSettings:
         verify_names: bool,
         min_version: str,
         cipher_suites: tuple[str, ...],
+        curves: tuple[str, ...] = (),
         protocols: tuple[bytes, ...] = (),
     ) -> None:
         """
@@ -75,6 +76,7 @@ class MutualSettings:
         self._verify_names = verify_names
         self._min_version = min_version
         self._cipher_suites = cipher_suites
+        self._curves = curves
         self._protocols = protocols
         self._contexts: dict[Peers, SSL.Context] = {}
         #: The connections whose chains have one of the agents' CAs.
@@ -90,6 +92,7 @@ class MutualSettings:
                 protocols=self._protocols,
                 min_version=self._min_version,
                 cipher_suites=self._cipher_suites,
+                curves=self._curves,
             ).getContext()
             context.set_verify(SSL.VERIFY_PEER | SSL.VERIFY_FAIL_IF_NO_PEER_CERT, partial(self._verify, peers))
             # A resumed session would not be verified.

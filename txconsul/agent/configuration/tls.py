@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from txconsul.agent.configuration.merged_values import MergedValues
 from txconsul.agent.configuration.sections.cluster import TLS, TLSProtocol
+from txconsul.records.config_entry.tls import unknown_curve_problem
 
 TLS_VERSIONS = ("TLS_AUTO", "TLSv1_0", "TLSv1_1", "TLSv1_2", "TLSv1_3")
 
@@ -48,14 +49,17 @@ def build_tls(values: MergedValues, is_secured: bool) -> TLS:
         values.refuse_if(values.get(key) is not None, "use_auto_cert is only valid in the tls.grpc stanza", key)
     version = _read_min_version(values, "defaults")
     suites = _read_cipher_suites(values, "defaults", version)
+    curves = _read_curves(values, "defaults")
     internal, https, grpc = (
-        _build_protocol(values, name, version, suites) for name in ("internal_rpc", "https", "grpc")
+        _build_protocol(values, name, version, suites, curves) for name in ("internal_rpc", "https", "grpc")
     )
     automatic = is_secured or values.flag("auto_encrypt.tls") or values.flag("auto_config.enabled")
     return TLS(automatic=automatic, internal_rpc=internal, https=https, grpc=grpc)
 
 
-def _build_protocol(values: MergedValues, name: str, version: str, suites: tuple[str, ...]) -> TLSProtocol:
+def _build_protocol(
+    values: MergedValues, name: str, version: str, suites: tuple[str, ...], curves: tuple[str, ...]
+) -> TLSProtocol:
     def string(key: str) -> str:
         value = values.get(f"tls.{name}.{key}")
         return values.string(f"tls.defaults.{key}") if value is None else str(value)
@@ -77,6 +81,7 @@ def _build_protocol(values: MergedValues, name: str, version: str, suites: tuple
         key_file=string("key_file"),
         tls_min_version=version,
         tls_cipher_suites=suites,
+        tls_ecdh_curves=_read_curves(values, name) or curves,
         verify_incoming=flag("verify_incoming"),
         # Checking a server's name requires TLS (CVE-2018-19653).
         verify_outgoing=name != "grpc" and (flag("verify_outgoing") or verify_hostname),
@@ -95,6 +100,15 @@ def _read_min_version(values: MergedValues, name: str) -> str:
         f" [{', '.join(TLS_VERSIONS)}]",
     )
     return version
+
+
+def _read_curves(values: MergedValues, name: str) -> tuple[str, ...]:
+    key = f"tls.{name}.tls_ecdh_curves"
+    text = values.string(key).strip()
+    curves = tuple(dict.fromkeys(curve.strip() for curve in text.split(","))) if text else ()
+    if problem := unknown_curve_problem(curves):
+        values.add_error(key, f"{key}: invalid TLS ECDH curves: {problem}")
+    return curves
 
 
 def _read_cipher_suites(values: MergedValues, name: str, version: str) -> tuple[str, ...]:

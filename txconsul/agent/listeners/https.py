@@ -12,7 +12,7 @@ from twisted.internet.ssl import CertificateOptions
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.sections.cluster import TLSProtocol
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, identity
-from txconsul.net.tls.contexts import RenewableOptions, protocol_arguments, server_options
+from txconsul.net.tls.contexts import RenewableOptions, server_options, version_arguments
 
 _HTTP1 = (b"http/1.1",)
 #: The files from which options were made, and their C{verify_incoming}. A TLS context does not tell them.
@@ -90,12 +90,13 @@ def _tls_options(
 ) -> CertificateOptions:
     presented = own if own.chain else issued
     if not presented.chain:
-        return CertificateOptions(**protocol_arguments(settings.tls_min_version, settings.tls_cipher_suites))
+        return CertificateOptions(**version_arguments(settings.tls_min_version))
     options = server_options(
         presented._replace(trusted=(*own.trusted, *issued.trusted)),
         verify_incoming=settings.verify_incoming,
         min_version=settings.tls_min_version,
         cipher_suites=settings.tls_cipher_suites,
+        curves=settings.curves,
         protocols=protocols,
         resume=resume,
     )

@@ -11,6 +11,7 @@ from txconsul.agent.local.running_checks import CheckLimits
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import OutgoingTLS
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, identity
+from txconsul.net.tls.contexts import TLSLimits
 
 
 def check_identity(configuration: AgentConfiguration, issued: Identity = ANONYMOUS) -> tuple[Identity, str]:
@@ -30,6 +31,12 @@ def check_identity(configuration: AgentConfiguration, issued: Identity = ANONYMO
     return loaded, ""
 
 
+def check_tls_limits(configuration: AgentConfiguration) -> TLSLimits:
+    """Return the configured curves of C{tls.internal_rpc}, if checks use the agent's TLS settings."""
+    uses_agent_tls = configuration.enable_agent_tls_for_checks
+    return TLSLimits(curves=configuration.tls.internal_rpc.tls_ecdh_curves if uses_agent_tls else ())
+
+
 def check_environment(configuration: AgentConfiguration, network: INetwork) -> CheckEnvironment:
     """
     Create what checks need from the agent: network, TLS settings, programs and plugins.
@@ -38,7 +45,7 @@ def check_environment(configuration: AgentConfiguration, network: INetwork) -> C
     """
     return CheckEnvironment(
         network,
-        OutgoingTLS(*check_identity(configuration)),
+        OutgoingTLS(*check_identity(configuration), check_tls_limits(configuration)),
         program_starter(network.clock),
         dict(os.environ),
         cached_plugins(configuration.plugins),

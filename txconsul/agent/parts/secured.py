@@ -58,6 +58,7 @@ class SecuredParts:
             cluster.links.rpc,
             basic.environment,
             basic.stores.configuration,
+            cluster.tls,
         )
         self.renewal.setServiceParent(basic.parent)
         cluster.dialer.on_tls_error = self.renewal.on_tls_error
@@ -79,7 +80,14 @@ class SecuredParts:
         assert isinstance(delegate, ServerDelegate)
         server = delegate.server
         self.setup = SetupService(
-            server, delegate.port, cluster.pools, basic.configuration, basic.environment, cluster.links.rpc, secured
+            server,
+            delegate.port,
+            cluster.pools,
+            basic.configuration,
+            basic.environment,
+            cluster.links.rpc,
+            secured,
+            cluster.tls,
         )
         self.setup.setServiceParent(basic.parent)
         add_operator_parts(delegate, self.setup, cluster.pools, cluster.dialer, self._connections)
@@ -92,7 +100,8 @@ class SecuredParts:
 
     def _calls_to_datacenters(self) -> SetupCalls:
         basic, (chain, key) = self._basic, self._secured.setup_identity
-        return SetupCalls(self._cluster.links.wan_calls, key, basic.configuration, basic.environment, chain)
+        network, tls = self._cluster.links.wan_calls, self._cluster.tls
+        return SetupCalls(network, key, basic.configuration, basic.environment, tls, chain)
 
     def _on_change(self) -> None:
         secured, pools = self._secured, self._cluster.pools

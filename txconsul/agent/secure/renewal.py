@@ -8,6 +8,7 @@ from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
+from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.joining.server_search import HostPort
@@ -67,6 +68,7 @@ class CredentialsRenewal(Service):
         network: INetwork,
         environment: Environment,
         worker: Worker,
+        tls: InternalTLS,
     ) -> None:
         """
         @param network: reaches the server ports.
@@ -76,7 +78,7 @@ class CredentialsRenewal(Service):
         self._network, self._environment, self._worker = network, environment, worker
         self._clock = network.clock
         self._rng = environment.fork_random()
-        self._calls = SetupCalls(network, secured.file.private_key, configuration, environment)
+        self._calls = SetupCalls(network, secured.file.private_key, configuration, environment, tls)
         self._alarm = Alarm(self._clock, self._check)
         self._job = Job("secure_credentials", self._clock.seconds)
         self.jobs = [self._job]

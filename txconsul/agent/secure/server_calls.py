@@ -8,6 +8,7 @@ from contextlib import suppress
 from twisted.internet.defer import Deferred, DeferredQueue
 from twisted.python.failure import Failure
 
+from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
@@ -38,10 +39,14 @@ class SetupCalls:
         private_key: str,
         configuration: AgentConfiguration,
         environment: Environment,
+        tls: InternalTLS,
         chain: tuple[str, ...] = (),
     ) -> None:
-        """@param chain: the certificates of a server that calls another datacenter. Others only prove their key."""
-        self._network = network
+        """
+        @param tls: has the present curves.
+        @param chain: the certificates of a server that calls another datacenter. Others only prove their key.
+        """
+        self._network, self._tls = network, tls
         self._source = configuration.rpc_source_address
         self._now_utc = environment.now_utc
         chain = chain or (self_signed(private_key, environment.now_utc(), environment.random.randbytes),)
@@ -75,9 +80,9 @@ class SetupCalls:
             while waiting or calls:
                 cancel(timer)
                 if waiting:
-                    address = waiting.pop(0)
+                    address, curves = waiting.pop(0), self._tls.settings.curves
                     call = setup_call(
-                        self._network, address, request, self._identity, expected, self._now_utc, self._source
+                        self._network, address, request, self._identity, expected, self._now_utc, self._source, curves
                     )
                     calls[address] = call.addBoth(on_outcome, address)
                     timer = clock.callLater(NEXT_SECONDS, outcomes.put, None)

@@ -36,6 +36,7 @@ from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import server_of
 
 if TYPE_CHECKING:
+    from txconsul.agent.certificates.internal_tls import InternalTLS
     from txconsul.agent.configuration.agent_configuration import AgentConfiguration
     from txconsul.agent.environment import Environment
     from txconsul.agent.pools.pools import Pools
@@ -85,10 +86,11 @@ class SetupService(Service):
         environment: Environment,
         network: INetwork,
         own: OwnSecrets,
+        tls: InternalTLS,
     ) -> None:
         """@param network: reaches the server ports of the datacenter."""
         self._server, self._pools, self._configuration = server, pools, configuration
-        self._network, self._own = network, own
+        self._network, self._own, self._tls = network, own, tls
         self._relays = 0
         self.writer = writer = SecureWriter(server.context, environment.now_utc, environment.random.randbytes)
         self.wan = WANMembers(pools, configuration, network, writer)
@@ -97,7 +99,7 @@ class SetupService(Service):
         server.context.secure = writer
         self.issuer = CredentialsIssuer(writer, lambda: own.server_copy, self.addresses)
         self.redemption = Redemption(writer, self.issuer, self._members, datacenters)
-        self.setup = SetupServer(port.port, lambda: own.setup_identity)
+        self.setup = SetupServer(port.port, lambda: own.setup_identity, lambda: tls.settings.curves)
         self.setup.may_send_more = self._is_of_other_datacenter
         self.handlers = self.setup.handlers
         self.handlers.update({REDEEM: self._redeem, RELAY: self._redeem_relayed, RENEW: self._renew})
@@ -185,10 +187,11 @@ class SetupService(Service):
             set(map(fingerprint, authority.roots)),
             authority.removed_keys,
         )
+        identity, curves = self._own.setup_identity, self._tls.settings.curves
         self._relays += 1
         try:
             return await setup_call(
-                self._network, consensus.leader_address, request, self._own.setup_identity, leader, self.writer.now
+                self._network, consensus.leader_address, request, identity, leader, self.writer.now, curves=curves
             )
         finally:
             self._relays -= 1

@@ -209,9 +209,10 @@ class SecuredStart:
     async def _redeem(self, file: AgentFile, invitation: Invitation, request: SetupRequest) -> SetupResponse:
         """Ask the servers until one has decided. @raise CannotSetUp: it has refused."""
         configuration, network = self._configuration, self._network
-        links = make_links(configuration, network, InternalTLS(configuration), Metrics())
+        tls = InternalTLS(configuration)
+        links = make_links(configuration, network, tls, Metrics())
         link = links.wan_calls if invitation.new_datacenter else links.rpc
-        calls = SetupCalls(link, file.private_key, configuration, self._environment)
+        calls = SetupCalls(link, file.private_key, configuration, self._environment, tls)
         expected, rng = (
             ExpectedServer(invitation.server_name, {invitation.fingerprint}),
             self._environment.fork_random(),

@@ -24,6 +24,7 @@ from txconsul.agent.secure.trust import NotTrusted, VerifiedPeer
 from txconsul.connect.agents_authority import ordinary_chain
 from txconsul.net.tls.certificates import certificates, pair
 from txconsul.net.tls.contexts import select_protocol
+from txconsul.net.tls.curves import limit_curves
 from txconsul.net.tls.errors import set_untrusted, verify_callback
 from txconsul.transports.context import Peers
 
@@ -96,6 +97,7 @@ class SecuredTLS(InternalTLS):
     def _new_context(self, protocols: tuple[bytes, ...]) -> SSL.Context:
         context = SSL.Context(SSL.TLS_METHOD)
         context.set_min_proto_version(SSL.TLS1_3_VERSION)
+        limit_curves(context, self.settings.curves)
         context.set_options(SSL.OP_NO_TICKET)
         context.set_session_cache_mode(SSL.SESS_CACHE_OFF)
         context.set_mode(_NO_AUTO_CHAIN)

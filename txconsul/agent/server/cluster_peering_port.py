@@ -14,6 +14,7 @@ from functools import partial
 
 from twisted.internet.defer import Deferred, DeferredLock
 from twisted.internet.protocol import Factory
+from twisted.internet.ssl import CertificateOptions
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -40,7 +41,7 @@ from txconsul.metrics.jobs import Job
 from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates
-from txconsul.net.tls.contexts import RenewableOptions, server_options
+from txconsul.net.tls.contexts import RenewableOptions, TLSLimits, server_options
 from txconsul.process import CannotStart
 from txconsul.records.peer_stream import ExchangeSecretRequest, ExchangeSecretResponse
 from txconsul.records.peering import Peering
@@ -68,14 +69,16 @@ class PeerPort(StateWatcher):
         door: ICaller,
         port: GRPCTLSPort,
         now_utc: Callable[[], float],
+        curves: Callable[[], tuple[str, ...]],
     ) -> None:
         """
         @param peers: gets their streams; C{door}: their requests.
         @param port: also serves Envoys.
         @param now_utc: the time of day, in seconds since 1970.
+        @param curves: returns those that TLS may use now.
         """
         super().__init__(server.store, port.clock)
-        self._port = port
+        self._port, self._curves = port, curves
         performance = configuration.performance
         self._grpc = GRPCServer(
             port.clock,
@@ -122,7 +125,7 @@ class PeerPort(StateWatcher):
         is_renewed = await certificate.renew()
         if not certificate.identity.chain or (self._options is not None and not is_renewed):
             return
-        options = server_options(certificate.identity, protocols=_HTTP2)
+        options = self._new_options()
         if self._options is None:
             self._options = RenewableOptions(options)
             try:
@@ -131,6 +134,14 @@ class PeerPort(StateWatcher):
                 await self._close()
                 raise
         self._options.options = options
+
+    def _new_options(self) -> CertificateOptions:
+        return server_options(self._certificate.identity, curves=self._curves(), protocols=_HTTP2)
+
+    def reload(self) -> None:
+        """Use the present curves for new connections."""
+        if self._options is not None:
+            self._options.options = self._new_options()
 
     def _on_open(self, _: object) -> None:
         self._check_in(CHECK_SECONDS)
@@ -165,6 +176,7 @@ def call_peer(
     network: INetwork,
     now: Callable[[], float],
     metrics: GRPCClientMetrics,
+    curves: Callable[[], tuple[str, ...]],
     address: str,
     peering: Peering,
     call: SingleCall,
@@ -174,13 +186,15 @@ def call_peer(
     L{txconsul.leader.peering.connections.Dial}.
 
     @param now: the time of day, in seconds since 1970.
+    @param curves: returns those that TLS may use now.
     """
     try:
         host, port = split_address(address)
         trusted = certificates("".join(peering.peer_ca_pems).encode())
     except (ValueError, TLSUnusable) as error:
         raise Unavailable(str(error)) from None
-    secure = TLSOptions(OutgoingTLS(Identity(trusted=trusted), now=now()), peering.peer_server_name, protocols=_HTTP2)
+    tls = OutgoingTLS(Identity(trusted=trusted), limits=TLSLimits(curves=curves()), now=now())
+    secure = TLSOptions(tls, peering.peer_server_name, protocols=_HTTP2)
     factory = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
     return dial(network, DialTarget(host, port, secure), factory, DIAL_SECONDS).addCallback(
         lambda _: metrics.connected(call.ended)

@@ -100,6 +100,7 @@ class ServerDelegate(ReportingMultiService):
         self._configuration = configuration
         self._now_utc = environment.now_utc
         self._pools = pools
+        self._peer_port: PeerPort | None = None
         self.port = OwnPort(configuration, stores.node_id, rpc_network, dialer, tls, failed=failed, metrics=metrics)
         group = ServersOfPool(pools.lan, configuration.datacenter, routing.stats)
         settings = server_settings(configuration, stores.node_id, registration)
@@ -127,7 +128,13 @@ class ServerDelegate(ReportingMultiService):
             ),
             acl_default_allow=configuration.acl.default_policy == "allow",
             remote_tokens=_remote_tokens(configuration, routing, network, environment, metrics, budget),
-            dial_peer=partial(call_peer, network, environment.now_utc, GRPCClientMetrics(metrics, "external")),
+            dial_peer=partial(
+                call_peer,
+                network,
+                environment.now_utc,
+                GRPCClientMetrics(metrics, "external"),
+                tls.peering_curves,
+            ),
         )
         self.departing = ServerLeave(stores.node_id, self.server.consensus, network.clock)
         self.server.context.identity = lambda: ServerIdentity(id=stores.node_id, is_leaving=self.departing.has_started)
@@ -148,8 +155,11 @@ class ServerDelegate(ReportingMultiService):
             ).serve
         peers = self.server.mesh.peers
         if peers is not None and configuration.connect.enabled and configuration.grpc_tls_addresses:
-            port = PeerPort(configuration, self.server, peers, self.rate_limiters.others, grpc_tls, environment.now_utc)
-            port.setServiceParent(self)
+            door = self.rate_limiters.others
+            self._peer_port = PeerPort(
+                configuration, self.server, peers, door, grpc_tls, environment.now_utc, tls.peering_curves
+            )
+            self._peer_port.setServiceParent(self)
         self._schedule_snapshots(stores, network, environment, metrics)
         self._bootstrap_expect = BootstrapExpect(
             configuration.bootstrap_expect,
@@ -233,6 +243,7 @@ class ServerDelegate(ReportingMultiService):
             reloading.at_once(self._pools.change_tls),
             reloading.at_once(lambda _: self.port.port.close_anonymous_connections()),
             reloading.at_once(self.port.change),
+            reloading.at_once(lambda _: self._peer_port and self._peer_port.reload()),
             reloading.at_once(self.rate_limiters.change),
         ]
 

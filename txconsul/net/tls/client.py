@@ -23,9 +23,10 @@ from txconsul.net.tls.certificates import ANONYMOUS, Identity
 from txconsul.net.tls.contexts import (
     UNLIMITED,
     TLSLimits,
-    protocol_arguments,
+    key_exchange_limits,
     trust_partial_chains,
     trust_root,
+    version_arguments,
 )
 from txconsul.net.tls.errors import set_untrusted, untrusted_reason, verify_callback
 from txconsul.net.tls.names import has_name, is_address
@@ -48,6 +49,7 @@ class ClientTLS:
         protocols: Sequence[bytes] = (),
         min_version: str = "",
         cipher_suites: Sequence[str] = (),
+        curves: Sequence[str] = (),
         now: float | None = None,
         limits: TLSLimits = UNLIMITED,
         resume: bool = False,
@@ -55,12 +57,12 @@ class ClientTLS:
         """
         @param verify: whether the certificate must be of a trusted authority and have the expected name.
         @param protocols: for ALPN, the preferred one first.
-        @param min_version: as for L{server_options<txconsul.net.tls.contexts.server_options>}, like C{cipher_suites}.
+        @param min_version: as for L{server_options<txconsul.net.tls.contexts.server_options>}, like the next two.
         @param now: when certificates must be valid, in seconds since 1970; None for the time of each handshake.
         @param resume: resume sessions with verified servers; see L{txconsul.net.tls.sessions}.
-        @raise TLSUnusable: a version or cipher suite is unknown.
+        @raise TLSUnusable: a version or cipher suite is unknown, or none of the curves can be used.
         """
-        options = protocol_arguments(min_version, cipher_suites)
+        options = version_arguments(min_version)
         if verify:
             options["trustRoot"] = trust_root(identity) if identity.trusted else platformTrust()
         self._verify = verify
@@ -70,6 +72,7 @@ class ClientTLS:
         if verify and not identity.trusted and (authorities := extra_authorities_file()):
             self._context.load_verify_locations(authorities)
         identity.load_into(self._context)
+        key_exchange_limits(cipher_suites, curves).apply(self._context)
         limits.apply(self._context)
         if verify:
             self._context.set_verify(SSL.VERIFY_PEER, verify_callback)

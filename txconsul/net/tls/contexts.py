@@ -14,16 +14,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from OpenSSL import SSL, crypto
 from twisted.internet.interfaces import IOpenSSLServerConnectionCreator, IProtocol, IProtocolFactory, IReactorTime
-from twisted.internet.ssl import (
-    AcceptableCiphers,
-    Certificate,
-    CertificateOptions,
-    TLSVersion,
-    trustRootFromCertificates,
-)
+from twisted.internet.ssl import Certificate, CertificateOptions, TLSVersion, trustRootFromCertificates
 from zope.interface import implementer
 
 from txconsul.net.tls.certificates import Identity, TLSUnusable
+from txconsul.net.tls.curves import limit_curves
 from txconsul.net.tls.errors import verify_callback
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.sessions import SessionLifetime
@@ -65,24 +60,27 @@ _Verify = Callable[[SSL.Connection, crypto.X509, int, int, int], bool]
 
 class TLSLimits(NamedTuple):
     """
-    Limits on versions and ciphers.
+    Limits on versions, ciphers and curves.
 
     @ivar lowest: a L{TLSVersion}, like C{highest}; None for the default.
     @ivar ciphers: OpenSSL's names, for TLS 1.2 and below; empty for the default.
+    @ivar curves: see L{limit_curves}.
     """
 
     lowest: NamedConstant | None = None
     highest: NamedConstant | None = None
     ciphers: tuple[str, ...] = ()
+    curves: tuple[str, ...] = ()
 
     def apply(self, context: SSL.Context) -> None:
-        """Limit a context's new connections."""
+        """Limit a context's new connections. @raise TLSUnusable: none of the curves can be used."""
         if self.lowest is not None:
             context.set_min_proto_version(_NUMBERS[self.lowest])
         if self.highest is not None:
             context.set_max_proto_version(_NUMBERS[self.highest])
-        if self.ciphers:
-            context.set_cipher_list(":".join(self.ciphers).encode())
+        if self.ciphers or self.curves:  # the default ciphers include key exchanges without a curve
+            context.set_cipher_list(":".join(self.ciphers or CIPHER_SUITES.values()).encode())
+        limit_curves(context, self.curves)
 
 
 _NUMBERS = {
@@ -94,12 +92,25 @@ _NUMBERS = {
 UNLIMITED = TLSLimits()
 
 
+def key_exchange_limits(cipher_suites: Sequence[str], curves: Sequence[str]) -> TLSLimits:
+    """
+    The limits for cipher suites with Consul's names, and for curves.
+
+    @raise TLSUnusable: a cipher suite is unknown.
+    """
+    unknown = [name for name in cipher_suites if name not in CIPHER_SUITES]
+    if unknown:
+        raise TLSUnusable(f"tls_cipher_suites: unknown {', '.join(unknown)}; known are {', '.join(CIPHER_SUITES)}")
+    return TLSLimits(ciphers=tuple(CIPHER_SUITES[name] for name in cipher_suites), curves=tuple(curves))
+
+
 def server_options(
     identity: Identity,
     *,
     verify_incoming: bool = False,
     min_version: str = "",
     cipher_suites: Sequence[str] = (),
+    curves: Sequence[str] = (),
     protocols: Sequence[bytes] = (b"http/1.1",),
     resume: bool = False,
 ) -> CertificateOptions:
@@ -110,6 +121,7 @@ def server_options(
     @param verify_incoming: accept only clients with a certificate of these authorities.
     @param min_version: a key of L{TLS_VERSIONS}; empty means TLS 1.2.
     @param cipher_suites: keys of L{CIPHER_SUITES}, for TLS 1.2 and below; empty means Twisted's default.
+    @param curves: see L{limit_curves}.
     @param protocols: for ALPN.
     @param resume: let clients resume their sessions; see L{txconsul.net.tls.sessions}. The context is then replaced
         from time to time, so do not change it.
@@ -117,7 +129,7 @@ def server_options(
     """
     if not identity.chain:
         raise TLSUnusable("TLS needs both cert_file and key_file")
-    options = protocol_arguments(min_version, cipher_suites)
+    options, limits = version_arguments(min_version), key_exchange_limits(cipher_suites, curves)
     if verify_incoming:
         if not identity.trusted:
             raise TLSUnusable("verify_incoming is set, but neither ca_file nor ca_path names an authority")
@@ -127,6 +139,7 @@ def server_options(
         certificate_options = CertificateOptions(**options, enableSessionTickets=resume)
         context = certificate_options.getContext()
         identity.load_into(context)
+        limits.apply(context)
         certificate_options.certificate = identity.chain[0]  # only to be read: the context exists already
         context.set_alpn_select_callback(partial(select_protocol, tuple(protocols)))
         if verify_incoming:
@@ -184,26 +197,17 @@ def trust_root(identity: Identity) -> object:
     return trustRootFromCertificates([Certificate(certificate) for certificate in identity.trusted])
 
 
-def protocol_arguments(min_version: str, cipher_suites: Sequence[str]) -> dict[str, Any]:
+def version_arguments(min_version: str) -> dict[str, Any]:
     """
-    Versions and ciphers, as arguments of L{CertificateOptions}; see L{server_options}.
+    The minimum version, as arguments of L{CertificateOptions}; see L{server_options}.
 
-    @raise TLSUnusable: a name is unknown.
+    @raise TLSUnusable: it is unknown.
     """
     version = TLS_VERSIONS.get(min_version or "TLS_AUTO")
     if version is None:
         raise TLSUnusable(f"tls_min_version {min_version!r} is unknown; known are {', '.join(TLS_VERSIONS)}")
     # Twisted's own minimum may rise; Consul's default is documented.
-    arguments = {"raiseMinimumTo" if version is TLSVersion.TLSv1_3 else "insecurelyLowerMinimumTo": version}
-    return {**arguments, "acceptableCiphers": _ciphers(cipher_suites)} if cipher_suites else arguments
-
-
-def _ciphers(names: Sequence[str]) -> object:
-    unknown = [name for name in names if name not in CIPHER_SUITES]
-    if unknown:
-        raise TLSUnusable(f"tls_cipher_suites: unknown {', '.join(unknown)}; known are {', '.join(CIPHER_SUITES)}")
-    cipher_string = ":".join(CIPHER_SUITES[name] for name in names)
-    return AcceptableCiphers.fromOpenSSLCipherString(cipher_string)
+    return {"raiseMinimumTo" if version is TLSVersion.TLSv1_3 else "insecurelyLowerMinimumTo": version}
 
 
 @implementer(IOpenSSLServerConnectionCreator)

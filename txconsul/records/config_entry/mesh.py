@@ -11,9 +11,9 @@ from typing import Annotated, ClassVar
 import msgspec
 
 from txconsul.errors import InvalidRequest
-from txconsul.records.base import HIDE_WIRE, OMIT_JSON, Record
+from txconsul.records.base import HIDE_WIRE, NEWER, OMIT_JSON, Record
 from txconsul.records.config_entry.base import ConfigEntry
-from txconsul.records.config_entry.tls import check_tls
+from txconsul.records.config_entry.tls import check_curves, check_tls
 
 _ESCAPED_SLASHES = (
     "IMPLEMENTATION_SPECIFIC_DEFAULT",
@@ -35,6 +35,7 @@ class MeshDirectionalTLSConfig(Record, frozen=True):
     """TLS settings for one direction. Empty fields have Envoy's defaults."""
 
     cipher_suites: Annotated[tuple[str, ...] | None, OMIT_JSON] = None
+    ecdh_curves: Annotated[tuple[str, ...] | None, NEWER] = msgspec.field(name="ECDHCurves", default=None)
     tls_max_version: Annotated[str, OMIT_JSON] = ""
     tls_min_version: Annotated[str, OMIT_JSON] = ""
 
@@ -107,6 +108,7 @@ class MeshConfigEntry(ConfigEntry, frozen=True):
             if tls:
                 where = f"error in {name} TLS configuration: "
                 check_tls(tls.tls_min_version, tls.tls_max_version, tls.cipher_suites, where)
+                check_curves(tls.tls_min_version, tls.tls_max_version, tls.ecdh_curves, where)
         incoming = self.http and self.http.incoming
         rules = incoming and incoming.request_normalization
         if rules:

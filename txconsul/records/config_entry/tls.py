@@ -1,5 +1,5 @@
 """
-The TLS versions and cipher suites of proxies and gateways, with Envoy's names.
+The TLS versions, cipher suites and curves of proxies and gateways, with Envoy's names. Agents have the same curves.
 
 Source: Consul's documentation of the mesh and gateway configuration entries.
 """
@@ -20,6 +20,47 @@ _SUITES = frozenset(
     for exchange in ("ECDHE_ECDSA", "ECDHE_RSA", "RSA")
     for cipher in ("AES_128_GCM_SHA256", "AES_128_CBC_SHA", "AES_256_GCM_SHA384", "AES_256_CBC_SHA")
 ) | {f"TLS_{exchange}_WITH_CHACHA20_POLY1305_SHA256" for exchange in ("ECDHE_ECDSA", "ECDHE_RSA")}
+
+#: The hybrid key exchange that resists quantum computers. It needs TLS 1.3.
+POST_QUANTUM_CURVE = "X25519MLKEM768"
+_CURVES = (POST_QUANTUM_CURVE, "X25519", "P-256", "P-384", "P-521")
+
+
+def curves_in_use(configured: Sequence[str] | None, min_version: str) -> tuple[str, ...]:
+    """
+    The curves for the key exchange, the preferred one first; empty for the default of the TLS library.
+
+    >>> curves_in_use(None, "TLSv1_3"), curves_in_use(None, "TLSv1_2"), curves_in_use(["P-384", "P-384"], "TLSv1_3")
+    (('X25519MLKEM768', 'X25519'), (), ('P-384',))
+    """
+    if configured:
+        return tuple(dict.fromkeys(configured))  # Envoy refuses a curve that is repeated
+    return _CURVES[:2] if min_version == "TLSv1_3" else ()
+
+
+def unknown_curve_problem(curves: Sequence[str]) -> str:
+    """Describe the first curve that is not known; empty if all are."""
+    for curve in curves:
+        if curve not in _CURVES:
+            return f"no matching ECDH curve found for {curve!r}, please specify one of [{', '.join(_CURVES)}]"
+    return ""
+
+
+def check_curves(low: str, high: str, curves: Sequence[str] | None, where: str) -> None:
+    """
+    Check the curves, and that they fit the minimum and maximum version.
+
+    @param where: the start of the error.
+    @raise InvalidRequest: they do not.
+    """
+    if not curves:
+        return
+    if problem := unknown_curve_problem(curves):
+        raise InvalidRequest(where + problem)
+    if low in _VERSIONS[:2]:
+        raise InvalidRequest(f"{where}ECDHCurves need TLS 1.2 or later, TLSMinVersion is set to {low}")
+    if high in _VERSIONS[:3] and set(curves) == {POST_QUANTUM_CURVE}:
+        raise InvalidRequest(f"{where}{POST_QUANTUM_CURVE} needs TLS 1.3, TLSMaxVersion is set to {high}")
 
 
 def check_tls(low: str, high: str, suites: Sequence[str] | None, where: str = "") -> None:

@@ -54,15 +54,17 @@ def setup_call(
     expected: ExpectedServer,
     wall: Callable[[], float],
     bind_address: str = "",
+    curves: tuple[str, ...] = (),
 ) -> Deferred[SetupResponse]:
     """
     Send a request to the server port at C{host:port}.
 
     @param wall: the time of day, in seconds since 1970.
+    @param curves: those that TLS may use; empty for the default.
     @return: a Deferred that fails with L{SetupRefused}, L{UntrustedServer} or another L{Unavailable}. Cancelling it
         aborts the call.
     """
-    tls, call = SetupTLS(identity), _SetupCall(address, request, expected, wall)
+    tls, call = SetupTLS(identity, curves), _SetupCall(address, request, expected, wall)
     dialer = Dialer(network, lambda datacenter: tls, bind_address=bind_address)
     call.connecting = dialer.dial(Peer(address, address), FirstByte.SETUP, call)
     call.connecting.addErrback(call.on_connect_failed)

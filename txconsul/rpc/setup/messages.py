@@ -15,6 +15,7 @@ from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IOpenSS
 from zope.interface import implementer
 
 from txconsul.net.tls.certificates import pair
+from txconsul.net.tls.curves import limit_curves
 
 #: Further certificates of the other side are ignored.
 _CHAIN_LENGTH_MAX = 160
@@ -38,10 +39,12 @@ class SetupIdentity(NamedTuple):
 class SetupTLS:
     """Makes OpenSSL's connections for an identity. Sessions are never resumed, so each one proves its key."""
 
-    def __init__(self, identity: SetupIdentity) -> None:
-        self.identity = identity
+    def __init__(self, identity: SetupIdentity, curves: tuple[str, ...] = ()) -> None:
+        """@param curves: see L{limit_curves}."""
+        self.identity, self.curves = identity, curves
         self._context = context = SSL.Context(SSL.TLS_METHOD)
         context.set_min_proto_version(SSL.TLS1_3_VERSION)
+        limit_curves(context, curves)
         context.set_options(SSL.OP_NO_TICKET)
         context.set_session_cache_mode(SSL.SESS_CACHE_OFF)
         context.set_verify(SSL.VERIFY_PEER | SSL.VERIFY_FAIL_IF_NO_PEER_CERT, lambda *_: True)

@@ -77,13 +77,18 @@ class SetupServer:
     @ivar may_send_more: whether a caller may send up to L{LARGE_REQUEST_BYTES_MAX}.
     """
 
-    def __init__(self, port: ServerPort, identity: Callable[[], SetupIdentity]) -> None:
-        """@param identity: returns the server's present chain and key."""
+    def __init__(
+        self, port: ServerPort, identity: Callable[[], SetupIdentity], curves: Callable[[], tuple[str, ...]] = tuple
+    ) -> None:
+        """
+        @param identity: returns the server's present chain and key.
+        @param curves: returns those that TLS may use now.
+        """
         self.port = port
         self.handlers: dict[str, SetupHandler] = {}
         self.may_send_more: Callable[[SetupCaller], bool] = lambda caller: False
         self.connections: set[_SetupConnection] = set()
-        self._identity = identity
+        self._identity, self._curves = identity, curves
         self._tls: SetupTLS | None = None
         port.protocols[FirstByte.SETUP] = self._accept
 
@@ -93,9 +98,9 @@ class SetupServer:
         if len(self.connections) >= CONNECTIONS_MAX and not is_server:
             port.warnings.warn(host, "Too many setup connections: refused peer={peer}", peer=host)
             return None
-        identity = self._identity()
-        if self._tls is None or self._tls.identity != identity:
-            self._tls = SetupTLS(identity)
+        identity, curves = self._identity(), self._curves()
+        if self._tls is None or (self._tls.identity, self._tls.curves) != (identity, curves):
+            self._tls = SetupTLS(identity, curves)
         handshakes = None if is_server else port.handshakes
         return TLSTransport(self._tls, _SetupConnection(self, host), is_client=False, handshakes=handshakes)
 

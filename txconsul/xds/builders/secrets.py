@@ -16,7 +16,7 @@ from txconsul.xds.builders.config_source import config_source
 from txconsul.xds.envoy_protobuf import SECRET, Message, typed
 from txconsul.xds.errors import BadSetting
 from txconsul.xds.output import Output
-from txconsul.xds.tls import tls_parameters
+from txconsul.xds.tls import mesh_tls_parameters
 
 #: The names of the secrets with the proxy's own certificate, and with the roots of this cluster.
 LEAF, ROOTS = "leaf", "roots"
@@ -138,7 +138,7 @@ def upstream_tls(out: Output, tls: UpstreamTLS) -> Message:
         raise BadSetting("the identity of the upstream is unknown")
     limits = out.options.mesh.tls
     context = {
-        "tls_params": tls_parameters(limits.outgoing if limits else None),
+        "tls_params": mesh_tls_parameters(limits.outgoing if limits else None),
         "tls_certificate_sds_secret_configs": [secret_config(LEAF)],
         **_validation(tls.roots, [{"exact": identity} for identity in tls.identities]),
     }
@@ -154,7 +154,7 @@ def downstream_tls(out: Output, protocol: str, leaf: str, roots: str, ids: Seque
     """
     limits = out.options.mesh.tls
     context = {
-        "tls_params": tls_parameters(limits.incoming if limits else None),
+        "tls_params": mesh_tls_parameters(limits.incoming if limits else None),
         "tls_certificate_sds_secret_configs": [secret_config(leaf)],
         **_validation(roots, ids),
         "alpn_protocols": alpn_protocols(protocol),

@@ -20,6 +20,7 @@ from txconsul.agent.configuration.setting_declaration import (
     setting,
 )
 from txconsul.language.ip_addresses import parse_ip
+from txconsul.records.config_entry.tls import curves_in_use
 from txconsul.storage.defaults import SEGMENT_BYTES
 
 _MIB = 1024 * 1024
@@ -148,12 +149,21 @@ class TLSProtocol(Section, frozen=True, kw_only=True):
     key_file: str = setting("File with the certificate's private key.", "KeyFile")
     tls_min_version: str = setting("Minimum TLS version: `TLSv1_0` to `TLSv1_3`.", "TLSMinVersion")
     tls_cipher_suites: CommaSeparated = setting("Cipher suites for TLS 1.2, separated by commas.", "CipherSuites")
+    tls_ecdh_curves: CommaSeparated = setting(
+        "Curves for the key exchange, separated by commas: `X25519MLKEM768`, `X25519`, `P-256`, `P-384`, `P-521`.",
+        "ECDHCurves",
+    )
     verify_incoming: bool = setting("Require clients to have a certificate.", "VerifyIncoming")
     verify_outgoing: bool = setting("Use TLS, and verify the server's certificate.", "VerifyOutgoing")
     verify_server_hostname: bool = setting(
         "Verify that a server's certificate is for `server.DATACENTER.DOMAIN`.", "VerifyServerHostname"
     )
     use_auto_cert: bool = setting("Use the certificate from the servers if there is no other.", "UseAutoCert")
+
+    @property
+    def curves(self) -> tuple[str, ...]:
+        """C{tls_ecdh_curves}, or the default for C{tls_min_version}."""
+        return curves_in_use(self.tls_ecdh_curves, self.tls_min_version)
 
 
 class TLS(Section, frozen=True, kw_only=True):
