@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 from collections import Counter
 
-from twisted.internet.defer import gatherResults
+from twisted.internet.defer import CancelledError, Deferred, gatherResults
+from twisted.internet.task import Clock
 from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -14,8 +15,9 @@ from tests.providers.jwt_keys import KEY, PUBLIC
 from tests.providers.mock_openid import CLIENT_ID, CONFIG, ISSUER, REDIRECT, RULE, SECRET, MockOpenID, query_of, rsa_key
 from txconsul.agent.pools import tags
 from txconsul.endpoints.acl.oidc_metadata import KEEP_SECONDS, USED_STATES
+from txconsul.errors import TooManyRequests
 from txconsul.net.http.client import request
-from txconsul.providers.oidc.exchange_queue import RUNNING_MAX, WAITING_MAX
+from txconsul.providers.oidc.exchange_queue import RUNNING_MAX, SOURCES_MAX, WAITING_MAX, ExchangeQueue
 from txconsul.records.operator.autopilot import OIDC_KEY
 from txconsul.serf.server_members import OIDC_LOGIN
 from txconsul.testing import MemoryCluster
@@ -364,6 +366,25 @@ class FloodTests(OIDCTestCase):
         self.provider.reset()
         self.cluster.advance(11)
         self.log_in()
+
+
+class ExchangeQueueTests(SynchronousTestCase):
+    def test_disconnected(self):
+        """The addresses that wait are limited. Cancelled exchanges leave all places free."""
+        clock, started = Clock(), []
+        queue = ExchangeQueue(clock)
+
+        def run(source):
+            return Deferred.fromCoroutine(queue.run(str(source), lambda: started.append(source) or Deferred()))
+
+        for _ in range(2):
+            exchanges = [run(source) for source in range(RUNNING_MAX + SOURCES_MAX)]
+            self.failureResultOf(run("one more"), TooManyRequests)
+            for exchange in exchanges:
+                exchange.cancel()
+                self.failureResultOf(exchange, CancelledError)
+            clock.advance(1)
+        self.assertEqual(started, [*range(RUNNING_MAX)] * 2)
 
 
 class DoctorTests(OIDCTestCase):
