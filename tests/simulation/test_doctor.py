@@ -22,8 +22,8 @@ class DeclarationTests(SynchronousTestCase):
         self.assertEqual(sorted(FAULTS), sorted(declared), "see txconsul/simulation/single_faults/expectations.py")
 
     def test_everySimulation(self):
-        """Each simulation with whole agents is a source of faults."""
-        self.assertEqual(set(WORLDS) - set(SOURCES), {"raft", "doctor"})
+        """Each simulation with whole agents is a source of faults. Zones have those of C{agents}."""
+        self.assertEqual(set(WORLDS) - set(SOURCES), {"raft", "doctor", "zones"})
 
 
 class SampleTests(SynchronousTestCase):

@@ -131,6 +131,9 @@ class AutopilotStatus(Protocol):
     def is_read_replica(self, id: str) -> bool:
         """Whether gossip reports a server as a read replica."""
 
+    def zone_of(self, id: str) -> str:
+        """The redundancy zone of a server; empty if it has none."""
+
     def reply(self) -> AutopilotHealthReply:
         """The health of all servers, for C{/v1/operator/autopilot/health}."""
 

@@ -39,6 +39,7 @@ from txconsul.state.store import Store
 #: Seconds between two health checks. Responses count if they arrive within half of that.
 CHECK_SECONDS = 2.0
 
+_SEGMENT_KEY = "consul-network-segment"
 _SERF_STATUS = {
     NodeStatus.ALIVE: MemberStatus.ALIVE,
     NodeStatus.LEFT: MemberStatus.LEFT,
@@ -73,6 +74,7 @@ class Autopilot(Service):
     Checks the health of the group, on every server.
 
     @ivar health: the last result; None before the first.
+    @ivar on_assessed: is called after each result.
     """
 
     name = "autopilot"
@@ -103,6 +105,7 @@ class Autopilot(Service):
         self._wall = wall
         self._silence = silence
         self.health: Health | None = None
+        self.on_assessed: Callable[[], None] = lambda: None
         self._loop = LoopingCall(self.check_health)
         self._loop.clock = clock
         self._requests: dict[str, Deferred[Stats]] = {}
@@ -136,7 +139,17 @@ class Autopilot(Service):
             max_trailing_logs=config.max_trailing_logs,
             min_quorum=config.min_quorum,
             server_stabilization_time=config.server_stabilization_time / SECOND,
+            zone_tag=config.zone_tag,
         )
+
+    @property
+    def ignored_zone_tag(self) -> str:
+        """The C{redundancy_zone_tag} of the stored settings, or else of this server's own, if it has no effect."""
+        stored = self._store.tables.autopilot.rows.get("")
+        if stored is None:
+            return ""
+        tags = (stored.redundancy_zone_tag, self._config.redundancy_zone_tag)
+        return next((tag for tag in tags if tag and tag != stored.zone_tag), "")
 
     # ---- checks ----
 
@@ -190,17 +203,18 @@ class Autopilot(Service):
 
     def _assess(self) -> None:
         self._end = None
-        before, consensus = self.health, self._consensus
+        before, consensus, settings = self.health, self._consensus, self.settings
         stats, self._stats = self._stats, {}  # later responses count in the next check
         self.health = health = assess(
             before,
-            self.settings,
+            settings,
             consensus.configuration,
             {server.id: server for server in self._group.servers()},
             stats,
             consensus.leader_id,
             self._last,
             self._clock.seconds(),
+            self._zones(settings.zone_tag),
         )
         if before is not None and before.healthy != health.healthy and consensus.is_leader:
             unhealthy = ", ".join(
@@ -209,6 +223,15 @@ class Autopilot(Service):
             self._log.info(
                 "autopilot: {how}", how=f"unhealthy servers: {unhealthy}" if unhealthy else "all servers are healthy"
             )
+        self.on_assessed()
+
+    def _zones(self, tag: str) -> dict[str, str]:
+        """
+        The servers' zones, by ID. Those are left out whose agents have not registered their metadata, as after a
+        restore. An agent always registers L{_SEGMENT_KEY}; the leader's registration of a member lacks it.
+        """
+        metas = {server.id: self._meta(server.id) for server in self._consensus.configuration.servers if tag}
+        return {id: meta.get(tag, "") for id, meta in metas.items() if meta and (tag in meta or _SEGMENT_KEY in meta)}
 
     # ---- results ----
 
@@ -220,6 +243,11 @@ class Autopilot(Service):
     def is_read_replica(self, id: str) -> bool:
         """Whether gossip reports a server as a read replica."""
         return any(server.id == id and server.read_replica for server in self._group.servers())
+
+    def zone_of(self, id: str) -> str:
+        """The redundancy zone of a server; empty if it has none."""
+        server = None if self.health is None else self.health.servers.get(id)
+        return "" if server is None else server.zone
 
     def _stable_since(self, server: ServerHealth) -> bytes:
         ago = self._clock.seconds() - server.stable_since
@@ -275,6 +303,7 @@ class Autopilot(Service):
                 last_index=server.stats.last_index,
                 healthy=server.healthy,
                 stable_since=self._stable_since(server),
+                redundancy_zone=server.zone,
                 status=server.role.value,
                 meta=self._meta(server.id),
                 read_replica=server.known.read_replica,
@@ -282,7 +311,7 @@ class Autopilot(Service):
             )
 
         health = self.health
-        return AutopilotState(
+        state = AutopilotState(
             healthy=health.healthy,
             failure_tolerance=health.failure_tolerance,
             optimistic_failure_tolerance=health.failure_tolerance,
@@ -291,3 +320,8 @@ class Autopilot(Service):
             voters=health.voters,
             read_replicas=tuple([id for id, server in health.servers.items() if server.known.read_replica]),
         )
+        if not health.zone_tag:
+            return state
+        from txconsul.leader.autopilot_zones import with_zones
+
+        return with_zones(state, health)

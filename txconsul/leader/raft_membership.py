@@ -1,5 +1,5 @@
 """
-Changes the Raft group: promotes non-voters, demotes read replicas, removes dead servers and updates addresses.
+Changes the Raft group: promotes and demotes servers, removes dead servers and updates addresses.
 
 L{txconsul.raft.autopilot} decides about the changes, with the health from L{txconsul.leader.autopilot}.
 
@@ -8,7 +8,10 @@ Source: Consul's documentation of Autopilot.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Awaitable, Callable, Iterable
+from functools import cached_property
+from typing import TYPE_CHECKING
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, DeferredLock
@@ -21,6 +24,9 @@ from txconsul.errors import Unavailable
 from txconsul.leader.autopilot import Autopilot, ServerPool
 from txconsul.metrics.jobs import Job
 from txconsul.raft.autopilot import ChangeKind, ServerChange, demotions, promotions, removals
+
+if TYPE_CHECKING:
+    from txconsul.leader.autopilot_zones import ZoneVoters
 
 #: Seconds between two rounds of promotions and removals.
 ACT_SECONDS = 10.0
@@ -47,10 +53,14 @@ class RaftMembership(Service):
         self._job = Job("autopilot", clock.seconds)
         self.jobs = [self._job]
         self.refusal: Callable[[ServerChange], Awaitable[str]] | None = None
+        #: The tag in effect and the ignored one, as last logged.
+        self._logged_tags = ("", "")
+        autopilot.on_assessed = self._on_assessed
 
     def startService(self) -> None:
         """Leadership was gained."""
         super().startService()
+        self._logged_tags = ("", "")
         self._loop.start(ACT_SECONDS, now=False)
 
     def stopService(self) -> None:
@@ -58,18 +68,54 @@ class RaftMembership(Service):
         super().stopService()
         self._loop.stop()
 
+    @cached_property
+    def _zones(self) -> ZoneVoters:
+        from txconsul.leader.autopilot_zones import ZoneVoters
+
+        return ZoneVoters(self._autopilot, self._consensus, self._group, self._clock, self._make)
+
+    def _on_assessed(self) -> None:
+        """With zones, the voters are changed after each assessment: a standby should take over soon."""
+        if not self.running:
+            return
+        tag = self._autopilot.settings.zone_tag
+        self._log_zone_tags(tag, self._autopilot.ignored_zone_tag)
+        if tag and not self._changing.locked:
+            self._track(self._changing.run(lambda: Deferred.fromCoroutine(self._zones.adjust())))
+
+    def _log_zone_tags(self, tag: str, ignored: str) -> None:
+        if tag and tag != self._logged_tags[0]:
+            self._log.info("autopilot: each redundancy zone gets one voter: redundancy_zone_tag={tag!r}", tag=tag)
+        elif self._logged_tags[0] and not tag:
+            self._log.info("autopilot: redundancy zones are switched off")
+        if ignored and ignored != self._logged_tags[1]:
+            self._log.warn(
+                "autopilot: redundancy_zone_tag={tag!r} has no effect. An earlier release has stored it, or it is only"
+                " in the configuration file, which is for new clusters. It acts when it is set again:"
+                " txconsul operator autopilot set-config -redundancy-zone-tag={word}",
+                tag=ignored,
+                word=shlex.quote(ignored),
+            )
+        self._logged_tags = tag, ignored
+
     def _promote_or_remove(self) -> None:
         """Promote non-voters, or else demote a read replica, or else remove dead servers."""
         self._job.started()
         health, settings = self._autopilot.health, self._autopilot.settings
         if health is None or self._changing.locked:
             return
-        changes = promotions(health, settings, self._clock.seconds()) or demotions(health, settings)
-        done = self._job.track(self.carry_out(lambda: changes or self.dead_server_removals()))
+        now = self._clock.seconds()
+        changes = [] if settings.zone_tag else promotions(health, settings, now) or demotions(health, settings)
+        self._track(self.carry_out(lambda: changes or self.dead_server_removals()))
+
+    def _track(self, changing: Deferred[None]) -> None:
+        done = self._job.track(changing)
         done.addErrback(lambda reason: self._log.warn("autopilot: {error}", error=reason.getErrorMessage()))
 
     def dead_server_removals(self) -> list[ServerChange]:
         """The changes that remove dead servers now."""
+        if self._autopilot.settings.zone_tag:
+            return self._zones.removals()
         return removals(self._consensus.configuration, self._group.servers(), self._autopilot.settings)
 
     def carry_out(self, decide: Callable[[], Iterable[ServerChange]], *, needs_all: bool = False) -> Deferred[None]:
@@ -84,32 +130,53 @@ class RaftMembership(Service):
         return self._changing.run(lambda: Deferred.fromCoroutine(self._carry_out(decide, needs_all)))
 
     async def _carry_out(self, decide: Callable[[], Iterable[ServerChange]], needs_all: bool) -> None:
-        consensus = self._consensus
         for change in decide():
-            problem = "" if self.refusal is None else await self.refusal(change)
-            if not self.running:
-                return
-            if problem and needs_all:
-                raise Unavailable(problem)
-            if problem:
-                self._log.warn("autopilot: will not {what}: {problem}", what=change.kind.value, problem=problem)
-                continue
-            self._log.info(
-                "autopilot: {what}: {name} id={id} address={address}",
-                what=change.kind.value,
-                name=change.name or "a server",
-                id=change.id,
-                address=change.address,
-            )
-            if change.kind is ChangeKind.ADD_NONVOTER:
-                await consensus.add_nonvoter(change.id, change.address)
-            elif change.kind is ChangeKind.ADD_VOTER:
-                await consensus.add_voter(change.id, change.address)
-            elif change.kind is ChangeKind.DEMOTE:
-                await consensus.demote(change.id)
-            elif change.kind is ChangeKind.TRANSFER:
-                await consensus.transfer_leadership(change.id)
-            elif change.kind is ChangeKind.REMOVE:
-                await consensus.remove(change.id)
-            else:
-                self._group.force_leave(change.name)
+            await self._make(change, needs_all)
+
+    async def _make(self, change: ServerChange, is_needed: bool = False) -> bool:
+        """Make one change, and return whether it was made."""
+        consensus = self._consensus
+        problem = await self.refusal(change) if self.refusal is not None and self.running else ""
+        if not problem and change.kind is ChangeKind.REMOVE:
+            await self._replace_voter(change.id)
+        if not self.running:
+            return False
+        if problem and is_needed:
+            raise Unavailable(problem)
+        if problem:
+            self._log.warn("autopilot: will not {what}: {problem}", what=change.kind.value, problem=problem)
+            return False
+        self._log.info(
+            "autopilot: {what}: {name} id={id} address={address}",
+            what=change.kind.value,
+            name=change.name or "a server",
+            id=change.id,
+            address=change.address,
+        )
+        if change.kind is ChangeKind.ADD_NONVOTER:
+            await consensus.add_nonvoter(change.id, change.address)
+        elif change.kind is ChangeKind.ADD_VOTER:
+            await consensus.add_voter(change.id, change.address)
+        elif change.kind is ChangeKind.DEMOTE:
+            await consensus.demote(change.id)
+        elif change.kind is ChangeKind.TRANSFER:
+            await consensus.transfer_leadership(change.id)
+        elif change.kind is ChangeKind.REMOVE:
+            await consensus.remove(change.id)
+        else:
+            self._group.force_leave(change.name)
+        return True
+
+    async def _replace_voter(self, id: str) -> None:
+        """With zones, a standby gets its vote before a voter is removed."""
+        if self.running and self._autopilot.settings.zone_tag:
+            await self._zones.replace(id)
+
+    def remove(self, id: str) -> Deferred[None]:
+        """Remove a server from the group, whatever gossip says about it."""
+
+        async def remove() -> None:
+            await self._replace_voter(id)
+            await self._consensus.remove(id)
+
+        return self._changing.run(lambda: Deferred.fromCoroutine(remove()))

@@ -8,7 +8,7 @@ role up. Otherwise one leader would accept writes, and the next would undo them 
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
@@ -23,6 +23,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
+from txconsul.records.raft.log import Server
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts
 from txconsul.state.commands import encode_command
@@ -35,6 +36,18 @@ CHECK_SECONDS, IDLE_CHECK_SECONDS = 1.0, 5.0
 
 #: Returns the servers of a gossip pool.
 Servers = Callable[[], Iterable[ServerParts]]
+
+
+def possible_voters(store: Store, consensus: RaftAccess, known: Mapping[str, ServerParts]) -> list[Server]:
+    """
+    The voters, and the standbys of redundancy zones, which can become voters at any time.
+
+    @param known: the servers of gossip, by ID.
+    """
+    config = store.tables.autopilot.rows.get("")
+    has_zones = config is not None and config.zones_enabled
+    standbys = {id for id, server in known.items() if has_zones and not server.read_replica}
+    return [server for server in consensus.configuration.servers if not server.suffrage or server.id in standbys]
 
 
 class PrimaryAgreement:
@@ -94,9 +107,7 @@ class PrimaryAgreement:
     def _voters(self, matches: Callable[[ServerParts | None], bool]) -> str:
         """The names of the voters that match. A voter that gossip does not have is None, and named by its address."""
         servers = {server.id: server for server in self._lan()}
-        voters = [
-            (servers.get(voter.id), voter) for voter in self._consensus.configuration.servers if not voter.suffrage
-        ]
+        voters = [(servers.get(voter.id), voter) for voter in possible_voters(self._store, self._consensus, servers)]
         return ", ".join(
             sorted(server.name if server else voter.address for server, voter in voters if matches(server))
         )

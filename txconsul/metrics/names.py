@@ -43,6 +43,8 @@ _TABLE = """
     api.http | sample | method path | HTTP requests, errors and waiting included, by method and route
     autopilot.failure_tolerance | gauge | | Voting servers that may fail without loss of the majority
     autopilot.healthy | gauge | | On the leader: 1 if all servers are healthy, else 0
+    autopilot.optimistic_failure_tolerance | gauge | | With redundancy zones: servers that may fail one after the other
+    autopilot.zone.healthy_servers | gauge | zone | On the leader: the healthy voters and standbys of a redundancy zone
     cache.bytes | gauge | cache | Estimated memory of each cache
     cache.catalog-datacenters.* | counter | | Hits, misses and fetches of cached results of this type
     cache.catalog-list-services.* | counter | | Hits, misses and fetches of cached results of this type

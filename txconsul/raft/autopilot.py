@@ -6,7 +6,7 @@ changes that they return.
 
 Source: Consul's documentation of Autopilot, and the behaviour of its leaders. A new server is a non-voter until it has
 been healthy for a while. A failed server is removed only if a majority of the voters remains. A read replica
-stays a non-voter.
+stays a non-voter. With redundancy zones, L{txconsul.raft.autopilot_zones} chooses the voters instead.
 """
 
 from __future__ import annotations
@@ -53,6 +53,7 @@ class AutopilotSettings(NamedTuple):
     @ivar max_trailing_logs: a server whose log is more than this many entries behind is unhealthy.
     @ivar min_quorum: no voter is removed if fewer voters than this would remain.
     @ivar server_stabilization_time: how long a server must have been healthy before it becomes a voter.
+    @ivar zone_tag: the key of the node metadata that names a server's redundancy zone; empty without zones.
     """
 
     cleanup_dead_servers: bool = True
@@ -60,6 +61,7 @@ class AutopilotSettings(NamedTuple):
     max_trailing_logs: int = 250
     min_quorum: int = 0
     server_stabilization_time: float = 10.0
+    zone_tag: str = ""
 
 
 class Known(NamedTuple):
@@ -83,6 +85,8 @@ class ServerHealth(NamedTuple):
 
     @ivar known: the server as gossip reports it; the last report if gossip no longer has it.
     @ivar stable_since: when C{healthy} last changed, on the clock that is passed to L{assess}.
+    @ivar reported_at: when its last report was assessed; before its first one, when it was first assessed.
+    @ivar zone: its redundancy zone; empty if it has none.
     """
 
     id: str
@@ -92,6 +96,8 @@ class ServerHealth(NamedTuple):
     stats: Stats
     healthy: bool
     stable_since: float
+    reported_at: float
+    zone: str
 
     @property
     def is_voter(self) -> bool:
@@ -110,6 +116,7 @@ class Health(NamedTuple):
     @ivar servers: by id.
     @ivar started_at: when this leader made its first assessment.
     @ivar failure_tolerance: how many healthy voters may fail while a majority remains.
+    @ivar zone_tag: the setting with which the servers' zones were found.
     """
 
     servers: Mapping[str, ServerHealth] = {}
@@ -118,6 +125,7 @@ class Health(NamedTuple):
     failure_tolerance: int = 0
     leader: str = ""
     voters: tuple[str, ...] = ()
+    zone_tag: str = ""
 
 
 class ChangeKind(Enum):
@@ -125,7 +133,7 @@ class ChangeKind(Enum):
 
     ADD_NONVOTER = "add as non-voter"
     ADD_VOTER = "add as voter"
-    DEMOTE = "take the vote from a read replica"
+    DEMOTE = "demote to non-voter"
     TRANSFER = "transfer leadership from a read replica"
     REMOVE = "remove from the group"
     FORCE_LEAVE = "force leave in gossip, which removes it from the group"
@@ -144,7 +152,8 @@ class ServerChange(NamedTuple):
     name: str = ""
 
 
-def _quorum(voters: int) -> int:
+def quorum(voters: int) -> int:
+    """The majority of so many voters."""
     return voters // 2 + 1
 
 
@@ -168,6 +177,7 @@ def assess(
     leader: str,
     last: Stats,
     now: float,
+    zones: Mapping[str, str] = {},
 ) -> Health:
     """
     Assess the health of the group.
@@ -177,8 +187,10 @@ def assess(
     @param stats: the servers' latest reports, by id. For a server without a report, its previous one counts.
     @param leader: the leader's id.
     @param last: the last term and index of the leader's log, read just before the servers were queried.
+    @param zones: the servers' redundancy zones, by id. For a server that is missing, its previous one counts.
     """
     earlier = before.servers if before is not None else {}
+    earlier_zones = earlier if before is not None and before.zone_tag == settings.zone_tag else {}
     servers = {}
     for server in configuration.servers:
         old = earlier.get(server.id)
@@ -204,6 +216,8 @@ def assess(
             stats=reported,
             healthy=healthy,
             stable_since=old.stable_since if same and old is not None else now,
+            reported_at=now if old is None or server.id in stats else old.reported_at,
+            zone=zones.get(server.id, earlier_zones[server.id].zone if server.id in earlier_zones else ""),
         )
     voters = sorted((server for server in servers.values() if server.is_voter), key=_sort_key)
     healthy_voters = sum(voter.healthy for voter in voters)
@@ -211,9 +225,10 @@ def assess(
         servers=servers,
         started_at=before.started_at if before is not None else now,
         healthy=all(server.healthy for server in servers.values()),
-        failure_tolerance=max(0, healthy_voters - _quorum(len(voters))),
+        failure_tolerance=max(0, healthy_voters - quorum(len(voters))),
         leader=leader if leader in servers else "",
         voters=tuple([voter.id for voter in voters]),
+        zone_tag=settings.zone_tag,
     )
 
 
@@ -223,14 +238,19 @@ def _sort_key(server: ServerHealth) -> tuple[bool, bool, float, str]:
     return server.role is not AutopilotRole.LEADER, not server.healthy, since, server.id
 
 
-def promotions(health: Health, settings: AutopilotSettings, now: float) -> list[ServerChange]:
+def stabilization_time(health: Health, settings: AutopilotSettings, now: float) -> float:
     """
-    Return the non-voters that become voters.
+    Return how long a non-voter must have been healthy to become a voter now.
 
     During the stabilization time after a leader's first assessment every healthy server counts as stable. So neither a
     new group nor a new leader has to wait.
     """
-    needed = settings.server_stabilization_time if now - health.started_at > settings.server_stabilization_time else 0.0
+    return settings.server_stabilization_time if now - health.started_at > settings.server_stabilization_time else 0.0
+
+
+def promotions(health: Health, settings: AutopilotSettings, now: float) -> list[ServerChange]:
+    """Return the non-voters that become voters."""
+    needed = stabilization_time(health, settings, now)
     return [
         ServerChange(ChangeKind.ADD_VOTER, server.id, server.address, server.known.name)
         for server in health.servers.values()
@@ -250,7 +270,7 @@ def demotions(health: Health, settings: AutopilotSettings) -> list[ServerChange]
     if not successors or len(voters) <= settings.min_quorum:
         return []
     for replica in replicas:
-        if sum(voter.healthy for voter in voters if voter is not replica) >= _quorum(len(voters) - 1):
+        if sum(voter.healthy for voter in voters if voter is not replica) >= quorum(len(voters) - 1):
             leads = replica.role is AutopilotRole.LEADER
             kind, server = (ChangeKind.TRANSFER, successors[0]) if leads else (ChangeKind.DEMOTE, replica)
             return [ServerChange(kind, server.id, server.address, server.known.name)]
@@ -302,7 +322,7 @@ def addition(configuration: Configuration, id: str, address: str) -> list[Server
                 kind = ChangeKind.ADD_VOTER  # it has a new address and keeps its vote
         elif server.address == address:
             replaced.append(server)
-    if sum(map(_is_voter, replaced)) > voters - _quorum(voters):
+    if sum(map(_is_voter, replaced)) > voters - quorum(voters):
         raise TooManyRemovals(f"server {id} at {address} would replace so many voters that the group lost its majority")
     replaced.sort(key=lambda server: not _is_voter(server))
     return [

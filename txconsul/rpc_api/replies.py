@@ -272,6 +272,7 @@ def _server_to_wire(server: AutopilotServer) -> dict[str, object]:
             "NodeType": server.node_type,
             "RaftVersion": 3,
             "Version": server.version,
+            **({"RedundancyZone": server.redundancy_zone} if server.redundancy_zone else {}),
         },
         "State": server.status,
         "Stats": {"LastContact": server.last_contact, "LastIndex": server.last_index, "LastTerm": server.last_term},
@@ -301,6 +302,18 @@ def _autopilot_to_wire(state: AutopilotState, request: Record) -> dict[str, obje
         "Leader": state.leader,
         "Servers": {id: _server_to_wire(server) for id, server in state.servers.items()},
         "Voters": state.voters,
+        **(_zones_to_wire(state) if state.redundancy_zones else {}),
+    }
+
+
+def _zones_to_wire(state: AutopilotState) -> dict[str, object]:
+    """Fields that agents of Consul and of earlier releases ignore."""
+    return {
+        "OptimisticFailureTolerance": state.optimistic_failure_tolerance,
+        "RedundancyZones": {
+            name: {"FailureTolerance": zone.failure_tolerance, "Servers": zone.servers, "Voters": zone.voters}
+            for name, zone in state.redundancy_zones.items()
+        },
     }
 
 
@@ -312,8 +325,8 @@ def _autopilot_from_wire(value: object, request: Record) -> AutopilotState:
     state: AutopilotState = _read_autopilot({**fields, b"Servers": None})
     servers = {_string(id): _server_from_wire(server) for id, server in _require_map(fields.get(b"Servers")).items()}
     replicas = tuple([id for id, server in servers.items() if server.read_replica])
-    # only Consul Enterprise has a higher optimistic tolerance
-    return replace(state, servers=servers, read_replicas=replicas, optimistic_failure_tolerance=state.failure_tolerance)
+    optimistic = max(state.optimistic_failure_tolerance, state.failure_tolerance)  # it is sent only with zones
+    return replace(state, servers=servers, read_replicas=replicas, optimistic_failure_tolerance=optimistic)
 
 
 AUTOPILOT_STATE = ValueReply(_autopilot_to_wire, _autopilot_from_wire)

@@ -40,6 +40,8 @@ PROBLEM_REPORTS = "pr"
 OIDC_LOGIN = "oi"
 #: The feature of servers that have L{PRIMARY_TAG} whenever they have the setting.
 ANNOUNCES_PRIMARY = "pd"
+#: The feature of servers that keep one voter in each redundancy zone when they lead.
+REDUNDANCY_ZONES = "rz"
 #: The tag with a server's C{primary_datacenter}, if its configuration has that key.
 PRIMARY_TAG = "primary_dc"
 #: Longer strings cannot be 64-bit numbers.

@@ -19,6 +19,7 @@ from txconsul.simulation.raft_cluster import RaftWorld
 from txconsul.simulation.secured.world import SecuredWorld
 from txconsul.simulation.seeds import discard_log, simulate, simulate_all
 from txconsul.simulation.single_faults.world import DoctorWorld
+from txconsul.simulation.zones import ZonesWorld
 
 _ABOUT = "Simulate clusters with faults: run many seeds, or repeat a failed one."
 #: Seconds between two progress messages.
@@ -35,7 +36,8 @@ def _parser() -> argparse.ArgumentParser:
     outages = kinds.add_parser(OutagesWorld.kind, help="a client agent that restarts while its servers do not work")
     secured = kinds.add_parser(SecuredWorld.kind, help="two years of a secured cluster, with long pauses")
     doctor = kinds.add_parser(DoctorWorld.kind, help="one long fault at a time, and what the doctor says about it")
-    for kind in (raft, agents, nodes, federation, outages, secured, doctor):
+    zones = kinds.add_parser(ZonesWorld.kind, help="redundancy zones that lose servers, are lost, and return")
+    for kind in (raft, agents, nodes, federation, outages, secured, doctor, zones):
         _add_world_options(kind)
     gossip = kinds.add_parser("gossip", help="pools of gossip nodes: what they do, measured in virtual time")
     gossip.add_argument("experiments", nargs="*", metavar="EXPERIMENT", help=f"{', '.join(EXPERIMENTS)}; else all")

@@ -23,8 +23,9 @@ from txconsul.simulation.outages.world import OutagesWorld
 from txconsul.simulation.raft_cluster import RaftWorld
 from txconsul.simulation.secured.world import SecuredWorld
 from txconsul.simulation.single_faults.world import DoctorWorld
+from txconsul.simulation.zones import ZonesWorld
 
-World = RaftWorld | AgentsWorld | NodesWorld | DatacentersWorld | OutagesWorld | SecuredWorld | DoctorWorld
+World = RaftWorld | AgentsWorld | NodesWorld | DatacentersWorld | OutagesWorld | SecuredWorld | DoctorWorld | ZonesWorld
 #: A report about the violated invariant, or None; and how many histories were checked.
 Result = tuple[str | None, int]
 

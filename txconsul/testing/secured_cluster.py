@@ -71,11 +71,13 @@ def _can_invite(cluster: MemoryCluster, datacenter: str) -> bool:
 
 
 def _has_joined(agent: MemoryAgent) -> bool:
-    """Whether an agent has found a leader. A server must also have its vote."""
+    """Whether an agent has found a leader. A server must also have its vote, or a redundancy zone."""
     running = agent.agent
     if running is None or not running.ready.called:
         return False
-    return not agent.is_server or bool(agent.configuration.get("read_replica")) or running.server.consensus.has_vote
+    if not agent.is_server or agent.configuration.get("read_replica"):
+        return True
+    return running.server.consensus.has_vote or bool(running.server.autopilot.zone_of(agent.node_id))
 
 
 def _wait(cluster: MemoryCluster, condition: Callable[[], bool]) -> None:

@@ -37,7 +37,6 @@ _RECEIVED = "the response of the servers"
 #: Keys of Consul Enterprise, which have no effect, and the names in their warnings.
 _ENTERPRISE = (
     ("partition", "partition"),
-    ("autopilot.redundancy_zone_tag", ""),
     ("autopilot.upgrade_version_tag", ""),
     ("autopilot.disable_upgrade_migration", ""),
     ("dns_config.prefer_namespace", ""),

@@ -47,8 +47,8 @@ def known_server(server: ServerParts) -> KnownServer:
 
 class _Lost(NamedTuple):
     """
-    @ivar needed: with so many voters in the Raft group, the server counts as replaced; for a read replica, with so many
-        of these. It is 0 if the server was not in the group, or that is not known.
+    @ivar needed: with so many voters and standbys in the Raft group, the server counts as replaced; for a read replica,
+        with so many of these. It is 0 if the server was not in the group, or that is not known.
     """
 
     server: LostServer
@@ -74,16 +74,19 @@ class MemberHistory:
         pool: GossipPool,
         wall_ns: Callable[[], int],
         group: Callable[[], Sequence[Server]],
+        zone_tag: Callable[[], str],
         directory: str,
         writer: FileWriter,
     ) -> None:
         """
         @param group: returns the Raft group; empty in a client agent.
+        @param zone_tag: returns the C{redundancy_zone_tag} that is in effect.
         @param directory: for the file; empty for none.
         """
         self._pool = pool
         self._wall_ns = wall_ns
         self._group = group
+        self._zone_tag = zone_tag
         self.failed_clients: dict[str, bytes] = {}
         self._path = Path(directory, FILE_NAME) if directory else None
         self._writer = writer
@@ -164,7 +167,7 @@ class MemberHistory:
     def _needed(self, server: LostServer, expected: int) -> int:
         """
         See L{_Lost}. Four voters survive no more failures than three, so the fourth is taken for the successor of this
-        server, which was started first.
+        server, which was started first. With redundancy zones, each server adds a reserve.
 
         @param expected: its C{bootstrap_expect}.
         """
@@ -172,15 +175,16 @@ class MemberHistory:
         if server.read_replica:
             return size
         earlier = [lost.needed for lost in self._lost.values() if lost.is_missed and not lost.server.read_replica]
-        return max([size - 1 if size % 2 == 0 and size > max(expected, 2) else size, *earlier])
+        has_successor = size % 2 == 0 and size > max(expected, 2) and not self._zone_tag()
+        return max([size - 1 if has_successor else size, *earlier])
 
     def _count_others(self, server: LostServer) -> int:
-        """The other voters of the group, or the other read replicas. A new voter has no vote at first, either."""
+        """The other voters and standbys, or the other read replicas. A new voter has no vote at first, either."""
         others = [member for member in self._group() if member.id != server.id]
-        if not server.read_replica:
+        if not server.read_replica and not self._zone_tag():
             return sum(member.suffrage == Suffrage.VOTER for member in others)
         replicas = {one.id for one in map(server_of, self._pool.core.members) if one is not None and one.read_replica}
-        return sum(member.id in replicas for member in others)
+        return sum((member.id in replicas) == server.read_replica for member in others)
 
     def _on_left(self, server: ServerParts) -> None:
         member = self._pool.core.swim.members.get(server.name)

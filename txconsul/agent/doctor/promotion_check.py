@@ -32,6 +32,7 @@ from txconsul.endpoints.operator.promotion_rules import (
 )
 from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
 from txconsul.language.duration import SECOND
+from txconsul.leader.takeover import possible_voters
 from txconsul.records.acl.builtin_policies import MANAGEMENT
 from txconsul.records.acl.objects import ACLToken
 from txconsul.records.acl.requests import ACLAuthMethodListRequest, ACLBindingRuleListRequest, ACLTokenListRequest
@@ -40,7 +41,6 @@ from txconsul.records.mesh.ca import CAConfiguration
 from txconsul.records.operator.jobs import JobStatus
 from txconsul.records.operator.promotion import PromotionCheck, PromotionCheckRequest
 from txconsul.records.query import Context, QueryOptions
-from txconsul.records.raft.log import Suffrage
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ANNOUNCES_PRIMARY, ServerParts, server_of
 from txconsul.state.db.uuid_keys import digits
@@ -140,7 +140,7 @@ class PromotionChecker:
         tables, federation = server.store.tables, self._federation()
         authority = tables.ca_config.rows.get("") if configuration.connect.enabled else None
         known = {one.id: one for one in self._servers()}
-        voters = [one for one in server.consensus.configuration.servers if one.suffrage == Suffrage.VOTER]
+        voters = possible_voters(server.store, server.consensus, known)
         return assess_promotion(
             PromotionFacts(
                 datacenter=self._datacenter,

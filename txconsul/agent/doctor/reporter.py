@@ -50,7 +50,7 @@ from txconsul.records.operator.probes import UnfinishedWork
 from txconsul.records.raft.log import Server, Suffrage
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.server_members import ServerParts, server_of
+from txconsul.serf.server_members import REDUNDANCY_ZONES, ServerParts, server_of, without_feature
 from txconsul.storage.file_writer import FileWriter
 from txconsul.swim.messages import MemberState
 
@@ -127,7 +127,7 @@ class Reporter:
         self._jobs = jobs
         self._stored = stored
         self.clients = clients
-        self.history = MemberHistory(pools.lan, wall_ns, self._group, directory, writer)
+        self.history = MemberHistory(pools.lan, wall_ns, self._group, self._zone_tag, directory, writer)
         pools.listen(self.history.on_event)
 
     @property
@@ -273,6 +273,10 @@ class Reporter:
     def _group(self) -> Sequence[Server]:
         return () if self._server is None else self._server.consensus.configuration.servers
 
+    def _zone_tag(self) -> str:
+        config = None if self._server is None else self._server.store.tables.autopilot.rows.get("")
+        return "" if config is None else config.zone_tag
+
     def _with_raft(self, report: AgentReport) -> AgentReport:
         """Add what only a server has."""
         server = self._server
@@ -292,15 +296,19 @@ class Reporter:
                 address=member.address,
                 voter=member.suffrage == Suffrage.VOTER,
                 unhealthy=member.id in unhealthy,
+                zone=server.autopilot.zone_of(member.id),
             )
             for member in self._group()
         ]
-        contact = consensus.last_contact()
+        contact, zone_tag = consensus.last_contact(), self._zone_tag()
+        older = without_feature(self.servers(), REDUNDANCY_ZONES) if zone_tag else []
         return replace(
             report,
             leader=consensus.leader_address,
             voters=tuple([member.address for member in group if member.voter]),
             group=tuple(group),
+            zone_tag=zone_tag,
+            without_zone_support=tuple([one.short_name for one in older]),
             server_id=next((own.id for own in self.servers() if own.short_name == report.node), ""),
             failed_datacenters=self._failed_datacenters(),
             primaries=self._primaries(),

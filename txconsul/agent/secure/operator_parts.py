@@ -36,7 +36,8 @@ def add_operator_parts(
     admission = Admission(context, ask)
     duties.membership.refusal = admission.refusal
     duties.reconcile.is_admitted = writer.is_admitted = admission.is_admitted
-    writer.removal = removal = AgentRemoval(writer, server.consensus.id, ask, partial(_force_leave, pools, datacenter))
+    force_leave = partial(_force_leave, pools, datacenter)
+    writer.removal = removal = AgentRemoval(writer, server.consensus.id, ask, force_leave, duties.membership.remove)
     writer.rotation = rotation = RootRotation(writer, partial(_outdated_agents, pools, admission))
     setup.add_duty(removal)
     setup.add_duty(rotation)

@@ -14,6 +14,7 @@ from txconsul.errors import NO_SPACE
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Gauge
+from txconsul.raft.autopilot import Health
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.raft.log import NO_TIME
 
@@ -43,7 +44,16 @@ def server_gauges(server: ServerService) -> Iterable[Gauge]:
         Gauge("raft.peers", len(consensus.configuration.servers)),
         Gauge("autopilot.healthy", nan if health is None else int(health.healthy)),
         Gauge("autopilot.failure_tolerance", nan if health is None else health.failure_tolerance),
+        *_zone_gauges(health),
     )
+
+
+def _zone_gauges(health: Health | None) -> Iterable[Gauge]:
+    if health is None or not health.zone_tag:
+        return ()
+    from txconsul.leader.autopilot_zones import zone_gauges
+
+    return zone_gauges(health)
 
 
 def disk_gauges(server: ServerService, disk_usage: DiskUsage) -> Iterator[Gauge]:

@@ -55,8 +55,8 @@ def _set_autopilot_request(api: API, call: RouteCall, request: Request) -> Autop
     return AutopilotSetConfigRequest(datacenter=datacenter(api, call.target), config=config, cas=cas)
 
 
-#: The fields that a client may set: all but the indexes.
-_SETTINGS = tuple([name for name in AutopilotConfiguration.__struct_fields__ if not name.endswith("_index")])
+#: The fields of a request. C{CreateIndex} is not stored, but shows that the client has read the settings first.
+_SETTINGS = tuple([name for name in AutopilotConfiguration.__struct_fields__ if name != "modify_index"])
 
 
 def _remove_peer(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:

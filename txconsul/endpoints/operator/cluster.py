@@ -18,7 +18,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Rule, call_method, read, server, write
 from txconsul.door.read_responses import ReadResponse
-from txconsul.errors import InvalidRequest, NotYetWritten, RequestRefused
+from txconsul.errors import InvalidRequest, NotYetUpgraded, NotYetWritten, RequestRefused
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.usage import OperatorUsageRequest, ServiceUsage
@@ -45,6 +45,7 @@ from txconsul.records.operator.raft import (
 from txconsul.records.query import Context
 from txconsul.records.raft.log import Server, Suffrage
 from txconsul.records.raft.status import RaftConfigurationResponse, RaftServer
+from txconsul.serf.server_members import REDUNDANCY_ZONES
 from txconsul.state.db.watches import Key, table
 from txconsul.state.schema.usage import BILLABLE, MESH
 
@@ -231,7 +232,35 @@ def set_autopilot_settings(
 ) -> AutopilotSetConfigRequest:
     """Change the configuration of autopilot; False if C{?cas} prevented that."""
     authorizer.require("write", "operator")
-    return request
+    enabled = _enables_zones(request, store.tables.autopilot.rows.get(""), leader)
+    return replace(request, config=replace(request.config, zones_enabled=enabled, create_index=0))
+
+
+def _enables_zones(request: AutopilotSetConfigRequest, present: AutopilotConfig | None, leader: LeaderContext) -> bool:
+    """
+    Whether the request's C{RedundancyZoneTag} takes effect.
+
+    @raise NotYetUpgraded: it is set, and a server would ignore it.
+    """
+    config = request.config
+    if not config.redundancy_zone_tag:
+        return False
+    if present is not None and config.redundancy_zone_tag == present.redundancy_zone_tag:
+        if present.zones_enabled:
+            return True
+        # A client that changes another setting reads all, and sends the tag back. That does not set it again.
+        has_read = request.cas or config.create_index > 0
+        if has_read and present != replace(
+            config, create_index=present.create_index, modify_index=present.modify_index
+        ):
+            return False
+    older = [name for name in leader.servers_without(REDUNDANCY_ZONES) if name.endswith(f".{leader.datacenter}")]
+    if older and present is not None:  # the first leader's other settings must not be lost
+        raise NotYetUpgraded(
+            "RedundancyZoneTag can be set when all servers of the datacenter support it. "
+            f"These run Consul, or an older release: {', '.join(older)}"
+        )
+    return not older
 
 
 # ---- txconsul operator doctor, and txconsul top ----

@@ -51,15 +51,24 @@ class AgentRemoval(StoredPhases):
     name = "agent-removal"
 
     def __init__(
-        self, writer: SecureWriter, own_id: str, identify: Identify, force_leave: Callable[[AgentRecord], None]
+        self,
+        writer: SecureWriter,
+        own_id: str,
+        identify: Identify,
+        force_leave: Callable[[AgentRecord], None],
+        leave_raft: Callable[[str], Deferred[None]],
     ) -> None:
-        """@param force_leave: takes an agent out of the gossip pools."""
+        """
+        @param force_leave: takes an agent out of the gossip pools.
+        @param leave_raft: takes the server with an ID out of the Raft group.
+        """
         job = Job("agent_removal", writer.server.clock.seconds)
         super().__init__(writer, job, "Cannot go on with the removal of an agent", CLUSTER_WATCH, REMOVED_WATCH)
         self._consensus = writer.server.consensus
         self._own_id = own_id
         self._identify = identify
         self._force_leave = force_leave
+        self._leave_raft = leave_raft
         #: By key: when this leader has deleted the tokens of an agent that still has a record.
         self._shut_out_at: dict[str, float] = {}
 
@@ -196,9 +205,6 @@ class AgentRemoval(StoredPhases):
             if server.id.lower() == agent.node_id.lower():
                 return partial(self._leave_raft, server.id)
         return None
-
-    async def _leave_raft(self, id: str) -> None:
-        await self._consensus.remove(id)
 
     async def _shut_out(self, agent: AgentRecord) -> None:
         """Refuse the key, and delete the tokens. Both writes are proposed together, in this order."""

@@ -8,12 +8,16 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from txconsul.records.base import OMIT_JSON, Duration, DurationText, Record, Uint
+from txconsul.records.base import OMIT_JSON, OMIT_WIRE, Duration, DurationText, Record, Uint
 from txconsul.records.query import WriteRequest
 
 
 class AutopilotConfig(Record, frozen=True):
-    """The operator's settings; durations in ns."""
+    """
+    The operator's settings; durations in ns.
+
+    @ivar zones_enabled: C{redundancy_zone_tag} takes effect. Consul and earlier releases store the tag without this.
+    """
 
     cleanup_dead_servers: bool = False
     create_index: Uint = 0
@@ -25,6 +29,12 @@ class AutopilotConfig(Record, frozen=True):
     redundancy_zone_tag: str = ""
     server_stabilization_time: Duration = 0
     upgrade_version_tag: str = ""
+    zones_enabled: Annotated[bool, OMIT_JSON, OMIT_WIRE] = False
+
+    @property
+    def zone_tag(self) -> str:
+        """The key of the node metadata that names a server's redundancy zone; empty without zones."""
+        return self.redundancy_zone_tag if self.zones_enabled else ""
 
 
 #: The defaults for a new group.

@@ -28,7 +28,7 @@ AGENT_CERTIFICATE = "certificate for other agents"
 ISSUED_CERTIFICATE = "automatic certificate"
 #: The roles of servers, and their states; see L{ServerSummary}.
 LEADER, VOTER, NON_VOTER, READ_REPLICA = "leader", "voter", "non-voter", "read-replica"
-REMOVED, UNKNOWN = "removed", "unknown"
+STANDBY, REMOVED, UNKNOWN = "standby", "removed", "unknown"
 ALIVE, SILENT, FAILED = "alive", "silent", "failed"
 #: The job whose subject is the name of a cluster peer.
 PEERING_JOB = "peering"
@@ -81,12 +81,14 @@ class GroupMember(Record, frozen=True):
     A server of the Raft group.
 
     @ivar unhealthy: autopilot has found it unhealthy for some time. Only the leader says this.
+    @ivar zone: its redundancy zone.
     """
 
     id: str = ""
     address: str = ""
     voter: bool = False
     unhealthy: bool = False
+    zone: Annotated[str, OMIT_JSON, OMIT_WIRE] = ""
 
 
 class FailedClient(Record, frozen=True):
@@ -169,6 +171,8 @@ class AgentReport(Record, frozen=True):
     @ivar server_id: its own ID. After a server was rebuilt, the gossip of others may have the former one for minutes.
     @ivar jobs: None if it does not report them, nor the fields below: it is Consul, or an older txconsul.
     @ivar group: its Raft group.
+    @ivar zone_tag: the C{redundancy_zone_tag} that is in effect.
+    @ivar without_zone_support: the names of the servers that would ignore it.
     @ivar last_index: of its Raft log.
     @ivar last_contact: nanoseconds since it heard from a leader; None if it never did.
     @ivar failed_clients: some that the token may read, of C{failed_client_count}.
@@ -208,6 +212,8 @@ class AgentReport(Record, frozen=True):
     error: Annotated[str, OMIT_JSON] = ""
     jobs: tuple[JobStatus, ...] | None = None
     group: tuple[GroupMember, ...] = ()
+    zone_tag: Annotated[str, OMIT_JSON, OMIT_WIRE] = ""
+    without_zone_support: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
     last_index: int = 0
     last_contact: Duration | None = None
     failed_clients: tuple[FailedClient, ...] = ()
@@ -326,7 +332,9 @@ class ServerSummary(Record, frozen=True):
     One server, also one that has failed and was removed.
 
     @ivar version: its release, such as C{txconsul 0.2.0} or C{Consul 1.21.4}; empty if it is not known.
-    @ivar role: L{LEADER}, L{VOTER}, L{NON_VOTER}, L{READ_REPLICA}, L{REMOVED}, or L{UNKNOWN} if no server reports.
+    @ivar role: L{LEADER}, L{VOTER}, L{NON_VOTER}, L{STANDBY}, L{READ_REPLICA}, L{REMOVED}, or L{UNKNOWN} if no server
+        reports.
+    @ivar zone: its redundancy zone.
     @ivar status: L{ALIVE} if it reports, L{FAILED} if gossip says so, or else L{SILENT}.
     @ivar healthy: it reports, has a leader, keeps up with it, and its disk stores new entries.
     @ivar last_contact: nanoseconds since it heard from the leader; None if that is not known.
@@ -338,6 +346,7 @@ class ServerSummary(Record, frozen=True):
     address: str = ""
     version: str = ""
     role: str = ""
+    zone: Annotated[str, OMIT_JSON, OMIT_WIRE] = ""
     status: str = ""
     healthy: bool = False
     last_contact: Duration | None = None

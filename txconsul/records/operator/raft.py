@@ -14,6 +14,7 @@ from txconsul.records.raft.log import NO_TIME
 
 #: The intended roles of servers, see L{AutopilotServer}.
 VOTER, READ_REPLICA = "voter", "read-replica"
+ZONE_VOTER, ZONE_EXTRA_VOTER, ZONE_STANDBY = "zone-voter", "zone-extra-voter", "zone-standby"
 
 
 class RaftRemovePeerRequest(WriteRequest, frozen=True):
@@ -96,7 +97,7 @@ class AutopilotServer(Record, frozen=True):
 
     @ivar node_status: its status in gossip: C{alive}, C{failed}, C{left} or C{unknown}.
     @ivar status: its role: C{leader}, C{voter}, C{non-voter} or C{staging}.
-    @ivar node_type: its intended role; C{voter} or C{read-replica}.
+    @ivar node_type: its intended role; C{voter}, C{read-replica}, or one of those in a redundancy zone.
     """
 
     id: str = ""
@@ -109,10 +110,23 @@ class AutopilotServer(Record, frozen=True):
     last_index: Uint = 0
     healthy: bool = False
     stable_since: Time = NO_TIME
+    redundancy_zone: Annotated[str, OMIT_JSON] = ""
     read_replica: bool = False
     status: str = ""
     meta: dict[str, str] | None = None
     node_type: str = VOTER
+
+
+class AutopilotZone(Record, frozen=True):
+    """
+    One redundancy zone of L{AutopilotState}, with the IDs of its servers.
+
+    @ivar failure_tolerance: how many of them may fail before the zone is lost.
+    """
+
+    servers: tuple[str, ...] = ()
+    voters: tuple[str, ...] = ()
+    failure_tolerance: int = 0
 
 
 class AutopilotState(Record, frozen=True):
@@ -129,3 +143,4 @@ class AutopilotState(Record, frozen=True):
     leader: str = ""
     voters: tuple[str, ...] = ()
     read_replicas: Annotated[tuple[str, ...], OMIT_JSON] = ()
+    redundancy_zones: Annotated[dict[str, AutopilotZone], OMIT_JSON] = {}

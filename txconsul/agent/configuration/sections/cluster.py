@@ -196,7 +196,9 @@ class AutopilotSection(Section, frozen=True, kw_only=True):
     server_stabilization_time: float = setting(
         "How long a new server must be healthy before it becomes a voter.", "ServerStabilizationTime", "10s"
     )
-    redundancy_zone_tag: str = setting("Stored for Consul Enterprise, without effect here.", "RedundancyZoneTag")
+    redundancy_zone_tag: str = setting(
+        "The key of node_meta that names the redundancy zone of a server.", "RedundancyZoneTag"
+    )
     upgrade_version_tag: str = setting("Stored for Consul Enterprise, without effect here.", "UpgradeVersionTag")
     disable_upgrade_migration: bool = setting(
         "Stored for Consul Enterprise, without effect here.", "DisableUpgradeMigration"

@@ -14,6 +14,7 @@ from txconsul.language.duration import format_duration
 from txconsul.language.go.flags import OPTIONAL_BOOL, OPTIONAL_DURATION, OPTIONAL_STRING, OPTIONAL_UINT, STRING, Flag
 
 _PATH = "/v1/operator/autopilot/configuration"
+_ZONE_TAG = "RedundancyZoneTag"
 _SETTINGS = (
     "CleanupDeadServers",
     "LastContactThreshold",
@@ -71,7 +72,7 @@ _DURATIONS = frozenset({"last-contact-threshold", "server-stabilization-time"})
     Flag("min-quorum", OPTIONAL_UINT, "How many voters autopilot keeps, even if some of them have failed."),
     Flag("last-contact-threshold", OPTIONAL_DURATION, "How long ago a healthy server's last contact may be."),
     Flag("server-stabilization-time", OPTIONAL_DURATION, "How long a server must be healthy to become a voter."),
-    Flag("redundancy-zone-tag", OPTIONAL_STRING, "Stored, but without effect. Only Consul Enterprise uses it."),
+    Flag("redundancy-zone-tag", OPTIONAL_STRING, "The key of node_meta with a server's zone. Empty for no zones."),
     Flag("disable-upgrade-migration", OPTIONAL_BOOL, "Stored, but without effect. Only Consul Enterprise uses it."),
     Flag("upgrade-version-tag", OPTIONAL_STRING, "Stored, but without effect. Only Consul Enterprise uses it."),
     *CLIENT_FLAGS,
@@ -86,18 +87,32 @@ def set_config(call: Call) -> int:
       at the same time.
     """
     client = call.client("Error initializing client: ")
-    config = _fetch_config(client)
+    present = _fetch_config(client)
+    config = dict(present)
     for flag, name in _FIELDS.items():
         value = call.flags[flag]
         if value is not None:
             config[name] = format_duration(value) if flag in _DURATIONS else value
-    params = {"cas": str(config.get("ModifyIndex", 0))}
-    response = client.call("PUT", _PATH, params, body=config, error_prefix="Error setting Autopilot configuration")
-    if response.read().strip() == b"true":
+    # A tag that an earlier release has stored is set again by a write that changes nothing else.
+    keeps_tag = bool(present.get(_ZONE_TAG)) and config[_ZONE_TAG] == present[_ZONE_TAG]
+    if not keeps_tag:
+        is_written = _write_config(client, config)
+    else:
+        is_written = config == present or _write_config(client, config)
+        if is_written and call.flags["redundancy-zone-tag"]:
+            is_written = _write_config(client, _fetch_config(client))
+    if is_written:
         call.print("Configuration updated!")
         return 0
     call.print("Configuration could not be atomically updated, please try again")
     return 1
+
+
+def _write_config(client: APIClient, config: Mapping[str, object]) -> bool:
+    """Write the settings, unless they were changed since they were read."""
+    params = {"cas": str(config.get("ModifyIndex", 0))}
+    response = client.call("PUT", _PATH, params, body=config, error_prefix="Error setting Autopilot configuration")
+    return response.read().strip() == b"true"
 
 
 _GROUP = {
@@ -145,11 +160,21 @@ def _state_lines(state: Mapping[str, Any]) -> Iterator[str]:
         yield "Read Replicas:"
         for id in replicas:
             yield f"   {id}"
+    if zones := state.get("RedundancyZones"):
+        yield "Redundancy Zones:"
+        for name, zone in sorted(zones.items()):
+            yield f"   {name}:"
+            yield f"      Failure Tolerance: {zone.get('FailureTolerance')}"
+            for title in ("Voters", "Servers"):
+                yield f"      {title}:"
+                yield from (f"         {id}" for id in zone.get(title) or ())
     yield "Servers:"
     for id, server in sorted((state.get("Servers") or {}).items()):
         yield f"   {id}"
         for title, name in _SERVER.items():
             yield f"      {title + ':':<17}{_format_value(server.get(name))}"
+        if zone := server.get("RedundancyZone"):
+            yield f"      Redundancy Zone: {zone}"
         if server.get("ReadReplica"):
             yield f"      {'Read Replica:':<17}true"
         meta = server.get("Meta") or {}

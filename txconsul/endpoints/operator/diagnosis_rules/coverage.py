@@ -25,6 +25,8 @@ def checked(examination: Examination, summary: Summary) -> Iterator[str]:
     """Only what exists is named: a datacenter without backups has no good ones."""
     if best_report(examination).address:
         yield f"quorum, leader and {_count(len(summary.servers), 'server')}"
+    if best_report(examination).zone_tag:
+        yield "redundancy zones"
     if witnesses_of_clients(examination):
         yield "gossip status of client agents"
     yield from checked_members(examination)

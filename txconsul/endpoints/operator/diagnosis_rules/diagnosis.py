@@ -28,6 +28,7 @@ from txconsul.endpoints.operator.diagnosis_rules.primaries import check_primarie
 from txconsul.endpoints.operator.diagnosis_rules.probes import check_probes, commits_nothing, summarize_probes, verdict
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import failure_tolerance, summarize_servers
 from txconsul.endpoints.operator.diagnosis_rules.servers import START_MISSING_SERVERS, START_SERVERS, check_servers
+from txconsul.endpoints.operator.diagnosis_rules.zones import check_zones
 from txconsul.language.go.time import pack_time
 from txconsul.records.operator.doctor import (
     CRITICAL,
@@ -58,6 +59,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     findings = [
         *check_tls(examination),
         *check_servers(examination, servers),
+        *check_zones(examination, servers),
         *check_isolation(examination),
         *check_datacenters(examination),
         *check_primaries(examination),

@@ -15,6 +15,7 @@ from txconsul.records.operator.doctor import (
     READ_REPLICA,
     REMOVED,
     SILENT,
+    STANDBY,
     UNKNOWN,
     VOTER,
     AgentReport,
@@ -62,6 +63,7 @@ def summarize_servers(examination: Examination) -> list[ServerSummary]:
     alive = {silent.node for silent in examination.silent if silent.alive}
     records = [server for report in examination.reports for server in report.lost_servers]
     lost = {server.node: server for server in sorted(records, key=_earliest_last)}
+    zones = {member.id: member.zone for member in best.group}
     summaries = []
     for server in _present_servers(examination, best, lost):
         report = reports.get(server.address)
@@ -74,7 +76,8 @@ def summarize_servers(examination: Examination) -> list[ServerSummary]:
                 id=server.id,
                 address=server.address,
                 version=server.version,
-                role=_role(server, best, status),
+                role=_role(server, best, status, zones.get(server.id, "")),
+                zone=zones.get(server.id, ""),
                 status=status,
                 healthy=report is not None and bool(report.leader) and not lags(report, best) and _stores(report),
                 last_contact=None if report is None else report.last_contact,
@@ -110,7 +113,7 @@ def _present_servers(examination: Examination, best: AgentReport, lost: dict[str
     return sorted(servers, key=lambda server: server.node)
 
 
-def _role(server: KnownServer, best: AgentReport, status: str) -> str:
+def _role(server: KnownServer, best: AgentReport, status: str, zone: str) -> str:
     if not best.address:
         return UNKNOWN
     # The group may have an older address of a server.
@@ -121,7 +124,7 @@ def _role(server: KnownServer, best: AgentReport, status: str) -> str:
         return LEADER
     if address in best.voters:
         return VOTER
-    return READ_REPLICA if server.read_replica else NON_VOTER
+    return READ_REPLICA if server.read_replica else STANDBY if zone else NON_VOTER
 
 
 def _removed(server: LostServer, removed_at: bytes) -> ServerSummary:

@@ -21,6 +21,7 @@ from txconsul.records.operator.doctor import (
     READ_REPLICA,
     REMOVED,
     SERVERS,
+    STANDBY,
     WARNING,
     Examination,
     Finding,
@@ -209,7 +210,7 @@ def _removed_server(server: ServerSummary, kind: str, voters: int, severity: str
 def _check_two_voters(examination: Examination, servers: Sequence[ServerSummary]) -> Iterator[Finding]:
     """Report a group of two voters: it cannot lose one. A single voter is a choice; two are left by a failure."""
     voters = voters_of(servers)
-    waiting = [server.name for server in servers if server.role == NON_VOTER]
+    waiting = [server.name for server in servers if server.role in (NON_VOTER, STANDBY)]
     if len(voters) == 2 and best_report(examination).leader:
         yield Finding(
             problem="two-voters",

@@ -7,7 +7,14 @@ import { Ago, Elapsed, dateOf } from "../../time.js";
 import { Sign, serversAddress } from "./cluster_parts.js";
 
 // These follow from settings and dates, not from a failure. Nobody asks when they began.
-const WITHOUT_START = ["expiring-certificate", "ignored-mesh-setting", "two-voters", "wan-without-tls"];
+const WITHOUT_START = [
+  "expiring-certificate",
+  "few-zones",
+  "ignored-mesh-setting",
+  "server-without-zone",
+  "two-voters",
+  "wan-without-tls",
+];
 const NAMES_MAX = 8; // of the nodes or datacenters of a finding
 const OPEN_MAX = 3; // more consequences are shown on request
 

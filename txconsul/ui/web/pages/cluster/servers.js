@@ -1,4 +1,4 @@
-// The servers: leader, voters, health, fault tolerance, versions. It needs no leader.
+// The servers: leader, voters, zones, health, fault tolerance, versions. It needs no leader.
 import { html } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { send, url, write } from "../../data/api.js";
@@ -19,6 +19,7 @@ const COLUMNS = [
   ["Server"],
   ["Status"],
   ["Role", "wide"],
+  ["Zone", "wide"],
   ["Version", "wide"],
   ["Last contact", "wide number"],
   ["Actions", "end"],
@@ -61,15 +62,16 @@ function lastContact({ Role: role, LastContact: nanoseconds }) {
   return milliseconds < 2000 ? `${milliseconds} ms` : duration(milliseconds / 1000);
 }
 
-function Server({ dc, server, leader }) {
+function Server({ dc, server, leader, hasZones }) {
   const needsLeader = leader || server.Role === "removed" ? "" : "Without a leader, no server can be removed.";
   const name = html`<strong>${server.Name}</strong>`;
   const removed = dateOf(server.RemovedAt) && html`<div class="soft"><${Ago} time=${server.RemovedAt} /></div>`;
   return html`<tr>
     <th scope="row">${server.Role === "removed" ? name : html`<a href=${address(dc, "nodes", server.Name)}>${name}</a>`}
-      <div class="soft wide">${server.Address}</div><div class="soft narrow">${roleOf(server)} · ${server.Version}</div></th>
+      <div class="soft wide">${server.Address}</div><div class="soft narrow">${[roleOf(server), server.Zone, server.Version].filter(Boolean).join(" · ")}</div></th>
     <td><span class="signed"><${Sign} status=${signOf(server)} /><span><${Condition} server=${server} leader=${leader} /></span></span></td>
     <td class="wide"><span class=${server.Role === "leader" ? "tag yours" : ""}>${roleOf(server)}</span>${removed}</td>
+    ${hasZones && html`<td class="wide">${server.Zone || html`<span class="soft">none</span>`}</td>`}
     <td class="wide">${server.Version || html`<span class="soft">not known</span>`}</td>
     <td class="wide number">${lastContact(server)}</td>
     <td class="end">${server.Role === "voter" && server.Healthy && server.ID && html`<${MakeLeader} dc=${dc} server=${server} />`}
@@ -90,11 +92,14 @@ function Raft({ diagnosis }) {
 function State({ dc, diagnosis }) {
   const findings = findingsOf(diagnosis, "servers");
   const { Servers: servers, Leader: leader } = diagnosis?.Summary || {};
-  const row = (server) => html`<${Server} key=${server.Name} dc=${dc} server=${server} leader=${leader} />`;
+  const hasZones = servers?.some((server) => server.Zone);
+  const columns = COLUMNS.filter(([title]) => hasZones || title !== "Zone");
+  const row = (server) =>
+    html`<${Server} key=${server.Name} dc=${dc} server=${server} leader=${leader} hasZones=${hasZones} />`;
   return html`${
     servers?.length
       ? html`<${Raft} diagnosis=${diagnosis} />
-          <section><${Table} columns=${COLUMNS} kind="servers">${servers.map(row)}<//></section>`
+          <section><${Table} columns=${columns} kind="servers">${servers.map(row)}<//></section>`
       : html`<${Empty} title="The servers are not known">No server has reported them.<//>`
   }
     ${findings.length > 0 && html`<section><h2>Findings</h2><${Findings} dc=${dc} findings=${findings} /></section>`}`;

@@ -1,0 +1,133 @@
+"""
+Redundancy zones at the servers: changes of the voters, and the zones in autopilot's state.
+
+L{txconsul.raft.autopilot_zones} decides. These modules are loaded when C{redundancy_zone_tag} takes effect.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+from twisted.internet.defer import DeferredList, maybeDeferred
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
+
+from txconsul.consensus import Consensus
+from txconsul.metrics.metrics import Gauge
+from txconsul.raft import autopilot_zones
+from txconsul.raft.autopilot import ChangeKind, Health, Known, ServerChange
+from txconsul.records.operator.raft import ZONE_EXTRA_VOTER, ZONE_STANDBY, ZONE_VOTER, AutopilotState, AutopilotZone
+from txconsul.records.raft.log import Suffrage
+
+if TYPE_CHECKING:
+    from txconsul.leader.autopilot import Autopilot, ServerPool
+
+#: Seconds in which the voters must confirm that they work.
+CONFIRM_SECONDS = 1.0
+#: Seconds after which there is a new assessment. A server that leaves waits longer than this for its removal.
+ASSESSED_SECONDS = 3.1
+
+
+class ZoneVoters:
+    """Changes the voters, for L{txconsul.leader.raft_membership.RaftMembership}."""
+
+    def __init__(
+        self,
+        autopilot: Autopilot,
+        consensus: Consensus,
+        group: ServerPool,
+        clock: IReactorTime,
+        carry_out: Callable[[ServerChange], Awaitable[bool]],
+    ) -> None:
+        """@param carry_out: makes one change, and returns whether it did."""
+        self._autopilot = autopilot
+        self._consensus = consensus
+        self._group = group
+        self._clock = clock
+        self._carry_out = carry_out
+
+    def _next_change(self, leaving: str = "") -> autopilot_zones.ZoneChange | None:
+        health, settings = self._autopilot.health, self._autopilot.settings
+        consensus = self._consensus
+        # An assessment from before a change of the leader or of the tag has other roles or zones.
+        if health is None or health.leader != consensus.id or health.zone_tag != settings.zone_tag:
+            return None
+        return autopilot_zones.next_change(consensus.configuration, health, settings, self._clock.seconds(), leaving)
+
+    async def adjust(self) -> None:
+        """Promote and demote servers until the voters are right, or no change is safe."""
+        while (step := self._next_change()) is not None and await self._make(step):
+            pass
+
+    async def replace(self, id: str) -> None:
+        """Promote the successor of a voter that is about to be removed."""
+        servers = self._consensus.configuration.servers
+        others = [server for server in servers if server.id != id and not self._autopilot.is_read_replica(server.id)]
+        voters = {server.id for server in servers if server.suffrage == Suffrage.VOTER}
+        if id not in voters or all(server.id in voters for server in others) or await self._promote_successor(id):
+            return
+        if len(voters) <= autopilot_zones.minimum_of_voters(self._autopilot.settings):
+            # A leader that leaves has just handed over, and the standbys may not have reported the new term yet.
+            await deferLater(self._clock, ASSESSED_SECONDS)
+            await self._promote_successor(id)
+
+    async def _promote_successor(self, id: str) -> bool:
+        step = self._next_change(leaving=id)
+        return step is not None and step.change.kind is ChangeKind.ADD_VOTER and await self._make(step)
+
+    async def _make(self, step: autopilot_zones.ZoneChange) -> bool:
+        configuration = self._consensus.configuration
+        if not await self._all_respond(step.needed) or self._consensus.configuration != configuration:
+            return False
+        return await self._carry_out(step.change)
+
+    async def _all_respond(self, servers: Iterable[Known]) -> bool:
+        """
+        Ask servers whether they follow this leader now. Those of a zone fail together, but are not noticed together: a
+        vote for one that has just failed would cost the quorum.
+        """
+        consensus = self._consensus
+        term = consensus.core.log.last_term
+        requests = [
+            maybeDeferred(self._group.stats, server).addTimeout(CONFIRM_SECONDS, self._clock)
+            for server in servers
+            if server.id != consensus.id
+        ]
+        results = await DeferredList(requests, consumeErrors=True)
+        return all(responded and stats.last_term == term for responded, stats in results)
+
+    def removals(self) -> list[ServerChange]:
+        """The changes that remove dead servers now."""
+        health, settings = self._autopilot.health, self._autopilot.settings
+        if health is None or health.zone_tag != settings.zone_tag:
+            return []
+        known = list(self._group.servers())
+        return autopilot_zones.standby_removals(self._consensus.configuration, known, health, settings)
+
+
+def with_zones(state: AutopilotState, health: Health) -> AutopilotState:
+    """Add the zones to autopilot's state, with the intended roles of their servers."""
+    servers, zones = dict(state.servers), {}
+    for zone, members in autopilot_zones.servers_by_zone(health).items():
+        voters = tuple([member.id for member in members if member.is_voter])
+        zones[zone] = AutopilotZone(
+            servers=tuple([member.id for member in members]),
+            voters=voters,
+            failure_tolerance=max(0, sum(member.healthy for member in members) - 1),
+        )
+        for member in members:
+            # In a zone without a voter, each server is meant to become it.
+            is_first = not voters or member is members[0]
+            node_type = ZONE_VOTER if is_first else ZONE_EXTRA_VOTER if member.is_voter else ZONE_STANDBY
+            servers[member.id] = replace(servers[member.id], node_type=node_type)
+    tolerance = autopilot_zones.optimistic_failure_tolerance(health)
+    return replace(state, servers=servers, redundancy_zones=zones, optimistic_failure_tolerance=tolerance)
+
+
+def zone_gauges(health: Health) -> Iterator[Gauge]:
+    """The leader's gauges about zones."""
+    yield Gauge("autopilot.optimistic_failure_tolerance", autopilot_zones.optimistic_failure_tolerance(health))
+    for zone, members in autopilot_zones.servers_by_zone(health).items():
+        yield Gauge("autopilot.zone.healthy_servers", sum(member.healthy for member in members), (("zone", zone),))
