@@ -32,7 +32,7 @@ LOOPS_WITHOUT_JOB = {
     "it is a step of a job that another module reports": """
         agent.joining.discovery agent.monitoring.telemetry agent.pools.join_addresses agent.stored.items
         agent.stored.lazy_writes agent.stored.responses leader.kv.replication providers.plugin_calls providers.statsd
-        providers.vault.authority agent.secure.server_calls
+        providers.vault.authority agent.secure.server_calls leader.autopilot_zones
     """,
     "the doctor reports a full disk and a missing leader": "agent.server.server consensus.disk_writes",
     "it runs once, when the agent stops": "agent.graceful_leave agent.server.server_leave",

@@ -85,6 +85,12 @@ print(*sys.modules)
         }
         self.assertEqual(imported, set(MODULES))
 
+    def test_zones(self):
+        """A server loads the code of redundancy zones only when they are used."""
+        loaded = loaded_by("txconsul.agent.server.delegate", "txconsul.agent.server.gauges")
+        self.assertIn("txconsul.leader.autopilot", loaded)
+        self.assertNotIn("txconsul.raft.autopilot_zones", loaded)
+
     def test_command(self):
         """A command without TLS loads none of the slow modules of the standard library."""
         loaded = loaded_by("txconsul.cli.dispatch", "txconsul.cli.commands.kv.keys", "txconsul.cli.transport")

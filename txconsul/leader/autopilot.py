@@ -322,6 +322,6 @@ class Autopilot(Service):
         )
         if not health.zone_tag:
             return state
-        from txconsul.leader.autopilot_zones import with_zones
+        from txconsul.leader.autopilot_zone_state import with_zones
 
         return with_zones(state, health)

@@ -1,28 +1,22 @@
 """
-Redundancy zones at the servers: changes of the voters, and the zones in autopilot's state.
+Changes the voters of redundancy zones, at the leader.
 
-L{txconsul.raft.autopilot_zones} decides. These modules are loaded when C{redundancy_zone_tag} takes effect.
+L{txconsul.raft.autopilot_zones} decides. Both modules are loaded when C{redundancy_zone_tag} takes effect.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator
-from typing import TYPE_CHECKING
+from collections.abc import Awaitable, Callable, Iterable
 
-from msgspec.structs import replace
 from twisted.internet.defer import DeferredList, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
 from txconsul.consensus import Consensus
-from txconsul.metrics.metrics import Gauge
+from txconsul.leader.autopilot import Autopilot, ServerPool
 from txconsul.raft import autopilot_zones
-from txconsul.raft.autopilot import ChangeKind, Health, Known, ServerChange
-from txconsul.records.operator.raft import ZONE_EXTRA_VOTER, ZONE_STANDBY, ZONE_VOTER, AutopilotState, AutopilotZone
+from txconsul.raft.autopilot import ChangeKind, Known, ServerChange
 from txconsul.records.raft.log import Suffrage
-
-if TYPE_CHECKING:
-    from txconsul.leader.autopilot import Autopilot, ServerPool
 
 #: Seconds in which the voters must confirm that they work.
 CONFIRM_SECONDS = 1.0
@@ -105,29 +99,3 @@ class ZoneVoters:
             return []
         known = list(self._group.servers())
         return autopilot_zones.standby_removals(self._consensus.configuration, known, health, settings)
-
-
-def with_zones(state: AutopilotState, health: Health) -> AutopilotState:
-    """Add the zones to autopilot's state, with the intended roles of their servers."""
-    servers, zones = dict(state.servers), {}
-    for zone, members in autopilot_zones.servers_by_zone(health).items():
-        voters = tuple([member.id for member in members if member.is_voter])
-        zones[zone] = AutopilotZone(
-            servers=tuple([member.id for member in members]),
-            voters=voters,
-            failure_tolerance=max(0, sum(member.healthy for member in members) - 1),
-        )
-        for member in members:
-            # In a zone without a voter, each server is meant to become it.
-            is_first = not voters or member is members[0]
-            node_type = ZONE_VOTER if is_first else ZONE_EXTRA_VOTER if member.is_voter else ZONE_STANDBY
-            servers[member.id] = replace(servers[member.id], node_type=node_type)
-    tolerance = autopilot_zones.optimistic_failure_tolerance(health)
-    return replace(state, servers=servers, redundancy_zones=zones, optimistic_failure_tolerance=tolerance)
-
-
-def zone_gauges(health: Health) -> Iterator[Gauge]:
-    """The leader's gauges about zones."""
-    yield Gauge("autopilot.optimistic_failure_tolerance", autopilot_zones.optimistic_failure_tolerance(health))
-    for zone, members in autopilot_zones.servers_by_zone(health).items():
-        yield Gauge("autopilot.zone.healthy_servers", sum(member.healthy for member in members), (("zone", zone),))

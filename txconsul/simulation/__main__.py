@@ -19,7 +19,7 @@ from txconsul.simulation.raft_cluster import RaftWorld
 from txconsul.simulation.secured.world import SecuredWorld
 from txconsul.simulation.seeds import discard_log, simulate, simulate_all
 from txconsul.simulation.single_faults.world import DoctorWorld
-from txconsul.simulation.zones import ZonesWorld
+from txconsul.simulation.zones.world import ZonesWorld
 
 _ABOUT = "Simulate clusters with faults: run many seeds, or repeat a failed one."
 #: Seconds between two progress messages.

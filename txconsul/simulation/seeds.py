@@ -23,7 +23,7 @@ from txconsul.simulation.outages.world import OutagesWorld
 from txconsul.simulation.raft_cluster import RaftWorld
 from txconsul.simulation.secured.world import SecuredWorld
 from txconsul.simulation.single_faults.world import DoctorWorld
-from txconsul.simulation.zones import ZonesWorld
+from txconsul.simulation.zones.world import ZonesWorld
 
 World = RaftWorld | AgentsWorld | NodesWorld | DatacentersWorld | OutagesWorld | SecuredWorld | DoctorWorld | ZonesWorld
 #: A report about the violated invariant, or None; and how many histories were checked.

@@ -41,6 +41,16 @@ def removed_server(test):
     return test.leader, {}
 
 
+def lost_zone(test):
+    test.start(4, 0, autopilot={"redundancy_zone_tag": "zone"})
+    for server, zone in zip([test.leader, *test.followers], "abcd", strict=True):
+        server.configuration["node_meta"] = {"zone": zone}
+        test.do(server, "PUT", "agent/reload")
+    test.cluster.advance(10)
+    test.followers[0].kill()
+    return test.leader, {}
+
+
 def failed_client(test):
     test.start(1)
     test.client.kill()
@@ -118,6 +128,7 @@ def deleted_replication_token(test):
 FAULTS = {
     failed_server: "server-down",
     removed_server: "removed-server",
+    lost_zone: "lost-zone",
     failed_client: "failed-node",
     failed_datacenter: "failed-datacenter",
     refused_certificate: "tls-refused",

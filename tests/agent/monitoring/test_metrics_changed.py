@@ -15,6 +15,8 @@ DECLARING = [f"tests.agent.monitoring.test_metrics_{subject}" for subject in ("c
 #: Metrics that no test of a running agent changes, and the test that does.
 ELSEWHERE = {
     "agent.tls.cert.*": "tests.agent.certificates.test_expiry",
+    "autopilot.optimistic_failure_tolerance": "tests.agent.secure.test_zones.ZonesTests.test_example",
+    "autopilot.zone.*": "tests.agent.secure.test_zones.ZonesTests.test_example",
     "cache.evict_expired": "tests.agent.requests.test_cache_settings.MetricTests.test_expired",
     "cache.fetch_error": "tests.agent.requests.test_cache_settings.MetricTests.test_told",
     "catalog.ingress.*": "tests.door.test_request_metrics.DoorTests.test_ingress",

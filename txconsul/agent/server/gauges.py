@@ -51,7 +51,7 @@ def server_gauges(server: ServerService) -> Iterable[Gauge]:
 def _zone_gauges(health: Health | None) -> Iterable[Gauge]:
     if health is None or not health.zone_tag:
         return ()
-    from txconsul.leader.autopilot_zones import zone_gauges
+    from txconsul.leader.autopilot_zone_state import zone_gauges
 
     return zone_gauges(health)
 

@@ -1,0 +1,48 @@
+"""Redundancy zones in simulated clusters, and planted errors that these must find."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import long_search, seeds
+from tests.simulation.planted_errors import PlantedErrorCase
+from txconsul.leader.autopilot_zones import ZoneVoters
+from txconsul.raft import autopilot_zones
+from txconsul.simulation.seeds import simulate
+
+
+class ZonesTests(SynchronousTestCase):
+    def test_seeds(self):
+        """Clusters that lose servers and zones."""
+        for seed in seeds("zones", 3):
+            report = simulate(seed, kind="zones")
+            if report is not None:
+                self.fail("\n" + report)
+
+
+class MistakeTests(PlantedErrorCase):
+    """Planted errors are found."""
+
+    def first_report(self):
+        return next(filter(None, (simulate(seed, kind="zones") for seed in range(5, 45))), "nothing was found")
+
+    @long_search
+    def test_noSuccessor(self):
+        """A leader that removes a leaving voter before a standby has a vote."""
+
+        async def replace(self, id):
+            pass
+
+        self.patch(ZoneVoters, "replace", replace)
+        self.assertIn("enough_voters_remain", self.first_report())
+
+    @long_search
+    def test_noExtraVoter(self):
+        """A leader that gives no zone a second voter."""
+        wanted = autopilot_zones._wanted_voters
+        self.patch(
+            autopilot_zones,
+            "_wanted_voters",
+            lambda *given: [*{one.zone: one for one in wanted(*given)[::-1]}.values()],
+        )
+        self.assertRegex(self.first_report(), "each_zone_has_its_voter|enough_voters_remain")

@@ -1,0 +1,1 @@
+"""A simulation of redundancy zones."""
