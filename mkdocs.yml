@@ -41,6 +41,7 @@ nav:
       - docs/outages.md
       - docs/backups.md
       - docs/datacenters.md
+      - docs/rate-limits.md
       - docs/audit-log.md
       - docs/ui.md
       - docs/systems.md

@@ -71,6 +71,13 @@ print(*sys.modules)
         )
         self.assertEqual(loaded & {"txconsul.providers.oidc", "txconsul.cli.commands.acl.browser_login"}, set())
 
+    def test_unused_limits(self):
+        """A server loads the code of limits with the first limit."""
+        loaded = loaded_by("txconsul.agent.startup", "txconsul.agent.server.delegate")
+        self.assertIn("txconsul.door.rate_limits", loaded)
+        unwanted = {"door.address_limits", "door.limit_exemptions", "agent.server.limit_entries"}
+        self.assertEqual(loaded & {f"txconsul.{name}" for name in unwanted}, set())
+
     def test_endpoint_modules(self):
         """Servers load at their start each module that an endpoint or a config entry imports inside a function."""
         package = Path(txconsul.__file__).parent

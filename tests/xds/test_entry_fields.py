@@ -24,6 +24,7 @@ from tests.xds.record_fields import Field, fields_of, object_at, places
 from txconsul.agent.mesh.xds_stream import PENDING_SECONDS, XDSStream
 from txconsul.records.base import DURATION_INPUT, DURATION_TEXT
 from txconsul.records.config_entry.kinds import KINDS
+from txconsul.records.config_entry.request_limits import LIMIT_KINDS
 from txconsul.xds.builders import filters
 from txconsul.xds.output import ProxyResources
 
@@ -187,5 +188,5 @@ class EntryFieldTests(MeshTestCase):
         self.assertEqual([key for key in VALUES if not any(path.endswith(f".{key}") for path in paths)], [])
 
 
-for _kind in KINDS:
+for _kind in KINDS.keys() - LIMIT_KINDS:  # those are not for proxies
     setattr(EntryFieldTests, f"test_{_kind.replace('-', '_')}", lambda self, kind=_kind: self.check(kind))

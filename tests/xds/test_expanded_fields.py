@@ -147,7 +147,7 @@ class MarkerTests(MeshTestCase):
 
     def test_entries(self) -> None:
         """The kinds that need only the permissions of a service have no leak. The token can write no others."""
-        own = [kind for kind, record in KINDS.items() if record.WRITE != "mesh"]
+        own = [kind for kind, record in KINDS.items() if record.WRITE not in ("mesh", "operator")]
         for kind in EXAMPLES.keys() - own:
             self.assertFalse(self.is_accepted("config", {"Kind": kind, **EXAMPLES[kind][1][0]}), kind)
         self.assertEqual(self.leaks_of_entries(*own), set())

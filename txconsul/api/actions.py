@@ -139,3 +139,7 @@ class RouteCall(msgspec.Struct):
     accepts_gzip: bool = False
     cached_body: tuple[object, bytes] = _NO_BODY
     is_repeated: bool = False
+
+    def without_token(self) -> Context:
+        """The context for a method that must not get the request's token."""
+        return msgspec.structs.replace(self.context, token="")

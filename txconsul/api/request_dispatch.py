@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from time import perf_counter
 
 from msgspec import Struct
+from msgspec.structs import replace
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
@@ -32,7 +33,7 @@ from txconsul.language.ip_addresses import parse_ip
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.config_entry.base import ConfigEntry
-from txconsul.records.query import Context
+from txconsul.records.query import Context, FromAddress
 from txconsul.sized_cache import Budget
 from txconsul.steps import Steps, finish
 
@@ -98,6 +99,11 @@ class APIDispatcher(API):
         self.path_of = resolver.path_of
         #: For requests without a token. A L{RouteCall} that a head keeps is valid while this is the same object.
         self._anonymous = Context()
+        self._passes_addresses = False
+
+    def pass_addresses(self, is_needed: bool) -> None:
+        """Set whether the door gets the address of each client. That needs a new context for each request."""
+        self._passes_addresses = is_needed
 
     def change_token(self, token: str) -> None:
         """Change the token for requests without one."""
@@ -124,6 +130,8 @@ class APIDispatcher(API):
                     call.action.tenancy.check_headers(request)  # this error is counted for the route
                 if head is not None:
                     head.prepared, head.prepared_by = call, self._anonymous
+            if self._passes_addresses:
+                call = replace(call, context=FromAddress(token=call.context.token, address=request.client))
             if self.settings.write_networks and request.method not in _READING:
                 self._check_writer(request)
             if len(request.body) <= UNCHECKED_BYTES_MAX:

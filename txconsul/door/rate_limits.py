@@ -2,8 +2,8 @@
 Rate limits in front of the door: how often an agent may call servers, and how often a server may be called.
 
 Each valid token has a share of a limit, named by its accessor ID. All other requests have the share of the anonymous
-token. The leader's own duties are not limited. Without a limit, the limiter's C{call} is that of the door, and costs
-nothing.
+token. The leader's own duties are not limited; see also L{txconsul.door.limit_exemptions}. Without a limit, the
+limiter's C{call} is that of the door, and costs nothing.
 
 Source: Consul's pages on C{limits} in the agent's configuration, and on traffic rate limits.
 """
@@ -28,11 +28,12 @@ from txconsul.interfaces import ICaller
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.health import SERF_HEALTH
-from txconsul.records.query import ITSELF, Relayed
+from txconsul.records.query import ITSELF, FromAddress, Relayed
 
 if TYPE_CHECKING:
     from txconsul.door.dispatcher import Door
     from txconsul.door.door_context import DoorContext
+    from txconsul.door.limit_exemptions import LimitExemptions
     from txconsul.door.method_registry import Endpoint
     from txconsul.metrics.metrics import Metrics
     from txconsul.records.query import Context
@@ -44,6 +45,10 @@ LOOKUPS_PER_SECOND = 100
 LOOKUP_WAIT_SECONDS = 5.0
 #: The most pairs of token and limit that C{txconsul top} gets.
 COUNTED_MAX = 10_000
+#: The kinds of requests.
+READ, WRITE = "read", "write"
+#: The reads by gRPC that are served without a call of the door.
+SUBSCRIBE, DATAPLANE_BOOTSTRAP = "Subscribe.Subscribe", "DataPlane.GetEnvoyBootstrapParams"
 
 #: Without these, sessions end, or an agent cannot check tokens or renew certificates.
 _IMPORTANCE = {
@@ -70,7 +75,7 @@ class RateLimit(Protocol):
     def enforced(self) -> bool:
         """Whether requests above the limit are refused."""
 
-    def exceeded(self, method: str, accessor: str | None, importance: float) -> str:
+    def exceeded(self, method: str, accessor: str | None, importance: float, context: Context) -> str:
         """
         Count a request, if it fits.
 
@@ -109,7 +114,7 @@ class ClientRateLimit:
         if changed.limits != self._rate.limits:
             self._rate = changed
 
-    def exceeded(self, method: str, accessor: str | None, importance: float) -> str:
+    def exceeded(self, method: str, accessor: str | None, importance: float, context: Context) -> str:
         """See L{RateLimit}. Methods of the agent itself call a server only to look up an unknown token."""
         if method in self._agent_methods and accessor is not None:
             return ""
@@ -121,7 +126,12 @@ class ClientRateLimit:
 
 
 class ServerRateLimits:
-    """C{limits.request_limits}: how many reads and writes this server accepts."""
+    """
+    C{limits.request_limits}, or the config entry C{rate-limit}: how many reads and writes this server accepts.
+
+    @ivar kinds: see L{kinds_of}.
+    @ivar refused_at: when it last refused a request.
+    """
 
     def __init__(
         self,
@@ -130,7 +140,9 @@ class ServerRateLimits:
         seconds: Callable[[], float],
         metrics: Metrics,
     ) -> None:
-        self._kinds = {name: kind for name, method in methods.items() if (kind := _kind_of(method))}
+        self.kinds = kinds_of(methods)
+        self.refused_at = -math.inf
+        self._excluded: frozenset[str] = frozenset()
         self._is_leader = is_leader
         self._seconds = seconds
         self._exceeded = metrics.counters("rpc.rate_limit.exceeded", "limit_type", "op", "mode")
@@ -152,39 +164,49 @@ class ServerRateLimits:
         write_rate: float,
         token_read_rate: float = math.inf,
         token_write_rate: float = math.inf,
+        excluded: frozenset[str] = frozenset(),
     ) -> None:
         """
         Set a new mode and rates. An unchanged limit keeps its state.
 
         @param mode: C{disabled}, C{permissive} or C{enforcing}.
+        @param excluded: the methods that are not counted.
         """
-        self._mode = mode
-        for kind, rate, each in ((_READ, read_rate, token_read_rate), (_WRITE, write_rate, token_write_rate)):
+        self._mode, self._excluded = mode, excluded
+        for kind, rate, each in ((READ, read_rate, token_read_rate), (WRITE, write_rate, token_write_rate)):
             burst = rate * BURST_SECONDS
             changed = SharedRate(rate, burst, reserve_of(burst), self._seconds(), each)
             if kind not in self._rates or self._rates[kind].limits != changed.limits:
                 self._rates[kind] = changed
 
-    def exceeded(self, method: str, accessor: str | None, importance: float) -> str:
-        kind = self._kinds.get(method)
-        if kind is None:
+    def exceeded(self, method: str, accessor: str | None, importance: float, context: Context) -> str:
+        kind = self.kinds.get(method)
+        if kind is None or method in self._excluded:
             return ""
         scope = self._rates[kind].refusal(accessor or ANONYMOUS, importance, self._seconds())
         return scope and f"{scope}/{kind}"
 
     def error(self, method: str, limit: str) -> TxconsulError:
-        self._exceeded.add(limit, method, self._mode)
-        return RetryLater() if self._kinds[method] is _WRITE and self._is_leader() else RetryElsewhere()
+        if self.enforced:
+            self.refused_at = self._seconds()
+        return self.error_in_mode(self._mode, method, limit)
+
+    def error_in_mode(self, mode: str, method: str, limit: str) -> TxconsulError:
+        """Like L{error}, for another limit of this server."""
+        self._exceeded.add(limit, method, mode)
+        return RetryLater() if self.kinds[method] is WRITE and self._is_leader() else RetryElsewhere()
 
 
-_READ, _WRITE = "read", "write"
+def kinds_of(methods: Mapping[str, Endpoint]) -> dict[str, str]:
+    """L{READ} or L{WRITE} for each method that servers limit."""
+    limited = [(name, one) for name, one in methods.items() if one.rule is not Rule.AGENT and one.group.rate_limited]
+    return {name: WRITE if one.writes else READ for name, one in limited} | {SUBSCRIBE: READ, DATAPLANE_BOOTSTRAP: READ}
 
 
-def _kind_of(method: Endpoint) -> str:
-    """Whether a method counts as a read or a write; empty if it is not limited."""
-    if method.rule is Rule.AGENT or not method.group.rate_limited:
-        return ""
-    return _WRITE if method.writes else _READ
+def accessor_of(agent: DoorContext, token: str) -> str | None:
+    """See L{txconsul.door.authorizer.TokenResolver.accessor_of}. Without ACLs, all requests are anonymous."""
+    resolver = agent.token_resolver
+    return resolver.accessor_of(token) if token and resolver is not None else ANONYMOUS
 
 
 class LimitedRequests:
@@ -211,7 +233,7 @@ class LimitedRequests:
             " limit_enforced={enforced}",
             accessor=f"{accessor} (no valid token)" if accessor == ANONYMOUS else accessor,
             rpc=method,
-            source=context.source or "local",
+            source=(context.address if type(context) is FromAddress else context.source) or "local",
             limit=limit,
             enforced="true" if enforced else "false",
         ):
@@ -239,7 +261,7 @@ class TokenLookups:
             return None
         self._next_at = now + wait + 1 / LOOKUPS_PER_SECOND
         turn: Deferred[None] = deferLater(clock, wait)
-        return turn.addCallback(lambda _: self._resolve(token)).addErrback(_ignore_refusal)
+        return turn.addCallback(lambda _: self._resolve(token)).addErrback(ignore_refusal)
 
     def _resolve(self, token: str) -> Deferred[None]:
         try:
@@ -249,7 +271,8 @@ class TokenLookups:
         return succeed(None)
 
 
-def _ignore_refusal(reason: Failure) -> None:
+def ignore_refusal(reason: Failure) -> None:
+    """End the errback chain of a lookup, unless it has failed by a bug."""
     reason.trap(TxconsulError)
 
 
@@ -260,6 +283,8 @@ class RateLimiter:
 
     @ivar call: see L{ICaller}.
     @ivar watch: the door's own, like C{watch_token}.
+    @ivar limits: all that may be enabled, in the order in which they are checked.
+    @ivar exemptions: None while no request is exempt.
     """
 
     call: Callable[[str, object, Context], Any]
@@ -269,7 +294,8 @@ class RateLimiter:
     ) -> None:
         self._door = door
         self._agent = door.context
-        self._limits = tuple(limits)
+        self.limits = tuple(limits)
+        self.exemptions: LimitExemptions | None = None
         self.watch, self.watch_token = door.watch, door.watch_token
         self._limited = limited
         self._lookups = lookups
@@ -277,42 +303,50 @@ class RateLimiter:
 
     def update(self) -> None:
         """Check the limits that are enabled now. Call this after any of them has changed."""
-        self._on = [limit for limit in self._limits if limit.on]
+        self._on = [limit for limit in self.limits if limit.on]
         self.call = self._call_within_limits if self._on else self._door.call
 
     def check(self, method: str, context: Context) -> None:
         """
-        Count a request that is served without a call.
+        Count a request that is served without a call: L{SUBSCRIBE} or L{DATAPLANE_BOOTSTRAP}.
 
         @raise TxconsulError: it exceeds a limit. An unknown token is looked up for the client's next attempt.
         """
         if self._on:
-            accessor = self._accessor_of(context.token)
-            if (exceeded := self._count(method, None, context, accessor)) is not None:
+            accessor = accessor_of(self._agent, context.token)
+            if type(exceeded := self._count(method, None, context, accessor, False)) is tuple:
                 if accessor is None:
                     self._lookups.look_up(context.token)
                 raise self._report(*exceeded, method, context, accessor)
 
     def _call_within_limits(self, method: str, request: object, context: Context, may_wait: bool = True) -> object:
         if context is not ITSELF:
-            accessor = self._accessor_of(context.token)
-            if (exceeded := self._count(method, request, context, accessor)) is not None:
-                if accessor is None and may_wait and (lookup := self._lookups.look_up(context.token)) is not None:
-                    return lookup.addCallback(lambda _: self._call_within_limits(method, request, context, False))
-                raise self._report(*exceeded, method, context, accessor)
+            accessor = accessor_of(self._agent, context.token)
+            if (exceeded := self._count(method, request, context, accessor, may_wait)) is not None:
+                if isinstance(exceeded, Deferred):
+                    lookup = exceeded
+                elif accessor is None and may_wait and (queued := self._lookups.look_up(context.token)) is not None:
+                    lookup = queued
+                else:
+                    raise self._report(*exceeded, method, context, accessor)
+                return lookup.addCallback(lambda _: self._call_within_limits(method, request, context, False))
         return self._door.call(method, request, context)
 
-    def _accessor_of(self, token: str) -> str | None:
-        resolver = self._agent.token_resolver
-        return resolver.accessor_of(token) if token and resolver is not None else ANONYMOUS
-
     def _count(
-        self, method: str, request: object, context: Context, accessor: str | None
-    ) -> tuple[RateLimit, str] | None:
-        """Count a request against all limits. Return the one that refuses it, with its name."""
+        self, method: str, request: object, context: Context, accessor: str | None, may_wait: bool
+    ) -> tuple[RateLimit, str] | Deferred[None] | None:
+        """
+        Count a request against all limits.
+
+        @return: the one that refuses it, with its name; a Deferred if it may be exempt once its token is known.
+        """
         importance = self._importance(method, request, context) if accessor else ORDINARY
         for limit in self._on:
-            if name := limit.exceeded(method, accessor, importance):
+            if name := limit.exceeded(method, accessor, importance, context):
+                if self.exemptions is not None:
+                    exempt = self.exemptions.is_exempt(method, request, context, may_wait and limit.enforced)
+                    if exempt is not False:
+                        return None if exempt is True else exempt
                 if limit.enforced:
                     return limit, name
                 self._report(limit, name, method, context, accessor)

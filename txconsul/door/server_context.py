@@ -44,6 +44,7 @@ from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.records.acl.objects import ACLToken
+    from txconsul.records.operator.doctor import RefusingLimit
     from txconsul.records.secure.invitation import InvitationInfo, InvitationRequest
     from txconsul.records.secure.operator import AuthorityStatus, ListedAgent, RemovedAgent
     from txconsul.state.secure import Row
@@ -358,6 +359,7 @@ class ServerContext(DoorContext):
         what all datacenters share could be lost.
     @ivar changes_role: whether this server's C{primary_datacenter} gives its datacenter another role than the state.
     @ivar risks_promotion: whether this is a read replica, and its leader would promote it.
+    @ivar refusing_limits: returns the config entries whose rate limits refuse requests.
     @ivar identity: returns which server this is.
     @ivar after_primary: by method: delays the result of a write that was sent to the primary datacenter. It is called
         with that result, the request and its token.
@@ -383,6 +385,7 @@ class ServerContext(DoorContext):
     check_shared_write: Callable[[], None] = lambda: None
     changes_role: Callable[[], bool] = lambda: False
     risks_promotion: Callable[[], bool] = lambda: False
+    refusing_limits: Callable[[], Iterable[RefusingLimit]] = tuple
     identity: Callable[[], ServerIdentity] = ServerIdentity
     after_primary: Mapping[str, Callable[[Any, Any, str], Deferred[Any]]] = field(default_factory=dict)
     read_state: Callable[[str, ReadRequest, Authorizer], ReadResult | Deferred[ReadResult]] = field(init=False)

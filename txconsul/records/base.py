@@ -36,7 +36,7 @@ class _Mark:
 #: Omit the field from JSON when it is empty (Go's C{omitempty} in a json tag). Go never omits a struct; a record field
 #: with this mark is omitted when it equals its default.
 OMIT_JSON = _Mark("OMIT_JSON")
-#: Write the field's name in lower case in JSON. (Reading accepts any case.)
+#: Write the field's name with a small first letter in JSON. (Reading accepts any case.)
 LOWER_JSON = _Mark("LOWER_JSON")
 #: Never write the field to JSON or read it (Go's C{json:"-"}).
 HIDE_JSON = _Mark("HIDE_JSON")

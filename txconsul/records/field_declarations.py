@@ -73,7 +73,7 @@ class Field(NamedTuple):
     @property
     def json(self) -> str:
         """The field's name in JSON."""
-        return self.wire.lower() if self.lower_json else self.wire
+        return self.wire[0].lower() + self.wire[1:] if self.lower_json else self.wire
 
     def is_empty(self, value: Any) -> bool:
         """Whether a value sets nothing: it is the default, an empty list or map, or a record with only such values."""

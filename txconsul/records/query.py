@@ -120,6 +120,16 @@ class Context(Record, frozen=True):
 ITSELF = Context(source="this server")
 
 
+class FromAddress(Context, frozen=True):
+    """
+    The context of a request whose address counts for rate limits.
+
+    @ivar address: that of the HTTP or gRPC client, with or without a port.
+    """
+
+    address: str = ""
+
+
 class Relayed(Context, frozen=True):
     """
     The context of a request that another agent sent. If it must be forwarded, it is sent on unchanged.

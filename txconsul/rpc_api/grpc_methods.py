@@ -36,7 +36,7 @@ from txconsul.records.peering import (
     PeeringTrustBundle,
     TrustBundleListByServiceRequest,
 )
-from txconsul.records.query import Context, QueryOptions
+from txconsul.records.query import FromAddress, QueryOptions
 
 MESSAGES = declare_messages(
     "asked",
@@ -131,7 +131,7 @@ class GRPCMethods:
             raise BadRequest(str(error)) from None
         if hasattr(request, "options"):
             request = replace(request, options=_options(stream.metadata))
-        context = Context(token=stream.metadata.get("x-consul-token", ""), source="gRPC")
+        context = FromAddress(token=stream.metadata.get("x-consul-token", ""), source="gRPC", address=stream.host)
         response = maybeDeferred(self._door.call, row.method.name, request, context)
         return UnaryResponse(stream, response.addCallback(self._encode_response, row, stream))
 

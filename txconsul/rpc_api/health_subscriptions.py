@@ -23,6 +23,7 @@ from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
 from txconsul.door.door_context import DoorContext
 from txconsul.door.long_reads import in_steps
+from txconsul.door.rate_limits import SUBSCRIBE
 from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import Alarm, FairQueue
 from txconsul.endpoints.catalog import reads as catalog
@@ -30,7 +31,7 @@ from txconsul.errors import BadRequest, NoLeader, PermissionDenied, TxconsulErro
 from txconsul.grpc.server import Aborted, Serve, ServerCall
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
-from txconsul.records.query import ITSELF, Context, QueryOptions
+from txconsul.records.query import ITSELF, Context, FromAddress, QueryOptions
 from txconsul.rpc_api import subscribe_events as events
 from txconsul.rpc_api.service_versions import Version
 from txconsul.steps import Steps
@@ -131,7 +132,7 @@ class HealthSubscriptions:
         key = (request, None if is_local else message.Token)
         service = self.services.get(key)
         if is_local or service is not None:  # otherwise it is counted by its query, which has its token
-            self.door.check(catalog.health_service_nodes.name, Context(token=message.Token, source="subscription"))
+            self.door.check(SUBSCRIBE, FromAddress(token=message.Token, source="subscription", address=stream.host))
         if service is None:
             service = self.services[key] = _Service(self, key)
         subscriber = _Subscriber(service, self._token(message.Token), stream, message.Index, digest)

@@ -15,6 +15,7 @@ from typing import Never
 
 from txconsul.door import method_registry
 from txconsul.door.method_registry import Reply, RowReply, Rows
+from txconsul.door.rate_limits import kinds_of
 from txconsul.endpoints import peering, txn, ui
 from txconsul.endpoints.acl import queries
 from txconsul.endpoints.catalog import coordinates
@@ -168,6 +169,8 @@ def _by_name(rows: Iterable[RPCMethod]) -> dict[str, RPCMethod]:
 SERVED = _by_wire(METHODS)
 #: How each of the door's methods is called on other servers.
 CALLED = _by_name(METHODS)
+#: What C{ExcludeEndpoints} of a C{rate-limit} entry can name: also the methods that a server gets only by HTTP or gRPC.
+METHOD_NAMES = frozenset({*SERVED, *kinds_of(ENDPOINTS)})
 #: What is served only to agents that have no certificate yet.
 WITHOUT_CERTIFICATE = _by_wire(
     [_row(ca.sign_agent_certificate, RecordReply(SignedResponse), RequestForm(CASignRequest))]

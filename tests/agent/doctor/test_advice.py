@@ -125,7 +125,15 @@ def deleted_replication_token(test):
 
 
 #: Each makes a fault. It returns the agent to ask, and what an operator fills in; "at" is where the commands run.
+def limit_of_zero(test):
+    test.start(1)
+    entry = {"Kind": "rate-limit", "Name": "global", "Config": {"Priority": True, "ReadRate": 0, "WriteRate": 0}}
+    test.leader.ask("PUT", "/v1/config", entry, {"X-Consul-Token": ROOT})
+    return test.client, {}
+
+
 FAULTS = {
+    limit_of_zero: "rate-limited",
     failed_server: "server-down",
     removed_server: "removed-server",
     lost_zone: "lost-zone",

@@ -43,6 +43,7 @@ NOT_SAMPLED = {
         *("ACL.Explain", "Agent.AuthorizeLarge", "UI.MayReadMetrics", "UI.Versions"),
         "Operator.CheckPromotion",
         "Operator.Timeline",
+        "Agent.RPCMethods",
     ),
     "they change the agent, gossip or Raft itself, with one permission that test_rights checks": (
         *("Agent.ForceLeave", "Agent.Join", "Agent.Leave", "Agent.Reload", "Agent.Token", "Event.Fire"),

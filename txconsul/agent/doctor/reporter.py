@@ -317,6 +317,7 @@ class Reporter:
             syncs=len(syncs),
             sync_time=int(sorted(syncs)[len(syncs) // 2] * SECOND) if syncs else 0,
             disk_full=consensus.obstacle == NO_SPACE,
+            refusing_limits=tuple(server.refusing_limits()),
         )
 
     def _failed_datacenters(self) -> tuple[str, ...]:

@@ -7,6 +7,7 @@ Source: Consul's public protobuf definitions.
 from __future__ import annotations
 
 from google.protobuf.message import Message
+from msgspec.structs import replace
 
 from txconsul.agent.grpc_services.calls import Request, unary, with_status
 from txconsul.codec.protobuf import build_message, declare_messages
@@ -51,7 +52,7 @@ class ACLService:
         )
         record = ACLLoginRequest(datacenter=request.datacenter, auth=auth)
         try:
-            token = await call_method(self._door.call, login, record, Context(source=context.source))
+            token = await call_method(self._door.call, login, record, replace(context, token=""))
         except PermissionDenied as error:
             if ACLNotFound.text in str(error):
                 raise BadRequest(f"auth method {quote(request.auth_method)} not found") from None
@@ -69,7 +70,7 @@ class ACLService:
             raise BadRequest("token is required")
         record = ACLLogoutRequest(datacenter=request.datacenter, token=request.token)
         try:
-            await call_method(self._door.call, logout, record, Context(source=context.source))
+            await call_method(self._door.call, logout, record, replace(context, token=""))
         except PermissionDenied as error:
             if ACLNotFound.text not in str(error):  # a repeated logout succeeds
                 raise

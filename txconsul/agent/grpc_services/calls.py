@@ -22,7 +22,7 @@ from txconsul.errors import ACLDisabled, BadRequest, TxconsulError
 from txconsul.grpc.server import GRPCError, Serve, ServerCall, StatusCode
 from txconsul.grpc.unary import UnaryResponse
 from txconsul.records.acl.builtin_policies import ANONYMOUS
-from txconsul.records.query import Context
+from txconsul.records.query import Context, FromAddress
 
 #: A decoded request. Its fields are only known from a table; see L{txconsul.codec.protobuf}.
 Request = Any
@@ -57,7 +57,7 @@ def parse_request(message: type[Message], body: bytes) -> Request:
 
 def context_of(stream: ServerCall) -> Context:
     """The token of a call, and the address of its client."""
-    return Context(token=stream.metadata.get("x-consul-token", ""), source=stream.host)
+    return FromAddress(token=stream.metadata.get("x-consul-token", ""), source=stream.host, address=stream.host)
 
 
 def unary(message: type[Message], respond: Callable[[Request, Context], Awaitable[Message]]) -> Serve:

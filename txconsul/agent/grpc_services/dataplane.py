@@ -17,8 +17,7 @@ from twisted.logger import Logger
 from txconsul.agent.grpc_services.calls import Request, require_token, resolve_token, unary
 from txconsul.codec.json import to_json
 from txconsul.codec.protobuf import build_message, declare_messages
-from txconsul.door.rate_limits import RateLimiter
-from txconsul.endpoints.catalog.reads import node_services
+from txconsul.door.rate_limits import DATAPLANE_BOOTSTRAP, RateLimiter
 from txconsul.endpoints.mesh.central_config import merge_service
 from txconsul.errors import BadRequest, NotCaughtUp
 from txconsul.grpc.server import GRPCError, Serve, StatusCode
@@ -87,7 +86,7 @@ class DataplaneService:
 
     async def _bootstrap_parameters(self, request: Request, context: Context) -> Message:
         server = self._server
-        self._limits.check(node_services.name, context)
+        self._limits.check(DATAPLANE_BOOTSTRAP, context)
         authorizer = await resolve_token(server, context.token)
         if not request.node_id and not request.node_name:
             raise BadRequest("node_id or node_name is required")

@@ -72,6 +72,7 @@ class ServingParts:
             parse_in_thread=LimitedWorker(stores.configuration, 16, "the parser").run,
             budget=basic.budget,
         )
+        requests.delegate.rate_limiters.on_address_limits(self.api.pass_addresses)
         self.auditing = Auditing(
             self.api,
             context.authorizer,

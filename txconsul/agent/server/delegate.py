@@ -51,6 +51,7 @@ from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.raft.status import ServerIdentity
 from txconsul.rpc.dialer import Dialer
+from txconsul.rpc.router import RoutableServer, Router
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.sized_cache import Budget
 from txconsul.state.store import Store
@@ -138,7 +139,13 @@ class ServerDelegate(ReportingMultiService):
         )
         self.departing = ServerLeave(stores.node_id, self.server.consensus, network.clock)
         self.server.context.identity = lambda: ServerIdentity(id=stores.node_id, is_leaving=self.departing.has_started)
-        self.rate_limiters = RateLimiters(configuration, self.server.door, network.clock.seconds, metrics)
+        self.rate_limiters = RateLimiters(
+            configuration,
+            self.server.door,
+            network.clock.seconds,
+            metrics,
+            partial(_other_servers, routing.router, stores.node_id),
+        )
         self.port.serve(self.server, self.rate_limiters.others, pools)
         if configuration.auto_config_authorization.enabled:
             from txconsul.agent.auto_config.server import AutoConfigServer
@@ -273,6 +280,11 @@ class ServerDelegate(ReportingMultiService):
             },
             "raft": consensus.stats(),
         }
+
+
+def _other_servers(router: Router, own_id: str) -> list[RoutableServer]:
+    """Those of all datacenters."""
+    return [server for name in router.datacenters() for server in router.servers_of(name) if server.id != own_id]
 
 
 def _acl_context(

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from twisted.internet.defer import Deferred
 
-from txconsul.api.acl.tokens import NO_TOKEN, read_acl_body
+from txconsul.api.acl.tokens import read_acl_body
 from txconsul.api.actions import API, Action, RouteCall
 from txconsul.api.route_definition import (
     Route,
@@ -42,7 +42,7 @@ class NoToken(TxconsulError):
 def _serve_login(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     auth = read_acl_body(ACLLoginParams, "Failed to decode request body", request.body)
     record = ACLLoginRequest(datacenter=datacenter(api, call.target), auth=auth)
-    return render_result(api, call_door(api.door, login.login, record, NO_TOKEN), call, render_value)
+    return render_result(api, call_door(api.door, login.login, record, call.without_token()), call, render_value)
 
 
 def _serve_auth_url(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
@@ -66,7 +66,7 @@ def _serve_logout(api: API, call: RouteCall, request: Request) -> HTTPResponse |
     if not call.context.token:
         raise NoToken()
     record = ACLLogoutRequest(datacenter=datacenter(api, call.target), token=call.context.token)
-    return render_result(api, call_door(api.door, login.logout, record, NO_TOKEN), call, render_value)
+    return render_result(api, call_door(api.door, login.logout, record, call.without_token()), call, render_value)
 
 
 ROUTES = [

@@ -10,7 +10,6 @@ from functools import partial
 
 from twisted.internet.defer import Deferred
 
-from txconsul.api.acl.tokens import NO_TOKEN
 from txconsul.api.actions import API, Action, RouteCall
 from txconsul.api.responses import json_value
 from txconsul.api.route_definition import (
@@ -71,7 +70,7 @@ def _serve_authorize(
 
 def _serve_replication_status(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     return render_result(
-        api, call_door(api.door, queries.replication_status, call.prepared, NO_TOKEN), call, render_value
+        api, call_door(api.door, queries.replication_status, call.prepared, call.without_token()), call, render_value
     )
 
 

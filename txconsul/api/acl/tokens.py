@@ -42,10 +42,8 @@ from txconsul.http.response import HTTPResponse
 from txconsul.records.acl import requests as acl_requests
 from txconsul.records.acl.objects import ACLToken
 from txconsul.records.base import Record
-from txconsul.records.query import Context
 
 #: The context of requests whose token has no effect.
-NO_TOKEN = Context()
 _CLONE = "/clone"
 
 
@@ -127,7 +125,7 @@ def _serve_bootstrap(api: API, call: RouteCall, request: Request) -> HTTPRespons
             raise PermissionDenied(f"Permission denied: {reason.value}")
         return reason
 
-    result = call_method(api.door.call, tokens.bootstrap, record, NO_TOKEN)
+    result = call_method(api.door.call, tokens.bootstrap, record, call.without_token())
     return render_result(api, result.addErrback(translate_error), call, _render_bootstrap)
 
 
@@ -179,7 +177,7 @@ def _read_self(api: API, call: RouteCall, request: Request) -> HTTPResponse | De
         token_id_type=acl_requests.BY_SECRET,
         options=options_of(api, target),
     )
-    return render_result(api, call_door(api.door, tokens.token, record, NO_TOKEN), call, _render_token)
+    return render_result(api, call_door(api.door, tokens.token, record, call.without_token()), call, _render_token)
 
 
 def _list_request(api: API, target: RequestTarget, rest: bytes) -> acl_requests.ACLTokenListRequest:

@@ -32,10 +32,12 @@ from txconsul.http.response import HTTPResponse
 from txconsul.language.duration import SECOND
 from txconsul.language.go.strconv import parse_decimal_uint
 from txconsul.language.go.time import pack_time, unpack_time
+from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.usage import OperatorUsageRequest
 from txconsul.records.member import STATUS_WORDS
 from txconsul.records.operator import raft
 from txconsul.records.operator.autopilot import AutopilotConfig, AutopilotConfiguration, AutopilotSetConfigRequest
+from txconsul.rpc_api.methods import METHOD_NAMES
 
 
 def _render_autopilot(api: API, call: RouteCall, config: AutopilotConfig) -> HTTPResponse:
@@ -126,7 +128,15 @@ def _render_usage(api: API, call: RouteCall, result: ReadResponse[object]) -> HT
     return json_value(api.settings, body, call.pretty, meta_head(result) + consistency_head(options, result))
 
 
+def _render_method_names(api: API, call: RouteCall, permitted: None) -> HTTPResponse:
+    return json_value(api.settings, sorted(METHOD_NAMES), call.pretty)
+
+
 ROUTES = [
+    Route(
+        b"/v1/internal/rpc/methods",
+        {"GET": calls(status.may_list_methods, lambda *_: DCSpecificRequest(), _render_method_names, tenancy=IGNORED)},
+    ),
     Route(b"/v1/status/leader", {"GET": reads(status.leader, of_datacenter, tenancy=IGNORED)}),
     Route(b"/v1/status/peers", {"GET": reads(status.peers, of_datacenter, tenancy=IGNORED)}),
     Route(

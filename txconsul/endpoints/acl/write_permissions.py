@@ -147,8 +147,8 @@ class WritePermissions:
 
     def require_config_entry(self, kind: type[ConfigEntry], name: str) -> None:
         """Require the permissions to write or delete a config entry, or an intention in it."""
-        if kind.WRITE == "mesh":
-            self._authorizer.require("write", "mesh")
+        if kind.WRITE in ("mesh", "operator"):
+            self._authorizer.require("write", kind.WRITE)
             return
         stored = self._store.config_entries.get(kind.KIND, name)
         self._require_write(kind.WRITE, [name] if stored is None else [name, stored.entry_name])

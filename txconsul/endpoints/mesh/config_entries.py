@@ -35,6 +35,7 @@ from txconsul.records.config_entry.exported_services import (
     ResolvedExportedService,
 )
 from txconsul.records.config_entry.kinds import record_of
+from txconsul.records.config_entry.request_limits import ADDRESS_ENTRIES_MAX, RateLimitIPConfigEntry
 from txconsul.records.config_entry.requests import (
     ConfigEntryDeleteResponse,
     ConfigEntryListAllRequest,
@@ -53,6 +54,9 @@ if TYPE_CHECKING:
 
 #: Only the API gateway controller writes these.
 ONLY_CONTROLLERS = "bound-api-gateway"
+
+#: The permissions for entries that do not depend on a name.
+_UNNAMED = ("mesh", "operator")
 
 #: The default of requests without kinds: old agents know no others.
 _FIRST_KINDS = (
@@ -121,8 +125,15 @@ def _entry_to_store(
         indexes = {"create_index": existing.create_index, "modify_index": existing.modify_index}
         if replace(entry, **indexes) == existing:
             return None
+    else:
+        _require_room(store, entry)
     require_upgraded_servers(entry, leader)
     return entry
+
+
+def _require_room(store: Store, new: ConfigEntry) -> None:
+    if isinstance(new, RateLimitIPConfigEntry) and len([*store.config_entries.list(new.KIND)]) >= ADDRESS_ENTRIES_MAX:
+        raise InvalidRequest(f"there can be at most {ADDRESS_ENTRIES_MAX} entries of the kind {new.KIND}")
 
 
 def _validate_certificate(entry: ConfigEntry) -> None:
@@ -183,7 +194,7 @@ def _validate_in_steps(server: ServerContext, request: ConfigEntryRequest, autho
 def _require_write(entry: ConfigEntry, authorizer: Authorizer) -> None:
     if entry.KIND == ONLY_CONTROLLERS:
         raise PermissionDenied("Permission denied: only writeable by controller")
-    authorizer.require("write", entry.WRITE, "" if entry.WRITE == "mesh" else entry.entry_name)
+    authorizer.require("write", entry.WRITE, "" if entry.WRITE in _UNNAMED else entry.entry_name)
     for service in entry.related_services if entry.WRITE == "service" else ():
         if service != entry.entry_name:
             authorizer.require("read", "service", service)
@@ -200,7 +211,7 @@ def _require_read(kind: type[ConfigEntry], name: str, authorizer: Authorizer) ->
     ):
         return  # a proxy needs the keys, and has only its service's identity
     if kind.READ:
-        authorizer.require("read", kind.READ, "" if kind.READ == "mesh" else name)
+        authorizer.require("read", kind.READ, "" if kind.READ in _UNNAMED else name)
 
 
 def _may_read(authorizer: Authorizer, entry: ConfigEntry) -> bool:

@@ -10,6 +10,7 @@ from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.exported_services import ExportedServicesConfigEntry
+from txconsul.records.config_entry.request_limits import GlobalRateLimitConfigEntry, RateLimitIPConfigEntry
 from txconsul.records.config_entry.router import ServiceRouteDestination, ServiceRouterConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.config_entry.splitter import ServiceSplit, ServiceSplitterConfigEntry
@@ -36,6 +37,10 @@ def _unused_fields(entry: ConfigEntry) -> Iterator[tuple[str, str]]:
     elif isinstance(entry, ServiceSplitterConfigEntry):
         for split in entry.splits or ():
             yield from _tenancy("Splits", split)
+    elif isinstance(entry, GlobalRateLimitConfigEntry) and entry.config and not entry.config.priority:
+        yield "Config (it needs Priority = true)", "set"
+    elif isinstance(entry, RateLimitIPConfigEntry):
+        yield from ((name, "set") for name in entry.fields_without_effect())
     elif isinstance(entry, ExportedServicesConfigEntry):
         for service in entry.services or ():
             yield "Services.Namespace", service.namespace

@@ -12,7 +12,8 @@ from twisted.internet.defer import Deferred
 
 from txconsul.door.agent_context import require_part
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.method_registry import server
+from txconsul.door.door_context import DoorContext
+from txconsul.door.method_registry import Rule, server
 from txconsul.errors import NotReadyForConsistentReads
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.probes import CommittedEntry
@@ -87,3 +88,9 @@ def read_index(
 
     waiting = consensus.verify() if request.consistent or not consensus.lease_valid() else None
     return applied_entry() if waiting is None else waiting.addCallback(applied_entry)
+
+
+@server("Agent.RPCMethods", DCSpecificRequest, Rule.AGENT)
+def may_list_methods(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> None:
+    """Check the permission for the names of the RPC methods, which only the layer above knows."""
+    authorizer.require("read", "operator")

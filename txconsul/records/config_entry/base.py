@@ -28,7 +28,7 @@ class ConfigEntry(Record, frozen=True):
     A config entry, identified by its kind and name.
 
     @cvar KIND: the name of its kind.
-    @cvar READ: the ACL rule for reading it: C{service}, C{intention}, C{mesh}, or empty for none.
+    @cvar READ: the ACL rule for reading it: C{service}, C{intention}, C{mesh}, C{operator}, or empty for none.
     @cvar WRITE: the one for writing it.
     @cvar IS_NEWER: Consul 1.21 lacks the kind, so it is accepted only while all servers know it.
     @ivar hash: of all fields that a user can set, for comparisons.

@@ -148,6 +148,14 @@ class FlappingCheck(Record, frozen=True):
     status: str = ""
 
 
+class RefusingLimit(Record, frozen=True):
+    """A config entry whose rate limit refuses requests. @ivar zero_rates: the names of its rates that are 0."""
+
+    kind: str = ""
+    name: str = ""
+    zero_rates: tuple[str, ...] = ()
+
+
 class AgentReport(Record, frozen=True):
     """
     What one agent knows of itself and of its connections.
@@ -232,6 +240,7 @@ class AgentReport(Record, frozen=True):
     obstacle: Annotated[str, OMIT_JSON, OMIT_WIRE] = ""
     flapping: Annotated[tuple[FlappingCheck, ...], OMIT_JSON, OMIT_WIRE] = ()
     flapping_count: Annotated[int, OMIT_JSON, OMIT_WIRE] = 0
+    refusing_limits: Annotated[tuple[RefusingLimit, ...], OMIT_JSON, OMIT_WIRE] = ()
 
 
 class SilentServer(Record, frozen=True):

@@ -222,6 +222,12 @@ class LimitsSection(Section, frozen=True, kw_only=True):
         key="limits.request_limits.token_write_rate",
         reload=True,
     )
+    uses_limit_entries: bool = setting(
+        "Whether a server applies the config entries `rate-limit` and `control-plane-request-limit`.",
+        default=True,
+        key="limits.request_limits.use_config_entries",
+        reload=True,
+    )
 
     @staticmethod
     def derive_fields(values: MergedValues) -> dict[str, object]:

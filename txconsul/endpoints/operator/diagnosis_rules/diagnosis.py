@@ -26,6 +26,7 @@ from txconsul.endpoints.operator.diagnosis_rules.links import check_links, check
 from txconsul.endpoints.operator.diagnosis_rules.network import check_datacenters, check_network
 from txconsul.endpoints.operator.diagnosis_rules.primaries import check_primaries
 from txconsul.endpoints.operator.diagnosis_rules.probes import check_probes, commits_nothing, summarize_probes, verdict
+from txconsul.endpoints.operator.diagnosis_rules.request_limits import check_request_limits
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import failure_tolerance, summarize_servers
 from txconsul.endpoints.operator.diagnosis_rules.servers import START_MISSING_SERVERS, START_SERVERS, check_servers
 from txconsul.endpoints.operator.diagnosis_rules.zones import check_zones
@@ -69,6 +70,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_jobs(examination, summary.jobs),
         *check_network(examination),
         *check_flapping(examination),
+        *check_request_limits(examination),
         *check_probes(examination, summary),
     ]
     findings = with_member_findings(findings, examination, datacenter)

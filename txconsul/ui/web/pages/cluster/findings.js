@@ -22,6 +22,7 @@ const OPEN_MAX = 3; // more consequences are shown on request
 function detailsOf(dc, { Area: area, Subject: subject, Job: job, Problem: problem, Datacenters: datacenters }) {
   if (datacenters?.length || area === "replication") return address(dc, "datacenters");
   if (problem === "flapping-check") return address(dc, "services");
+  if (problem === "rate-limited") return address(dc, "config");
   if (area === "servers") return serversAddress(dc);
   if (job === "peering") return subject ? address(dc, "peers", subject) : address(dc, "peers");
   if (area === "nodes") return subject ? address(dc, "nodes", subject) : address(dc, "members");

@@ -17,6 +17,21 @@ const counted = (items, singular) => {
   return count > 0 && plural(count, singular);
 };
 
+// The rates of the two kinds that limit requests to servers.
+function limitsOf({ Kind, Config, Mode, ReadRate, WriteRate }) {
+  const rates = (named) => Object.entries(named).map(([name, rate]) => typeof rate === "number" && `${rate} ${name}`);
+  if (Kind === "control-plane-request-limit")
+    return [Mode, ...rates({ "reads/s": ReadRate || null, "writes/s": WriteRate || null })];
+  if (Kind !== "rate-limit") return [];
+  if (!Config?.priority) return ["no effect without priority"];
+  return rates({
+    "reads/s": Config.readRate,
+    "writes/s": Config.writeRate,
+    "reads/s of a token": Config.tokenReadRate,
+    "writes/s of a token": Config.tokenWriteRate,
+  });
+}
+
 // The main facts of an entry, of whichever kind.
 function summaryOf(entry) {
   const protocol = entry.Protocol || entry.Config?.protocol;
@@ -37,6 +52,7 @@ function summaryOf(entry) {
     counted(entry.Rules, "rule"),
     counted(entry.Services, "service"),
     entry.Issuer,
+    ...limitsOf(entry),
   ]
     .filter(Boolean)
     .join(" · ");

@@ -67,7 +67,8 @@ async function reviewAndWrite(dc, text, seen) {
 async function deleteEntry(dc, entry, seenText) {
   const [kind, name] = [entry.Kind, nameOfEntry(entry)];
   const { primary } = await validateDeletion(dc, kind, entry.Name);
-  const text = "Proxies and gateways in all datacenters follow at once. This cannot be undone.";
+  const users = KINDS.get(kind)?.resource === "operator" ? "The servers" : "Proxies and gateways";
+  const text = `${users} in all datacenters follow at once. This cannot be undone.`;
   if (!(await askToConfirm(`Delete ${kind} ${name}?`, text, "Delete"))) return false;
   await changeEntry(primary, kind, name, (now) => {
     if (now && shownText(now) !== seenText) throw new Conflict(now);

@@ -72,6 +72,16 @@ export const KINDS = new Map(
       Issuer: "https://login.example.com",
       JSONWebKeySet: { Remote: { URI: "https://login.example.com/.well-known/jwks.json" } },
     }),
+    "rate-limit": kind("Requests a second that each server accepts, in all and of one token.", "operator", {
+      Name: "global",
+      Config: { priority: true, readRate: 5000, writeRate: 500, tokenWriteRate: 100 },
+    }),
+    "control-plane-request-limit": kind("Requests a second that each server accepts from one address.", "operator", {
+      Name: "global",
+      Mode: "permissive",
+      ReadRate: 500,
+      WriteRate: 100,
+    }),
     "bound-api-gateway": kind("The routes that an API gateway has accepted. Only the servers write it.", ""),
   }),
 );
@@ -79,10 +89,10 @@ export const KINDS = new Map(
 export const nameOfEntry = (entry) => entry.Name ?? entry.Kind; // the only entry of the kind mesh has no name
 
 // For useAnyWrite.
-export const RESOURCES = ["service", "intention", "mesh"];
+export const RESOURCES = ["operator", "service", "intention", "mesh"];
 
 // For usePermissions.
 export function permissionsToWrite(kindName, name) {
   const resource = KINDS.get(kindName)?.resource || "mesh";
-  return [resource === "mesh" ? [resource, "write"] : [resource, "write", name]];
+  return [["mesh", "operator"].includes(resource) ? [resource, "write"] : [resource, "write", name]];
 }
