@@ -43,7 +43,7 @@ def _without_port(address: str) -> str:
     return address.partition(":")[0] if address.count(":") == 1 else canonical_address(address)
 
 
-class ServerAddresses:
+class ServerSources:
     """
     Recognizes the requests of other servers by their address.
 

@@ -24,8 +24,8 @@ from txconsul.rpc.router import RoutableServer
 from txconsul.state.db.watches import config_entries
 
 if TYPE_CHECKING:
-    from txconsul.agent.server.limit_entries import LimitEntries
-    from txconsul.door.address_limits import ServerAddresses
+    from txconsul.agent.listeners.limit_entries import LimitEntries
+    from txconsul.door.address_limits import ServerSources
     from txconsul.door.server_context import ServerContext
 
 
@@ -105,17 +105,17 @@ class RateLimiters:
         kinds = LIMIT_KINDS if self._settings.uses_limit_entries else ()
         entries = [entry for kind in kinds for entry in server.store.config_entries.list(kind)]
         if entries and self._entries is None:
-            from txconsul.agent.server.limit_entries import LimitEntries
+            from txconsul.agent.listeners.limit_entries import LimitEntries
 
             self._entries = LimitEntries(self._requests, self._server_addresses.has_sent, self._seconds)
             server.refusing_limits = self._entries.refusing
         return self._entries is not None and self._entries.apply(entries)
 
     @cached_property
-    def _server_addresses(self) -> ServerAddresses:
-        from txconsul.door.address_limits import ServerAddresses
+    def _server_addresses(self) -> ServerSources:
+        from txconsul.door.address_limits import ServerSources
 
-        return ServerAddresses(lambda: [server.address for server in self._servers()], self._seconds)
+        return ServerSources(lambda: [server.address for server in self._servers()], self._seconds)
 
     async def add_limited(self, counting: Deferred[RequestCounts]) -> RequestCounts:
         """Count the requests that exceed a limit until C{counting} fires, and add them to its result."""
