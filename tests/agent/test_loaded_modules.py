@@ -75,7 +75,7 @@ print(*sys.modules)
         """A server loads the code of limits with the first limit."""
         loaded = loaded_by("txconsul.agent.startup", "txconsul.agent.server.delegate")
         self.assertIn("txconsul.door.rate_limits", loaded)
-        unwanted = {"door.address_limits", "door.limit_exemptions", "agent.listeners.limit_entries"}
+        unwanted = {"door.limits.addresses", "door.limits.exemptions", "agent.listeners.limit_entries"}
         self.assertEqual(loaded & {f"txconsul.{name}" for name in unwanted}, set())
 
     def test_endpoint_modules(self):

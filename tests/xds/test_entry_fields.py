@@ -24,7 +24,7 @@ from tests.xds.record_fields import Field, fields_of, object_at, places
 from txconsul.agent.mesh.xds_stream import PENDING_SECONDS, XDSStream
 from txconsul.records.base import DURATION_INPUT, DURATION_TEXT
 from txconsul.records.config_entry.kinds import KINDS
-from txconsul.records.config_entry.request_limits import LIMIT_KINDS
+from txconsul.records.config_entry.rate_limits import LIMIT_KINDS
 from txconsul.xds.builders import filters
 from txconsul.xds.output import ProxyResources
 

@@ -2,7 +2,7 @@
 Rate limits in front of the door: how often an agent may call servers, and how often a server may be called.
 
 Each valid token has a share of a limit, named by its accessor ID. All other requests have the share of the anonymous
-token. The leader's own duties are not limited; see also L{txconsul.door.limit_exemptions}. Without a limit, the
+token. The leader's own duties are not limited; see also L{txconsul.door.limits.exemptions}. Without a limit, the
 limiter's C{call} is that of the door, and costs nothing.
 
 Source: Consul's pages on C{limits} in the agent's configuration, and on traffic rate limits.
@@ -33,7 +33,6 @@ from txconsul.records.query import ITSELF, FromAddress, Relayed
 if TYPE_CHECKING:
     from txconsul.door.dispatcher import Door
     from txconsul.door.door_context import DoorContext
-    from txconsul.door.limit_exemptions import LimitExemptions
     from txconsul.door.method_registry import Endpoint
     from txconsul.metrics.metrics import Metrics
     from txconsul.records.query import Context
@@ -85,6 +84,13 @@ class RateLimit(Protocol):
 
     def error(self, method: str, limit: str) -> TxconsulError:
         """Count a request that exceeds the limit in the metrics, and return its error."""
+
+
+class ExemptRequests(Protocol):
+    """The requests that pass although they exceed a limit."""
+
+    def is_exempt(self, method: str, request: object, context: Context, may_wait: bool) -> bool | Deferred[None]:
+        """@return: a Deferred only if C{may_wait}, and the token must be looked up first. Then call this again."""
 
 
 class ClientRateLimit:
@@ -295,7 +301,7 @@ class RateLimiter:
         self._door = door
         self._agent = door.context
         self.limits = tuple(limits)
-        self.exemptions: LimitExemptions | None = None
+        self.exemptions: ExemptRequests | None = None
         self.watch, self.watch_token = door.watch, door.watch_token
         self._limited = limited
         self._lookups = lookups

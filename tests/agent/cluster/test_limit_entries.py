@@ -11,7 +11,7 @@ from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from tests.agent.secure.federation import SecuredDatacentersTestCase
 from tests.cli.invoking import invoke
 from txconsul.agent.pools import tags
-from txconsul.door import address_limits
+from txconsul.door.limits import addresses
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.query import FromAddress
 from txconsul.serf.server_members import NEWER_ENTRIES
@@ -156,6 +156,14 @@ class LockOutTests(LimitTestCase):
         self.write(NOTHING)
         self.assertEqual(self.served(cluster["server1"], "GET", "config/rate-limit/global", reader), 16)
 
+    def test_browserLogin(self):
+        """A few logins with OIDC get as far as their auth method."""
+        server = self.start(acl=acl())["server1"]
+        self.write(NOTHING)
+        body = {"AuthMethod": "sso", "RedirectURI": "http://localhost:8550/oidc/callback"}
+        statuses = [ask(server, "POST", "acl/oidc/auth-url", body, "").status for _ in range(12)]
+        self.assertEqual([status == 429 for status in statuses], [False] * 10 + [True] * 2)
+
     def test_permissions(self):
         server = self.start(acl=acl())["server1"]
         mesh, reader = self.token('mesh = "write"')["SecretID"], self.token('operator = "read"')["SecretID"]
@@ -196,7 +204,7 @@ class AddressLimitTests(LimitTestCase):
     def test_boundedMemory(self):
         server = self.start()["server1"]
         self.write(by_address(ReadRate=1))
-        self.patch(address_limits, "BUCKETS_MAX", 50)
+        self.patch(addresses, "BUCKETS_MAX", 50)
         door = server.agent.delegate.rate_limiters.own
         for number in range(200):
             door.call("KVS.Get", KeyRequest(key=b"a"), FromAddress(address=f"[fd00::{number}]:1"))

@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterator, Sequence
 
 from twisted.logger import Logger
 
-from txconsul.door.address_limits import AddressLimits
+from txconsul.door.limits.addresses import AddressLimits
 from txconsul.door.rate_limits import SUBSCRIBE, ServerRateLimits
 from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.base import ConfigEntry
-from txconsul.records.config_entry.request_limits import (
+from txconsul.records.config_entry.rate_limits import (
     ADDRESS_ENTRIES_MAX,
     GlobalRateLimitConfigEntry,
     RateLimitIPConfigEntry,

@@ -18,14 +18,14 @@ from txconsul.door.method_registry import as_server
 from txconsul.door.rate_limits import ClientRateLimit, LimitedRequests, RateLimiter, ServerRateLimits, TokenLookups
 from txconsul.endpoints.methods import METHODS
 from txconsul.metrics.metrics import Metrics
-from txconsul.records.config_entry.request_limits import LIMIT_KINDS
+from txconsul.records.config_entry.rate_limits import LIMIT_KINDS
 from txconsul.records.operator.doctor import LimitedCount, RequestCounts
 from txconsul.rpc.router import RoutableServer
 from txconsul.state.db.watches import config_entries
 
 if TYPE_CHECKING:
     from txconsul.agent.listeners.limit_entries import LimitEntries
-    from txconsul.door.address_limits import ServerSources
+    from txconsul.door.limits.addresses import ServerSources
     from txconsul.door.server_context import ServerContext
 
 
@@ -92,7 +92,7 @@ class RateLimiters:
         self.others.limits = (*by_address, self._requests)
         self.own.limits = (*by_address, self._calls, self._requests)
         if self.own.exemptions is None and any(limit.on for limit in self.own.limits):
-            from txconsul.door.limit_exemptions import LimitExemptions
+            from txconsul.door.limits.exemptions import LimitExemptions
 
             exemptions = LimitExemptions(self._agent, self._lookups, self._server_addresses.has_sent)
             self.own.exemptions = self.others.exemptions = exemptions
@@ -113,7 +113,7 @@ class RateLimiters:
 
     @cached_property
     def _server_addresses(self) -> ServerSources:
-        from txconsul.door.address_limits import ServerSources
+        from txconsul.door.limits.addresses import ServerSources
 
         return ServerSources(lambda: [server.address for server in self._servers()], self._seconds)
 

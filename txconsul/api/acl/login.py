@@ -48,7 +48,7 @@ def _serve_login(api: API, call: RouteCall, request: Request) -> HTTPResponse | 
 def _serve_auth_url(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
     auth = read_acl_body(ACLOIDCAuthURLParams, "Failed to decode request body", request.body)
     record = ACLOIDCAuthURLRequest(datacenter=datacenter(api, call.target), auth=auth)
-    return render_result(api, call_door(api.door, oidc.auth_url, record, NO_TOKEN), call, _render_auth_url)
+    return render_result(api, call_door(api.door, oidc.auth_url, record, call.without_token()), call, _render_auth_url)
 
 
 def _render_auth_url(api: API, call: RouteCall, url: str) -> HTTPResponse:
@@ -59,7 +59,7 @@ def _serve_callback(api: API, call: RouteCall, request: Request) -> HTTPResponse
     auth = read_acl_body(ACLOIDCCallbackParams, "Failed to decode request body", request.body)
     source = request.client.rpartition(":")[0]
     record = ACLOIDCCallbackRequest(datacenter=datacenter(api, call.target), auth=auth, source=source)
-    return render_result(api, call_door(api.door, oidc.callback, record, NO_TOKEN), call, render_value)
+    return render_result(api, call_door(api.door, oidc.callback, record, call.without_token()), call, render_value)
 
 
 def _serve_logout(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:

@@ -35,7 +35,7 @@ from txconsul.records.config_entry.exported_services import (
     ResolvedExportedService,
 )
 from txconsul.records.config_entry.kinds import record_of
-from txconsul.records.config_entry.request_limits import ADDRESS_ENTRIES_MAX, RateLimitIPConfigEntry
+from txconsul.records.config_entry.rate_limits import ADDRESS_ENTRIES_MAX, RateLimitIPConfigEntry
 from txconsul.records.config_entry.requests import (
     ConfigEntryDeleteResponse,
     ConfigEntryListAllRequest,

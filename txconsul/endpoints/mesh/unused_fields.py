@@ -10,7 +10,7 @@ from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.exported_services import ExportedServicesConfigEntry
-from txconsul.records.config_entry.request_limits import GlobalRateLimitConfigEntry, RateLimitIPConfigEntry
+from txconsul.records.config_entry.rate_limits import GlobalRateLimitConfigEntry, RateLimitIPConfigEntry
 from txconsul.records.config_entry.router import ServiceRouteDestination, ServiceRouterConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.config_entry.splitter import ServiceSplit, ServiceSplitterConfigEntry

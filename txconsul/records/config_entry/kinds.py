@@ -17,7 +17,7 @@ from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntr
 from txconsul.records.config_entry.jwt_provider import JWTProviderConfigEntry
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
-from txconsul.records.config_entry.request_limits import GlobalRateLimitConfigEntry, RateLimitIPConfigEntry
+from txconsul.records.config_entry.rate_limits import GlobalRateLimitConfigEntry, RateLimitIPConfigEntry
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.router import ServiceRouterConfigEntry
 from txconsul.records.config_entry.sameness_group import SamenessGroupConfigEntry

@@ -2,7 +2,7 @@
 The requests that pass although they exceed a rate limit: those that remove a limit, and those of replication.
 
 A limit of 0 could otherwise never be deleted, and its deletion would not reach the secondary datacenters. Each
-exemption names its methods, and needs a permission of an operator or the address of a server.
+exemption names its methods, and needs an operator's permission or a server's address, or has a small rate of its own.
 """
 
 from __future__ import annotations
@@ -13,19 +13,22 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
-from txconsul.acl.shared_rate import ORDINARY, SharedRate
+from txconsul.acl.shared_rate import BURST_SECONDS, ORDINARY, SharedRate, TokenBucket
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.door_context import DoorContext
 from txconsul.door.rate_limits import TokenLookups, accessor_of, ignore_refusal
 from txconsul.errors import TxconsulError
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.acl.requests import BY_SECRET
-from txconsul.records.config_entry.request_limits import LIMIT_KINDS
+from txconsul.records.config_entry.rate_limits import LIMIT_KINDS
 from txconsul.records.query import Context, Relayed
 
 #: Requests a second of a token that may only read as an operator. The doctor needs a few.
 READER_RATE = 2.0
+#: Requests a second of all logins with OIDC together. An operator may have no token yet.
+LOGIN_RATE = 1.0
 
+_BROWSER_LOGIN = frozenset({"ACL.OIDCAuthURL", "ACL.OIDCCallback"})
 _ENTRY_WRITES = frozenset({"ConfigEntry.Apply", "ConfigEntry.Delete", "ConfigEntry.Validate"})
 _ENTRY_READS = frozenset({"ConfigEntry.Get", "ConfigEntry.List"})
 #: What an agent or the UI asks about the caller's own token.
@@ -78,9 +81,12 @@ class LimitExemptions:
         self._entry_lookups = TokenLookups(agent)
         self._is_from_server = is_from_server
         self._readers = SharedRate(math.inf, 0.0, 0.0, 0.0, READER_RATE)
+        self._logins = TokenBucket(LOGIN_RATE, LOGIN_RATE * BURST_SECONDS, agent.clock.seconds())
 
     def is_exempt(self, method: str, request: object, context: Context, may_wait: bool) -> bool | Deferred[None]:
-        """@return: a Deferred only if C{may_wait}, and the token must be looked up first. Then call this again."""
+        """See L{txconsul.door.rate_limits.ExemptRequests}."""
+        if method in _BROWSER_LOGIN:
+            return self._logins.take(self._agent.clock.seconds())
         if (method in _ONLY_FROM_SERVERS or _is_replication(method, request)) and self._is_from_server(context):
             return True
         token = _token_to_check(method, request, context)

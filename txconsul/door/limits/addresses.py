@@ -15,7 +15,7 @@ from txconsul.acl.shared_rate import BURST_SECONDS, TokenBucket
 from txconsul.door.rate_limits import READ, WRITE, ServerRateLimits
 from txconsul.errors import TxconsulError
 from txconsul.language.ip_addresses import canonical_address
-from txconsul.records.config_entry.request_limits import RateLimitIPConfigEntry
+from txconsul.records.config_entry.rate_limits import RateLimitIPConfigEntry
 from txconsul.records.query import Context, FromAddress, Relayed
 
 #: The most buckets of one entry. The one that was used longest ago starts anew.

@@ -1,0 +1,1 @@
+"""The parts of rate limits that are loaded with the first limit."""
