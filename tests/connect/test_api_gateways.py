@@ -167,7 +167,7 @@ class BindingTests(SynchronousTestCase):
         """A route is valid if its last service has the right protocol."""
         for service, reason, text in (
             ("db", "InvalidDiscoveryChain", "route protocol does not match targeted service protocol"),
-            ("new", "InvalidDiscoveryChain", "route protocol does not match targeted service protocol"),
+            ("new", "Accepted", "route is valid"),
             ("mess", "InvalidDiscoveryChain", "it is a mess"),
             ("shop", "Accepted", "route is valid"),
         ):

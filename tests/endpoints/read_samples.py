@@ -106,6 +106,7 @@ FIELDS: dict[str, list[Fields]] = {
         *_INSTANCES,
         _WEB | {"must_be_passing": True},
         *_with(_WEB | {"ingress": True}, _MERGED, _OF_PEER, {"connect": True}, {"service_tags": ("blue",)}),
+        _WEB | {"ingress": True, "service_kind": "api-gateway"},
     ],
     "Intention.Get": [
         {"exact": (_EXACT := IntentionQueryExact(source_name="db", destination_name="web"))},
@@ -126,7 +127,7 @@ FIELDS: dict[str, list[Fields]] = {
     "Internal.ServiceDump": _with(
         {}, _OF_PEER, {"nodes_only": True, "use_service_kind": True, "service_kind": "ingress-gateway"}
     ),
-    "Internal.ServiceGateways": _each("service_kind", "terminating-gateway", "ingress-gateway", **_WEB),
+    "Internal.ServiceGateways": _each("service_kind", "terminating-gateway", "ingress-gateway", "api-gateway", **_WEB),
     "Internal.ServiceTopology": _TOPOLOGIES,
     "KVS.Folder": [fields | {"limit": 2} for fields in _PREFIXES],
     "KVS.Get": _each("key", *KEYS[:2]),

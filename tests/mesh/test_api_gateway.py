@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import http.client
 import ssl
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from threading import Event
 from typing import Any
 
 from tests.mesh.harness import Address, MeshTestCase, Response, Service, certificate_files, examples, new_address
+from tests.mesh.sds_cluster import start_sds_server
 
 SHOP, BLOG = {"host": "shop.example.com"}, {"host": "blog.example.com"}
 
@@ -244,3 +246,122 @@ class TLSTests(GatewayTestCase):
         self.assertEventuallyIn("absent.pem", lambda: self.cluster.agent.log)
         self.assertEqual(broken.send(), b"")
         self.assertRaises(OSError, exchange, broken)
+
+
+class NewerSettingsTests(GatewayTestCase):
+    """What Consul 2 has added."""
+
+    def write_example(self, heading: str, port: str = "8443") -> Address:
+        """Write the entries of a section. @return: the address of its listener."""
+        address = new_address(self.address.host)
+        self.cluster.write(*examples("api-gateway.md", heading).replace(port, address.port).entries())
+        return address
+
+    def configure(self, **config: Any) -> None:
+        """Write the settings of all proxies."""
+        self.cluster.write(Kind="proxy-defaults", Name="global", Config=config)
+
+    def test_limits(self) -> None:
+        """Limits, passive health checks, the size of headers, inverted matches and the header C{server} apply."""
+        shop, report = (self.backend(name).application for name in ("shop", "report"))
+        self.cluster.write(Kind="service-defaults", Name="shop", Protocol="http", MaxRequestHeadersKB=96)
+        self.configure(envoy_server_header_name="edge")
+        web = self.write_example("Limit the load on services", "8080")
+        self.start_gateway()
+        self.assertEventually(lambda: web.get("/", dict.fromkeys("ab", "a" * 40_000)).application, "shop")
+        self.assertEqual(web.get("/", dict.fromkeys("ab", "a" * 50_000)).status, 431)
+        self.assertEventually(lambda: web.get("/report").application, "report")
+        self.assertEqual(web.get().headers["server"], "edge")
+
+        finished, before = Event(), len(report.requests)
+        report.respond = lambda request: Response(200 if finished.wait() else 500)
+        with ThreadPoolExecutor(1) as pool:
+            try:
+                slow = pool.submit(web.get, "/report")
+                self.assertEventually(lambda: len(report.requests), before + 1)
+                self.assertEqual((web.get("/report").status, web.get().status), (503, 200))
+            finally:
+                finished.set()
+            self.assertEqual(slow.result().status, 200)
+
+        report.respond = lambda request: Response(500)
+        self.assertEventually(lambda: web.get("/report").body, b"no healthy upstream")
+        self.assertLess(len(report.requests), before + 1 + 5)  # Envoy's default is 5
+
+        inverted = {"absent": {"Match": "present"}, "other": {"Match": "exact", "Value": "v2"}}
+        rules = [
+            {"Matches": [{"Headers": [{"Name": "x-v", "Invert": True, **match}]}], "Services": [marked(mark)]}
+            for mark, match in inverted.items()
+        ]
+        self.route(*reversed(rules), {"Services": [marked("rest")]})
+        self.configure(envoy_server_header_name="edge", envoy_suppress_envoy_headers=True)
+        self.assertEventually(lambda: web.get().headers.get("x-mark"), "absent")
+        self.assertEqual([web.get("/", {"x-v": v}).headers["x-mark"] for v in ("v1", "v2")], ["other", "rest"])
+        self.assertEventually(lambda: web.get().headers.get("server"), None)
+        self.assertEqual(shop.requests[-1].path, "/")
+
+    def test_meshCertificate(self) -> None:
+        """A client verifies the gateway by the mesh's roots, and calls gRPC. A listener's certificate comes first."""
+        orders = self.backend("orders", "grpc").application
+        calls = self.write_example("Serve gRPC with the mesh's certificate")
+        self.start_gateway()
+        roots = self.cluster.agent.call("GET", "/v1/connect/ca/roots")["Roots"]
+        mesh = ssl.create_default_context(cadata="".join(root["RootCert"] for root in roots))
+        mesh.set_alpn_protocols(["h2"])
+
+        def call(host: str, tls: ssl.SSLContext = mesh) -> str:
+            headers = {"host": host, "content-type": "application/grpc", "te": "trailers"}
+            response = calls.request("POST", "/shop.Orders/Get", headers, bytes(5), http2=True, tls=tls)
+            return response.trailers.get("grpc-status", "")
+
+        self.assertEventually(lambda: call("orders.api-gateway.consul"), "0")
+        self.assertEqual((call("orders.api-gateway.dc1.consul"), orders.requests[-1].path), ("0", "/shop.Orders/Get"))
+        with calls.connect(mesh, "orders.api-gateway.consul") as connection:
+            self.assertEqual((connection.selected_alpn_protocol(), connection.version()), ("h2", "TLSv1.3"))
+        self.assertRaises(ssl.SSLCertVerificationError, call, "shop.example.com")
+        self.assertRaises(OSError, calls.get)
+
+        files = certificate_files("shop.example.com")
+        pems = {"Certificate": Path(files["cert_file"]).read_text(), "PrivateKey": Path(files["key_file"]).read_text()}
+        self.cluster.write(Kind="inline-certificate", Name="shop", **pems)
+        gateway = self.cluster.agent.call("GET", "/v1/config/api-gateway/edge")
+        gateway["Listeners"][0] |= {"Protocol": "http2", "TLS": {"Certificates": [{"Name": "shop"}]}}
+        route = self.cluster.agent.call("GET", "/v1/config/http-route/orders")
+        self.cluster.write(**gateway)
+        self.cluster.write(**route | {"Hostnames": ["shop.example.com", "blog.example.com"]})
+        own = ssl.create_default_context(cafile=files["ca_file"])
+        self.assertEventually(lambda: call("blog.example.com"), "0")
+        self.assertEventually(lambda: call("shop.example.com", own), "0")
+
+    def test_sds(self) -> None:
+        """A route's certificate serves its hosts, or its TCP port. Such a route is never served in plain text."""
+        secrets = {name: certificate_files(f"{name}.example.com") for name in ("default", "shop", "db")}
+        self.configure(envoy_extra_static_clusters_json=start_sds_server(self, secrets))
+        self.backend("shop")
+        self.backend("db", "tcp")
+        web = self.write_example("Get certificates by SDS")
+        self.start_gateway()
+        tls = ssl.create_default_context(cafile=secrets["shop"]["ca_file"])
+        self.assertEventually(lambda: web.get("/", SHOP, tls=tls).application, "shop")
+        self.assertEqual(web.get("/", {"host": "default.example.com"}, tls=tls).status, 404)
+
+        def own(name: str) -> dict[str, Any]:
+            return {"Name": name, "TLS": {"SDS": {"ClusterName": "sds", "CertResource": name}}}
+
+        web, sql = self.listen({}, {"Protocol": "tcp"})
+        self.assertEventuallyIn("FailedToBind", lambda: self.reasons("http-route", "shop"))
+        parents = [{"Name": "edge"}]
+        rules = [{"Services": [own("shop")]}]
+        self.cluster.write(Kind="http-route", Name="shop", Parents=parents, Hostnames=[SHOP["host"]], Rules=rules)
+        self.cluster.write(Kind="tcp-route", Name="db", Parents=parents, Services=[own("db")])
+        self.route({"Matches": [path("/plain")], "Services": [{"Name": "shop"}]}, name="plain")
+        self.assertEventually(lambda: web.get("/", SHOP, tls=tls).application, "shop")
+        self.assertEventually(lambda: web.get("/plain").application, "shop")
+        self.assertEqual(web.get("/", SHOP).status, 404)
+
+        def query() -> bytes:
+            with sql.connect(tls, "db.example.com") as connection:
+                connection.sendall(b"hello")
+                return connection.recv(100)
+
+        self.assertEventually(query, b"db: hello")

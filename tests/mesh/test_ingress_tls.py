@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import json
 import ssl
-import sys
-from importlib.util import find_spec
-from unittest import SkipTest
 
-from tests.mesh import sds_server
 from tests.mesh.harness import Address, MeshTestCase, certificate_files, examples, new_address
+from tests.mesh.sds_cluster import start_sds_server
 
 
 class IngressTLSTests(MeshTestCase):
@@ -54,15 +50,8 @@ class IngressTLSTests(MeshTestCase):
 
     def test_sds(self) -> None:
         """Certificates come from an SDS server. Only its own server name leads to a service with its own."""
-        if find_spec("grpc") is None:
-            raise SkipTest("grpcio is not installed")
         secrets = {"default": certificate_files("api.example.com"), "shop": certificate_files("shop.example.com")}
-        sds = new_address()
-        server = self.cluster.start_program("sds", sys.executable, sds_server.__file__, str(sds), json.dumps(secrets))
-        self.assertEventuallyIn("listening", lambda: server.output)
-        endpoint = {"endpoint": {"address": {"socket_address": {"address": sds.host, "port_value": sds.port}}}}
-        assignment = {"cluster_name": "sds", "endpoints": [{"lb_endpoints": [endpoint]}]}
-        cluster = json.dumps({"name": "sds", "http2_protocol_options": {}, "load_assignment": assignment})
+        cluster = start_sds_server(self, secrets)
         web = self.start("Ingress with your own certificates", "http", envoy_extra_static_clusters_json=cluster)
         tls = ssl.create_default_context(cafile=secrets["shop"]["ca_file"])
         self.assertEventually(lambda: web.get("/", {"host": "shop.example.com"}, tls=tls).application, "shop")

@@ -113,7 +113,14 @@ def _ingress(protocol: str, service: Entry, **listener: object) -> Entry:
 
 #: For each kind: the proxies that are examined, and valid entries. Lists and maps of records need an item here.
 EXAMPLES: dict[str, tuple[list[str], list[Entry]]] = {
-    API: ([API], [{"Name": API, "Listeners": _LISTENERS}]),
+    API: (
+        [API],
+        [
+            {"Name": API, "Listeners": _LISTENERS},
+            {"Name": API, "Listeners": _LISTENERS, "TLS": _TLS},
+            {"Name": API, "Listeners": [{**_LISTENERS[0], "TLS": {"SDS": _SDS}}, _LISTENERS[1]], "TLS": {"SDS": _SDS}},
+        ],
+    ),
     "exported-services": (
         [],
         [{"Name": "default", "Services": [{"Name": "db", "Consumers": [{"Peer": "east"}, {"Partition": "default"}]}]}],
@@ -136,9 +143,14 @@ EXAMPLES: dict[str, tuple[list[str], list[Entry]]] = {
                 ],
             },
             {**_HTTP_ROUTE, "Rules": [{"Services": [{"Name": "near", **_FILTERS}]}]},
+            {
+                **_HTTP_ROUTE,
+                "Hostnames": ["a.example"],
+                "Rules": [{"Services": [{"Name": "db", "TLS": {"SDS": _SDS}}]}],
+            },
         ],
     ),
-    "tcp-route": ([API], [_TCP_ROUTE]),
+    "tcp-route": ([API], [_TCP_ROUTE, {**_TCP_ROUTE, "Services": [{"Name": "sql", "TLS": {"SDS": _SDS}}]}]),
     INGRESS: (
         [INGRESS],
         [
@@ -294,6 +306,7 @@ VALUES: dict[str, object] = {
     "EnvoyClusterJSON": json.dumps({"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": "a"}),
     "EnvoyListenerJSON": json.dumps({"@type": "type.googleapis.com/envoy.config.listener.v3.Listener", "name": "a"}),
     "EnvoyVersion": "< 1.0.0",
+    "ExtProc": [{"Mode": "override"}],
     "FailoverPolicy.Mode": "sequential",
     "Field": "header",
     "Filter": "Service.Port == 1",

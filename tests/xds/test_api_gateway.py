@@ -21,8 +21,9 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.gateway_status import ResourceReference
 from txconsul.xds.builders.path_normalization import with_single_slash
 from txconsul.xds.envoy_protobuf import LISTENER, ROUTE, SECRET
-from txconsul.xds.kinds.api_gateway import APIGateway, GatewayPort
+from txconsul.xds.kinds.api_gateway import APIGateway
 from txconsul.xds.kinds.api_gateway_paths import EXACT, PREFIX, REGEX, NotCombinable, PathRule, combine_paths
+from txconsul.xds.kinds.api_gateway_tls import GatewayPort
 
 WEB = {"Name": "web", "Port": 80, "Protocol": "http"}
 SECURE = WEB | {"TLS": {"Certificates": [{"Name": "c"}]}}

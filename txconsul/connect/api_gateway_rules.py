@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from txconsul.records.config_entry.api_gateway_routes import (
     HTTPFilters,
     HTTPHeaderFilter,
-    HTTPHeaderMatch,
     HTTPMatch,
     HTTPPathMatch,
+    HTTPQueryMatch,
     RetryFilter,
     TimeoutFilter,
     URLRewrite,
@@ -72,6 +72,7 @@ def router_match(match: HTTPMatch) -> ServiceRouteMatch:
                 prefix=_value(header, "prefix"),
                 suffix=_value(header, "suffix"),
                 regex=_value(header, "regex"),
+                invert=header.invert,
             )
             for header in match.headers or ()
         ),
@@ -83,7 +84,7 @@ def router_match(match: HTTPMatch) -> ServiceRouteMatch:
     return ServiceRouteMatch(http=http)
 
 
-def _value(condition: HTTPHeaderMatch | HTTPPathMatch, kind: str) -> str:
+def _value(condition: HTTPQueryMatch | HTTPPathMatch, kind: str) -> str:
     return condition.value if condition.match == kind else ""
 
 

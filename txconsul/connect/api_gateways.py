@@ -25,8 +25,10 @@ from txconsul.records.config_entry.api_gateway import (
     BoundAPIGatewayConfigEntry,
     BoundAPIGatewayListener,
 )
-from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry, TCPRouteConfigEntry
+from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry, TCPRouteConfigEntry, own_certificates
+from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.config_entry.gateway_status import Condition, ResourceReference, Status
+from txconsul.records.config_entry.ingress_gateway import GatewayTLSConfig, GatewayTLSSDSConfig
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 
 Route = HTTPRouteConfigEntry | TCPRouteConfigEntry
@@ -93,10 +95,26 @@ def port_conflict(listeners: Sequence[APIGatewayListener], routes: int) -> Liste
     """The conflict, if any, among the listeners of one port, which have this many routes together."""
     if listeners[0].protocol == "tcp" and routes > 1:
         return ListenerConflict("RouteConflict", "TCP-based listeners currently only support binding a single route")
-    settings = [listener.tls for listener in listeners]
-    if len({(tls.is_enabled, tls.min_version, tls.max_version, tls.cipher_suites or ()) for tls in settings}) > 1:
+    every = [listener.tls for listener in listeners]
+    settings = {(tls.is_enabled, tls.min_version, tls.max_version, tls.cipher_suites or (), tls.sds) for tls in every}
+    if len(settings) > 1:
         return ListenerConflict("ProtocolConflict", "listeners on the same port have different TLS settings")
     return None
+
+
+def certificate_source(
+    gateway: GatewayTLSConfig, listener: APIGatewayListener, route: Route | None = None
+) -> GatewayTLSSDSConfig | None:
+    """
+    The SDS certificate of a listener or, if a route is given, the route's own; None if there is none. What a level does
+    not set comes from the level above. The cluster may be missing all the same.
+    """
+    own = [] if route is None else own_certificates(route.destinations)
+    levels = [*own, *(sds for sds in (listener.tls.sds, gateway.sds) if sds and sds != GatewayTLSSDSConfig())]
+    if not (levels if route is None else own):
+        return None
+    cluster = next((sds.cluster_name for sds in levels if sds.cluster_name), "")
+    return GatewayTLSSDSConfig(cluster_name=cluster, cert_resource=levels[0].cert_resource)
 
 
 def _new_status(present: Status, conditions: Conditions, now: bytes) -> Status:
@@ -156,15 +174,18 @@ class _Gateway:
                 problem = failed + "route has not been accepted"
             elif isinstance(route, HTTPRouteConfigEntry) and not common_hosts(listener.hostname, route.hostnames):
                 problem = failed + f"listener {listener.name} is does not have any hostnames that match the route"
-            elif listener.protocol == _route_protocol(route):
+            elif not _carries(route, listener.protocol):
+                if parent.section_name:
+                    problem = (
+                        f"failed to bind route {route.name} to gateway {self.entry.name}: "
+                        f"listener {listener.name} is not a {route.KIND.removesuffix('-route')} listener"
+                    )
+            elif (sds := certificate_source(self.entry.tls, listener, route)) and not sds.cluster_name:
+                problem = failed + f"neither the route's service nor listener {listener.name} has TLS.SDS.ClusterName"
+            else:
                 bound = True
                 if own not in self._routes[listener.name]:
                     self._routes[listener.name].append(own)
-            elif parent.section_name:
-                problem = (
-                    f"failed to bind route {route.name} to gateway {self.entry.name}: "
-                    f"listener {listener.name} is not a {_route_protocol(route)} listener"
-                )
         for service in route_services(route) if bound else ():
             led = self._services.setdefault(service, [])
             if own not in led:
@@ -250,7 +271,7 @@ def _accepted_condition(route: Route, protocol: Callable[[str], str]) -> Conditi
     for service in route_services(route):
         problem = ""
         try:
-            if protocol(service) != _route_protocol(route):
+            if not _carries(route, protocol(service)):
                 problem = "route protocol does not match targeted service protocol"
         except InvalidRequest as error:
             problem = str(error)
@@ -263,13 +284,12 @@ def _accepted_condition(route: Route, protocol: Callable[[str], str]) -> Conditi
 
 def route_services(route: Route) -> list[str]:
     """The names of a route's services."""
-    if isinstance(route, TCPRouteConfigEntry):
-        return [service.name for service in route.services or ()]
-    return [service.name for rule in route.rules or () for service in rule.services or ()]
+    return [service.name for service in route.destinations]
 
 
-def _route_protocol(route: Route) -> str:
-    return "tcp" if isinstance(route, TCPRouteConfigEntry) else "http"
+def _carries(route: Route, protocol: str) -> bool:
+    """Whether a route fits a listener or service with this protocol."""
+    return protocol == "tcp" if isinstance(route, TCPRouteConfigEntry) else protocol in HTTP_LIKE
 
 
 def _true_condition(type: str, reason: str, message: str, resource: ResourceReference) -> Condition:

@@ -94,6 +94,12 @@ def public_key_problem(certificate: str) -> str:
     return f"Envoy needs an RSA key of at least {RSA_BITS_MIN} bits, or an ECDSA key with P-256, P-384 or P-521"
 
 
+def certificate_hosts(certificate: str) -> list[str]:
+    """The host names of a certificate that has no L{public_key_problem}."""
+    leaf = next(block for block in _pem_blocks(certificate) if block.kind == "CERTIFICATE")
+    return _host_names(_read_certificate(leaf))
+
+
 def _read_certificate(block: _Block) -> x509.Certificate:
     try:
         return x509.load_der_x509_certificate(block.data)

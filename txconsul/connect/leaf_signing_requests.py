@@ -33,8 +33,8 @@ Identity = ServiceID | AgentID | GatewayID | ServerID
 #: Some verifiers drop spaces and control characters. With the separators, a name could add another service's URI to
 #: the header C{x-forwarded-client-cert}.
 _INVALID_IN_NAME = re.compile('[^!-~]|[=;,"]')
-#: In DNS, these labels name a kind of lookup and no datacenter. Ingress gateways need C{*.ingress.consul}.
-_LOOKUP_KINDS = frozenset({"ingress", "service", "connect", "virtual", "node", "query"})
+#: In DNS, these labels name a kind of lookup and no datacenter. Gateways need names such as C{*.ingress.consul}.
+_LOOKUP_KINDS = frozenset({"ingress", "api-gateway", "service", "connect", "virtual", "node", "query"})
 
 
 class LeafSubject:

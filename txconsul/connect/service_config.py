@@ -30,6 +30,7 @@ _COPIED = (
     "max_inbound_connections",
     "local_connect_timeout_ms",
     "local_request_timeout_ms",
+    "max_request_headers_kb",
 )
 #: The fields of an upstream's configuration, which keep their names.
 _UPSTREAM_FIELDS = (

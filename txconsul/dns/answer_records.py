@@ -42,7 +42,7 @@ from txconsul.records.catalog.nodes import CheckServiceNode, Node
 ALIASES_MAX = 16
 
 #: The kinds of lookups that return instances of one service.
-SERVICE_KINDS = frozenset({"service", "connect", "ingress"})
+SERVICE_KINDS = frozenset({"service", "connect", "ingress", "api-gateway"})
 
 #: Bytes of an SRV record with a compressed name, without the labels of its target.
 _SRV_BYTES = 19

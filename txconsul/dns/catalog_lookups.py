@@ -138,8 +138,8 @@ class DNSReader:
         """
         The request for the instances of a service; with C{only_passing}, for those with passing checks only.
 
-        @param lookup: its kind is C{service}, C{connect} for mesh-capable instances, or C{ingress} for its ingress
-            gateways.
+        @param lookup: its kind is C{service}, C{connect} for mesh-capable instances, or C{ingress} or
+            C{api-gateway} for its gateways.
         """
         return ServiceSpecificRequest(
             datacenter=lookup.datacenter or self.settings.datacenter,
@@ -149,7 +149,8 @@ class DNSReader:
             service_tags=(lookup.tag,) if lookup.tag else (),
             must_be_passing=self.settings.only_passing,
             connect=lookup.kind == "connect",
-            ingress=lookup.kind == "ingress",
+            ingress=lookup.kind in ("ingress", "api-gateway"),
+            service_kind=lookup.kind if lookup.kind == "api-gateway" else "",
         )
 
 

@@ -3,8 +3,8 @@ Names of the domain, parsed into lookups.
 
 Source: Consul's page on DNS lookups: C{[TAG.]NAME.service[.DC]}, C{PORT.port.NAME.service[.DC]},
 C{[TAG.]NAME.service.PORT.port[.DC]}, C{_NAME._TAG[.service][.DC]}, C{NAME.node[.DC]}, C{NAME.query[.DC]},
-C{NAME.connect}, C{NAME.virtual}, C{NAME.ingress} and C{HEX.addr[.DC]}, each below the domain; RFC 1035 3.5 and RFC 3596
-2.5 for names of addresses.
+C{NAME.connect}, C{NAME.virtual}, C{NAME.ingress}, C{NAME.api-gateway} and C{HEX.addr[.DC]}, each below the domain;
+RFC 1035 3.5 and RFC 3596 2.5 for names of addresses.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from txconsul.dns.message import Name, lower_name
 
 Address = IPv4Address | IPv6Address
 
-_KINDS = frozenset({"service", "connect", "virtual", "ingress", "node", "query", "addr"})
+_KINDS = frozenset({"service", "connect", "virtual", "ingress", "api-gateway", "node", "query", "addr"})
 _ARPA = b"arpa"
 #: The number of labels in the name of an address, by its domain.
 _REVERSED_LABELS: dict[Name, int] = {(b"in-addr", _ARPA): 6, (b"ip6", _ARPA): 34}
@@ -32,7 +32,7 @@ class ParsedName(msgspec.Struct, frozen=True, gc=False):
     """
     The lookup that a name stands for.
 
-    @ivar kind: C{service}, C{connect}, C{virtual}, C{ingress}, C{node}, C{query} or C{addr}.
+    @ivar kind: C{service}, C{connect}, C{virtual}, C{ingress}, C{api-gateway}, C{node}, C{query} or C{addr}.
     @ivar name: of the service, node or query; of C{addr}, hexadecimal digits.
     @ivar datacenter: empty for the agent's own.
     @ivar peer: a cluster peer; may be empty.

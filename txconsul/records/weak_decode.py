@@ -89,7 +89,8 @@ class _Reader:
                 value = yield from self.value(
                     field, field.shape, value, f"{where}.{field.wire}" if where else field.wire
                 )
-            values[field.attribute] = value
+            if not (field.newer and field.is_empty(value)):  # it is not stored, so the entry equals the stored one
+                values[field.attribute] = value
         return record(**values)
 
     def refuse(self) -> None:

@@ -68,6 +68,7 @@ def _of_node_checks(node: str) -> _Keys:
 
 #: The path of an index, a method or a value in the tables -> a function from its argument to the keys that cover it.
 _LOOKUPS: dict[str, Callable[..., _Keys]] = {
+    "api_gateways_by_service": lambda name: [watches.config_entries("bound-api-gateway")],
     "checks_by_node": _of_node_checks,
     "checks_by_service": lambda name: [watches.service_checks(name)],
     "checks_by_status": lambda status: [watches.checks_in_state(status)],

@@ -59,7 +59,8 @@ LeastRequestLbConfig: 1 choice_count UInt32Value
 CircuitBreakers: 1 thresholds Thresholds*
 Thresholds: 2 max_connections UInt32Value, 3 max_pending_requests UInt32Value, 4 max_requests UInt32Value
 OutlierDetection: 1 consecutive_5xx UInt32Value, 2 interval Duration, 3 base_ejection_time Duration,
-    4 max_ejection_percent UInt32Value, 5 enforcing_consecutive_5xx UInt32Value
+    4 max_ejection_percent UInt32Value, 5 enforcing_consecutive_5xx UInt32Value,
+    10 consecutive_gateway_failure UInt32Value, 11 enforcing_consecutive_gateway_failure UInt32Value
 HttpProtocolOptions = envoy.extensions.upstreams.http.v3.HttpProtocolOptions: 3 explicit_http_config ExplicitHttpConfig
 ExplicitHttpConfig: 2 http2_protocol_options Http2ProtocolOptions
 Http2ProtocolOptions

@@ -13,8 +13,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
-from txconsul.connect.envoy_validation import UINT32_MAX
+from txconsul.connect.envoy_validation import UINT32_MAX, header_problem
 from txconsul.language.duration import parse_duration
+from txconsul.records.config_entry.service_defaults import HEADERS_KB_MAX
 from txconsul.xds.envoy_protobuf import DURATION_MAX
 from txconsul.xds.errors import BadSetting, parsed
 
@@ -24,8 +25,6 @@ T = TypeVar("T")
 HostPort = tuple[str, int]
 
 _MILLISECOND = 10**6
-#: Envoy's limit for C{max_request_headers_kb}.
-_HEADERS_KB_MAX = 8192
 #: The keys with JSON for the bootstrap configuration.
 BOOTSTRAP_JSON = (
     *("envoy_bootstrap_json_tpl", "envoy_extra_static_clusters_json", "envoy_extra_static_listeners_json"),
@@ -52,6 +51,7 @@ class GatewaySettings(NamedTuple):
     @ivar bind_addresses: further addresses by name; also the invalid settings about addresses.
     @ivar resolves_all_names: whether all instances with host names are used, not only one.
     @ivar keepalive: Envoy's C{TcpKeepalive} for connections that leave the datacenter or the mesh; None for none.
+    @ivar server_header: the header C{server} of an API gateway's responses; empty for Envoy's, None for none.
     """
 
     binds_default: bool
@@ -60,6 +60,7 @@ class GatewaySettings(NamedTuple):
     resolves_all_names: bool
     connect_timeout: int
     keepalive: dict[str, int] | None
+    server_header: str | None
 
 
 class ProxySettings(NamedTuple):
@@ -176,6 +177,7 @@ def _gateway_settings(reader: _Reader) -> GatewaySettings:
         for name in ("time", "interval", "probes")
     }
     has_keepalive = reader.read("envoy_gateway_remote_tcp_enable_keepalive", read_boolean)
+    server_header = reader.read("envoy_server_header_name", _read_header) or ""
     return GatewaySettings(
         binds_default=not read_binding("no_default_bind", read_boolean, True),
         binds_tagged_addresses=bool(read_binding("bind_tagged_addresses", read_boolean, False)),
@@ -184,6 +186,7 @@ def _gateway_settings(reader: _Reader) -> GatewaySettings:
         == "strict_dns",
         connect_timeout=reader.read("connect_timeout_ms", _read_milliseconds) or 0,
         keepalive=_without_none(keepalive) if has_keepalive else None,
+        server_header=None if reader.read("envoy_suppress_envoy_headers", read_boolean) else server_header,
     )
 
 
@@ -191,13 +194,18 @@ def upstream_settings(config: Mapping[str, object] | None) -> UpstreamSettings:
     """Read the C{Config} of an upstream."""
     reader = _Reader(settings(config), [])
     limits, health = reader.block("limits"), reader.block("passive_health_check")
+    if health.is_empty:
+        health = limits.block("passive_health_check")
+    failures = health.read("max_failures", _read_count)
     thresholds = {
         "max_connections": limits.read("max_connections", _read_count),
         "max_pending_requests": limits.read("max_pending_requests", _read_count),
         "max_requests": limits.read("max_concurrent_requests", _read_count),
     }
     counts = {
-        "consecutive_5xx": health.read("max_failures", _read_count) or None,
+        "consecutive_5xx": health.read("consecutive_5xx", _read_count) or failures or None,
+        "consecutive_gateway_failure": health.read("consecutive_gateway_failure", _read_count) or None,
+        "enforcing_consecutive_gateway_failure": health.read("enforcing_consecutive_gateway_failure", _read_percent),
         "enforcing_consecutive_5xx": health.read("enforcing_consecutive_5xx", _read_percent),
         "max_ejection_percent": health.read("max_ejection_percent", _read_percent),
     }
@@ -228,6 +236,11 @@ class _Reader:
         self._values = values
         self._prefix = prefix
         self._read: set[str] = set()
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the map has no keys."""
+        return not self._values
 
     def read_restriction(self, name: str, convert: Callable[[object], T]) -> T | Invalid | None:
         """
@@ -327,9 +340,15 @@ def _read_fetch_timeout(value: object) -> int | None:
 
 
 def _read_headers_kb(value: object) -> int:
-    if not 0 < read_integer(value) <= _HEADERS_KB_MAX:
-        raise BadSetting(f"{value!r:.60} is not between 1 and {_HEADERS_KB_MAX}")
+    if not 0 < read_integer(value) <= HEADERS_KB_MAX:
+        raise BadSetting(f"{value!r:.60} is not between 1 and {HEADERS_KB_MAX}")
     return read_integer(value)
+
+
+def _read_header(value: object) -> str:
+    if problem := header_problem(str(value)):
+        raise BadSetting(f"{value!r:.60} {problem}")
+    return str(value)
 
 
 def _read_host_port(value: object) -> HostPort:

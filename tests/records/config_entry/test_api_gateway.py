@@ -34,7 +34,10 @@ class APIGatewayTests(SynchronousTestCase):
             ([HTTP, HTTP], 'found multiple listeners with the name "a"'),
             ([HTTP, TCP | {"Port": 80}], 'listeners "a" and "b" cannot be merged'),
             ([HTTP, HTTP | {"Name": "b", "Hostname": "x"}], 'listeners "a" and "b" cannot be merged'),
-            ([HTTP | {"Protocol": "grpc"}], "unsupported listener protocol \"grpc\", must be one of 'tcp', or 'http'"),
+            (
+                [HTTP | {"Protocol": "udp"}],
+                "unsupported listener protocol \"udp\", must be one of 'tcp', 'http', 'http2', or 'grpc'",
+            ),
             ([TCP | {"Hostname": "x"}], "hostname specification is not supported when using TCP"),
             ([TCP | {"Port": 0}], "listener port 0 not in the range 1-65535"),
             ([TCP | {"Port": 65536}], "listener port 65536 not in the range 1-65535"),

@@ -4,7 +4,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import InvalidRequest
 from txconsul.records.config_entry.mesh import MeshConfigEntry, MeshDirectionalTLSConfig, MeshTLSConfig
-from txconsul.records.config_entry.newer_settings import newer_settings
+from txconsul.records.newer_settings import newer_settings
 
 
 def entry(**outgoing):

@@ -1,8 +1,8 @@
-"""Finds the agents whose proxies do not get their rate limits or locality-aware routing."""
+"""Finds the agents whose proxies do not get their rate limits, locality-aware routing or newer settings."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 
 from twisted.internet.defer import Deferred
@@ -13,6 +13,7 @@ from txconsul.endpoints import ui
 from txconsul.endpoints.mesh import config_entries
 from txconsul.net.shared_results import SharedResults
 from txconsul.records.catalog.services import NodeService
+from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry, TCPRouteConfigEntry
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.locality import FAILOVER, ORDER_BY_LOCALITY
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
@@ -20,15 +21,27 @@ from txconsul.records.config_entry.requests import ConfigEntryListAllRequest
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.consul_rpc_bodies import ServiceDumpBody
-from txconsul.records.operator.doctor import LOCALITY_ROUTING, RATE_LIMITS
+from txconsul.records.newer_settings import newer_settings
+from txconsul.records.operator.doctor import LOCALITY_ROUTING, NEWER_SETTINGS, RATE_LIMITS
 from txconsul.records.query import Context, QueryOptions
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.server_members import LIMITS_AND_LOCALITY, build_features
+from txconsul.serf.server_members import LIMITS_AND_LOCALITY, NEWER_ENTRIES, build_features
 
 _ROUTING_KINDS = ("service-resolver", "service-router", "service-splitter")
-_ENTRY_KINDS = ("proxy-defaults", "service-defaults", *_ROUTING_KINDS)
+_GATEWAY_KINDS = ("ingress-gateway", "api-gateway")
+_ENTRY_KINDS = (
+    "mesh",
+    "proxy-defaults",
+    "service-defaults",
+    "http-route",
+    "tcp-route",
+    *_ROUTING_KINDS,
+    *_GATEWAY_KINDS,
+)
 _SIDECAR = "connect-proxy"
+#: What older agents ignore, with the feature of those that apply it.
+_FEATURES = {RATE_LIMITS: LIMITS_AND_LOCALITY, LOCALITY_ROUTING: LIMITS_AND_LOCALITY, NEWER_SETTINGS: NEWER_ENTRIES}
 #: In a set of services: all of them.
 _ALL = "*"
 #: Reading all proxies takes long, so the result is used for so many seconds if entries and agents are the same.
@@ -56,44 +69,69 @@ class IgnoredSettings:
         @param token: only the entries and services that it may read are found.
         """
         older = [
-            member for member in members if member.status is MemberStatus.ALIVE and _is_older(member.tags.get("build"))
+            member for member in members if member.status is MemberStatus.ALIVE and _lacking(member.tags.get("build"))
         ]
         if not older:
             return {}
         context = Context(token=token)
         request = ConfigEntryListAllRequest(datacenter=self._datacenter, kinds=_ENTRY_KINDS, options=_STALE)
         entries = (await call_method(self._context.ask, config_entries.list_all, request, context)).value
-        limited, local = _limited_services(entries), _services_routed_by_locality(entries)
-        if not limited and not local:
+        lacked = {setting for member in older for setting in _lacking(member.tags.get("build"))}
+        users = {
+            setting: frozenset(names) for setting in _USERS if setting in lacked and (names := _USERS[setting](entries))
+        }
+        if not users:
             return {}
-        key = (token, frozenset(limited), frozenset(local), frozenset([member.name for member in older]))
+        key = (token, tuple(users.items()), frozenset([(member.name, member.tags.get("build")) for member in older]))
         return await self._searches.get(
-            key, lambda: Deferred.fromCoroutine(self._search_proxies(context, older, limited, local))
+            key, lambda: Deferred.fromCoroutine(self._search_proxies(context, older, users))
         )
 
     async def _search_proxies(
-        self, context: Context, older: Sequence[Member], limited: set[str], local: set[str]
+        self, context: Context, older: Sequence[Member], users: Mapping[str, frozenset[str]]
     ) -> Ignoring:
-        servers = {member.name for member in older if member.tags.get("role") == "consul"}
-        found = {name: {*servers} for name, services in ((RATE_LIMITS, limited), (LOCALITY_ROUTING, local)) if services}
-        names = {member.name for member in older}
-        for kind in (_SIDECAR, "ingress-gateway", "api-gateway"):
+        """@param users: for each setting, the services that have it."""
+        lacking = {member.name: _lacking(member.tags.get("build")) for member in older}
+        servers = [member.name for member in older if member.tags.get("role") == "consul"]
+        found = {setting: {name for name in servers if setting in lacking[name]} for setting in users}
+        for kind in (_SIDECAR, *_GATEWAY_KINDS):
             dump = ServiceDumpBody(
                 datacenter=self._datacenter, use_service_kind=True, service_kind=kind, nodes_only=True, options=_STALE
             )
             for instance in (await call_method(self._context.ask, ui.service_dump, dump, context)).value.nodes or ():
                 node, proxy = instance.node, instance.service
-                if node is not None and proxy is not None and node.node in names:
-                    if proxy.proxy.destination_service_name.lower() in limited:
-                        found[RATE_LIMITS].add(node.node)
-                    if local and _may_call(proxy, local):
-                        found[LOCALITY_ROUTING].add(node.node)
-        return {name: tuple(sorted(agents)) for name, agents in found.items() if agents}
+                if node is not None and proxy is not None:
+                    for setting in lacking.get(node.node, ()):
+                        if setting in users and _is_affected(proxy, setting, users[setting]):
+                            found[setting].add(node.node)
+        return {setting: tuple(sorted(agents)) for setting, agents in found.items() if agents}
 
 
 @lru_cache(maxsize=64)
-def _is_older(build: str | None) -> bool:
-    return LIMITS_AND_LOCALITY not in build_features({"build": build or ""})
+def _lacking(build: str | None) -> tuple[str, ...]:
+    """The settings that an agent ignores."""
+    features = build_features({"build": build or ""})
+    return tuple(setting for setting, feature in _FEATURES.items() if feature not in features)
+
+
+def _is_affected(proxy: NodeService, setting: str, services: frozenset[str]) -> bool:
+    if setting == LOCALITY_ROUTING:
+        return _may_call(proxy, services)
+    if setting == RATE_LIMITS:
+        return proxy.proxy.destination_service_name.lower() in services
+    return _ALL in services or (proxy.proxy.destination_service_name or proxy.service).lower() in services
+
+
+def _services_with_newer_settings(entries: Sequence[ConfigEntry]) -> set[str]:
+    """The services and gateways whose proxies are configured by such entries."""
+    names: set[str] = set()
+    for entry in entries:
+        if any(newer_settings(entry)):
+            if isinstance(entry, HTTPRouteConfigEntry | TCPRouteConfigEntry):
+                names.update(parent.name.lower() for parent in entry.parents or ())
+            else:
+                names.add(_ALL if entry.KIND in ("mesh", "proxy-defaults") else entry.entry_name.lower())
+    return names
 
 
 def _limited_services(entries: Sequence[ConfigEntry]) -> set[str]:
@@ -127,9 +165,17 @@ def _prioritizes(entry: ProxyConfigEntry | ServiceResolverConfigEntry) -> bool:
     return entry.prioritize_by_locality is not None and entry.prioritize_by_locality.mode == FAILOVER
 
 
-def _may_call(proxy: NodeService, services: set[str]) -> bool:
+def _may_call(proxy: NodeService, services: frozenset[str]) -> bool:
     """The registration of a gateway or of a transparent proxy does not name its upstreams."""
     if proxy.kind != _SIDECAR or proxy.proxy.mode == "transparent":
         return True
     upstreams = {upstream.destination_name.lower() for upstream in proxy.proxy.upstreams or ()}
     return bool(upstreams if _ALL in services else upstreams & services)
+
+
+#: For each setting, the function that finds the services that have it.
+_USERS = {
+    RATE_LIMITS: _limited_services,
+    LOCALITY_ROUTING: _services_routed_by_locality,
+    NEWER_SETTINGS: _services_with_newer_settings,
+}

@@ -18,7 +18,7 @@ from txconsul.door.method_registry import Rows, read, server
 from txconsul.door.rtt_sort import instance_node, node_name, order
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.mesh.central_config import entry_keys, with_central_config
-from txconsul.endpoints.mesh.gateways import ingress_keys
+from txconsul.endpoints.mesh.gateways import gateway_keys
 from txconsul.errors import PermissionDenied
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode, with_node
 from txconsul.records.catalog.requests import (
@@ -33,7 +33,7 @@ from txconsul.records.health import ANY, CRITICAL, PASSING, HealthCheck
 from txconsul.state.db import watches
 from txconsul.state.db.uuid_keys import digits_of_id
 from txconsul.state.db.watches import Key, table
-from txconsul.state.schema.gateways import INGRESS
+from txconsul.state.schema.gateways import API, INGRESS, ROUTE_KINDS
 from txconsul.steps import Steps
 
 if TYPE_CHECKING:
@@ -83,14 +83,18 @@ def _services_index(store: Store, request: DCSpecificRequest) -> int:
 
 
 def _is_for_ingress(request: ServiceSpecificRequest) -> bool:
-    """Whether the request is for the ingress gateways of a service. As in Consul, the others take precedence."""
+    """Whether the request is for the ingress or API gateways of a service. As in Consul, the others take precedence."""
     return request.ingress and not (request.service_tags or request.connect)
+
+
+def _gateway_kind(request: ServiceSpecificRequest) -> str:
+    return API if request.service_kind == API else INGRESS
 
 
 def _health_watch_keys(request: ServiceSpecificRequest) -> tuple[Key, ...]:
     name = request.service_name
     if _is_for_ingress(request):
-        return (watches.config_entries(INGRESS), watches.mesh(name))
+        return (watches.config_entries(ROUTE_KINDS[_gateway_kind(request)]), watches.mesh(name))
     return (watches.mesh(name) if request.connect else watches.service(name),)
 
 
@@ -116,7 +120,7 @@ def _entry_keys_of_service(store: Store, request: ServiceSpecificRequest) -> Ite
 
 def _health_state_keys(store: Store, request: ServiceSpecificRequest) -> Iterable[Key]:
     """The ingress gateways of the service, and the config entries that are merged into the response."""
-    keys = ingress_keys(store, request.service_name) if _is_for_ingress(request) else []
+    keys = gateway_keys(store, _gateway_kind(request), request.service_name) if _is_for_ingress(request) else []
     if request.merge_central_config:
         keys += entry_keys(store, [instance.service for instance in _health_instances(store, request)[1]])
     return keys
@@ -430,7 +434,7 @@ def _health_instances(store: Store, request: ServiceSpecificRequest) -> tuple[in
     if request.connect:
         return store.catalog.mesh_instances(request.service_name)
     if _is_for_ingress(request):
-        return store.catalog.gateway_instances(INGRESS, request.service_name)
+        return store.catalog.gateway_instances(_gateway_kind(request), request.service_name)
     return store.catalog.check_service_nodes(request.service_name, request.service_tags)
 
 

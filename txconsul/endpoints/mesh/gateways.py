@@ -36,7 +36,7 @@ from txconsul.state.db.watches import (
     table,
     virtual_ip,
 )
-from txconsul.state.schema.gateways import ANY, INGRESS, TERMINATING, linked_services
+from txconsul.state.schema.gateways import ANY, INGRESS, ROUTE_KINDS, TERMINATING, linked_services
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
@@ -85,17 +85,18 @@ def gateway_services(
 def _gateway_watch_keys(request: ServiceSpecificRequest) -> tuple[Key, ...]:
     """A wildcard includes a service because of its instances, or of the destination in its defaults."""
     kind, name = request.service_kind, request.service_name
-    return config_entries(kind), mesh(name), config_entry("service-defaults", name)
+    return config_entries(ROUTE_KINDS.get(kind, kind)), mesh(name), config_entry("service-defaults", name)
 
 
-def ingress_keys(store: Store, name: str) -> list[Key]:
-    """The watch keys of the instances of a service's ingress gateways. Any service with a gateway's name counts."""
-    return [*map(service, store.tables.gateways.names(INGRESS, name.lower()))]
+def gateway_keys(store: Store, kind: str, name: str) -> list[Key]:
+    """The watch keys of the instances of a service's gateways. Any service with a gateway's name counts."""
+    return [*map(service, store.tables.gateways.names(kind, name.lower()))]
 
 
 def _gateway_instance_keys(store: Store, request: ServiceSpecificRequest) -> list[Key]:
     """The mesh key of the service covers the instances of its terminating gateways."""
-    return ingress_keys(store, request.service_name) if request.service_kind == INGRESS else []
+    kind = request.service_kind
+    return gateway_keys(store, kind, request.service_name) if kind in ROUTE_KINDS else []
 
 
 @read(

@@ -10,10 +10,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from txconsul.records.config_entry.base import ConfigEntry
-from txconsul.records.config_entry.newer_settings import newer_settings
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.resolver import ServiceResolverConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
+from txconsul.records.newer_settings import newer_settings
 from txconsul.serf.server_members import LIMITS_AND_LOCALITY, NEWER_ENTRIES
 
 if TYPE_CHECKING:

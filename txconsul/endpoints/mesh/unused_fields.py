@@ -8,6 +8,7 @@ from twisted.logger import Logger
 
 from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry
+from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.exported_services import ExportedServicesConfigEntry
 from txconsul.records.config_entry.rate_limits import GlobalRateLimitConfigEntry, RateLimitIPConfigEntry
@@ -49,6 +50,13 @@ def _unused_fields(entry: ConfigEntry) -> Iterator[tuple[str, str]]:
         for listener in entry.listeners or ():
             for certificate in listener.tls.certificates or ():
                 yield "Listeners.TLS.Certificates.SectionName", certificate.section_name
+            if listener.protocol.lower() == "tcp":
+                yield "Listeners.MaxRequestHeadersKB", str(listener.max_request_headers_kb or "")
+        if entry.ext_authz:
+            yield "ExtAuthz.Enabled", "false"  # true is refused
+    elif isinstance(entry, HTTPRouteConfigEntry):
+        if any(filters.ext_authz for rule in entry.rules or () for filters in rule.all_filters):
+            yield "Filters.ExtAuthz.Enabled", "false"
     elif isinstance(entry, ServiceConfigEntry) and entry.upstream_config and entry.upstream_config.defaults:
         yield "UpstreamConfig.Defaults.Peer", entry.upstream_config.defaults.peer
 

@@ -83,7 +83,7 @@ class ServiceSpecificRequest(DCSpecificRequest, frozen=True):
         check.
     @ivar service_address: for the catalog: return the instances with this address instead of those with one name.
     @ivar connect: the instances through which the service is reachable in the mesh: its proxies, or itself.
-    @ivar ingress: the ingress gateways for the service.
+    @ivar ingress: the ingress gateways for the service; its API gateways if C{service_kind} is C{api-gateway}.
     @ivar merge_central_config: whether to merge config entries into proxies and gateways.
     @ivar service_kind: of the service, if it matters.
     """

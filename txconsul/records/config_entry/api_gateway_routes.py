@@ -7,30 +7,39 @@ Source: Consul's documentation of the C{http-route} and C{tcp-route} configurati
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, ClassVar
+from typing import Annotated, Any, ClassVar
 
 from msgspec.structs import replace
 
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
-from txconsul.records.base import DURATION_INPUT, UINT, Duration, Record, Uint
-from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.base import DURATION_INPUT, NEWER, UINT, Duration, Record, Uint
+from txconsul.records.config_entry.api_gateway import APIGatewayExtAuthz
+from txconsul.records.config_entry.base import ConfigEntry, refuse_if
 from txconsul.records.config_entry.domain_names import is_domain_name
 from txconsul.records.config_entry.gateway_status import ResourceReference, Status
+from txconsul.records.config_entry.ingress_gateway import GatewayServiceTLSConfig, GatewayTLSSDSConfig
+from txconsul.records.config_entry.service_defaults import UpstreamLimits
 
 _METHODS = frozenset({"", "GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "CONNECT", "OPTIONS", "TRACE"})
 
 
-class HTTPHeaderMatch(Record, frozen=True):
-    """Matches a header: C{exact}, C{prefix}, C{suffix}, C{regex} or C{present}."""
+class HTTPQueryMatch(Record, frozen=True):
+    """Matches a query parameter: C{exact}, C{regex} or C{present}."""
 
     match: str = ""
     name: str = ""
     value: str = ""
 
 
-class HTTPQueryMatch(HTTPHeaderMatch, frozen=True):
-    """Matches a query parameter: C{exact}, C{regex} or C{present}."""
+class HTTPHeaderMatch(HTTPQueryMatch, frozen=True):
+    """
+    Matches a header: C{exact}, C{prefix}, C{suffix}, C{regex} or C{present}.
+
+    @ivar invert: negates the condition. Only that of C{present} then matches a request without the header.
+    """
+
+    invert: Annotated[bool, NEWER] = False
 
 
 class HTTPPathMatch(Record, frozen=True):
@@ -88,13 +97,20 @@ class JWTFilter(Record, frozen=True):
 
 
 class HTTPFilters(Record, frozen=True):
-    """Filters for requests."""
+    """Filters for requests. C{ext_authz}, C{ext_proc} and C{jwt} are of the Enterprise edition."""
 
+    ext_authz: Annotated[APIGatewayExtAuthz | None, NEWER] = None
+    ext_proc: Annotated[tuple[dict[str, Any], ...] | None, NEWER] = None
     headers: tuple[HTTPHeaderFilter, ...] | None = None
     jwt: JWTFilter | None = None
     retry_filter: RetryFilter | None = None
     timeout_filter: TimeoutFilter | None = None
     url_rewrite: URLRewrite | None = None
+
+    @property
+    def external_filter(self) -> str:
+        """The name of a filter by which an external service could refuse requests; empty if there is none."""
+        return "ExtAuthz" if self.ext_authz and self.ext_authz.enabled else "ExtProc" if self.ext_proc else ""
 
 
 class HTTPResponseFilters(Record, frozen=True):
@@ -107,12 +123,15 @@ class HTTPService(Record, frozen=True):
     """
     A destination for requests.
 
+    @ivar tls: the gateway's certificate for the hosts of the route.
     @ivar weight: its share, relative to the other services of the rule; 0 for no requests. An omitted one is 1.
     """
 
     filters: HTTPFilters = HTTPFilters()
+    limits: Annotated[UpstreamLimits | None, NEWER] = None
     name: str = ""
     response_filters: HTTPResponseFilters = HTTPResponseFilters()
+    tls: Annotated[GatewayServiceTLSConfig | None, NEWER] = None
     weight: int = 1
 
 
@@ -123,6 +142,11 @@ class HTTPRouteRule(Record, frozen=True):
     matches: tuple[HTTPMatch, ...] | None = None
     response_filters: HTTPResponseFilters = HTTPResponseFilters()
     services: tuple[HTTPService, ...] | None = None
+
+    @property
+    def all_filters(self) -> list[HTTPFilters]:
+        """Its filters for requests, and those of its services."""
+        return [self.filters, *(service.filters for service in self.services or ())]
 
 
 class HTTPRouteConfigEntry(ConfigEntry, frozen=True):
@@ -140,6 +164,11 @@ class HTTPRouteConfigEntry(ConfigEntry, frozen=True):
     parents: tuple[ResourceReference, ...] | None = None
     rules: tuple[HTTPRouteRule, ...] | None = None
     status: Status = Status()
+
+    @property
+    def destinations(self) -> list[HTTPService]:
+        """The services of all rules."""
+        return [service for rule in self.rules or () for service in rule.services or ()]
 
     def normalize(self) -> HTTPRouteConfigEntry:
         """
@@ -163,12 +192,20 @@ class HTTPRouteConfigEntry(ConfigEntry, frozen=True):
                 problem = _match_problem(match)
                 if problem:
                     raise InvalidRequest(f"Rule[{place}], Match[{number}], {problem}")
+            for filters in rule.all_filters:
+                if filters.external_filter:
+                    raise InvalidRequest(f"Rule[{place}], {filters.external_filter} is a Consul Enterprise feature")
+        _check_services(self.destinations)
+        if own_certificates(self.destinations) and not self.hostnames:
+            raise InvalidRequest("Hostnames is required if a service has TLS.SDS")
 
 
 class TCPService(Record, frozen=True):
-    """The destination of connections."""
+    """The destination of connections. C{tls} replaces the listener's certificate."""
 
+    limits: Annotated[UpstreamLimits | None, NEWER] = None
     name: str = ""
+    tls: Annotated[GatewayServiceTLSConfig | None, NEWER] = None
 
 
 class TCPRouteConfigEntry(ConfigEntry, frozen=True):
@@ -186,6 +223,11 @@ class TCPRouteConfigEntry(ConfigEntry, frozen=True):
     services: tuple[TCPService, ...] | None = None
     status: Status = Status()
 
+    @property
+    def destinations(self) -> Sequence[TCPService]:
+        """Its services."""
+        return self.services or ()
+
     def normalize(self) -> TCPRouteConfigEntry:
         """Return the entry as it is stored: parents without a kind are gateways."""
         return replace(self, kind=self.KIND, parents=_normalize_parents(self.parents))
@@ -196,6 +238,24 @@ class TCPRouteConfigEntry(ConfigEntry, frozen=True):
             raise InvalidRequest("tcp-route currently only supports one service")
         _check_parents(self.parents or ())
         super().validate()
+        _check_services(self.destinations)
+
+
+def own_certificates(services: Sequence[HTTPService | TCPService]) -> list[GatewayTLSSDSConfig]:
+    """The sources of the certificates that the services of a route have."""
+    return [service.tls.sds for service in services if service.tls and service.tls.sds]
+
+
+def _check_services(services: Sequence[HTTPService | TCPService]) -> None:
+    for service in services:
+        if service.limits and (problem := service.limits.problem()):
+            raise InvalidRequest(f"Limits of service {quote(service.name)}: {problem}")
+    sources = own_certificates(services)
+    resources, clusters = {sds.cert_resource for sds in sources}, {sds.cluster_name for sds in sources} - {""}
+    refuse_if(
+        ("" in resources, "TLS.SDS.CertResource is required if a service has TLS.SDS"),
+        (len(resources) > 1 or len(clusters) > 1, "the services have conflicting TLS.SDS for the route's Hostnames"),
+    )
 
 
 def _normalize_parents(parents: tuple[ResourceReference, ...] | None) -> tuple[ResourceReference, ...] | None:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from txconsul.errors import InvalidRequest, several
 from txconsul.language.host_port import PORT_MAX
 from txconsul.language.ip_addresses import parse_ip
-from txconsul.records.base import DURATION_INPUT, OMIT_JSON, UINT, Duration, Record, Uint
+from txconsul.records.base import DURATION_INPUT, NEWER, OMIT_JSON, UINT, Duration, Record, Uint
 from txconsul.records.catalog.services import EnvoyExtension, ExposeConfig, MeshGatewayConfig, TransparentProxyConfig
 from txconsul.records.config_entry.base import ConfigEntry, check_meta, refuse
 from txconsul.records.config_entry.proxy_defaults import check_mutual_tls_mode
@@ -24,6 +24,10 @@ _PROTOCOLS = ("", "http", "http2", "grpc", "tcp")
 _BALANCES = ("", "exact_balance")
 #: The longest DNS name, and the longest label.
 _NAME_BYTES_MAX, _LABEL_BYTES_MAX = 255, 63
+#: Envoy counts failures in 32 bits.
+_COUNT_MAX = 2**32 - 1
+#: Envoy's limit for the size of a request's headers.
+HEADERS_KB_MAX = 8192
 
 
 class DestinationConfig(Record, frozen=True):
@@ -33,30 +37,19 @@ class DestinationConfig(Record, frozen=True):
     port: Annotated[int, OMIT_JSON] = 0
 
 
-class UpstreamLimits(Record, frozen=True):
-    """Limits of a proxy for an upstream; None for Envoy's defaults."""
-
-    max_concurrent_requests: Annotated[int | None, OMIT_JSON] = None
-    max_connections: Annotated[int | None, OMIT_JSON] = None
-    max_pending_requests: Annotated[int | None, OMIT_JSON] = None
-
-    def problem(self) -> str:
-        """The problem with the limits; empty if there is none."""
-        for name, value in (
-            ("connections", self.max_connections),
-            ("pending requests", self.max_pending_requests),
-            ("concurrent requests", self.max_concurrent_requests),
-        ):
-            if value is not None and value < 0:
-                return f"max {name} cannot be negative"
-        return ""
-
-
 class PassiveHealthCheck(Record, frozen=True):
-    """When a proxy ejects a failing instance; durations in ns."""
+    """
+    When a proxy ejects a failing instance; durations in ns.
+
+    @ivar consecutive_5xx: replaces C{max_failures}, unless it is 0.
+    @ivar consecutive_gateway_failure: counts only the statuses 502, 503 and 504, and failed connections.
+    """
 
     base_ejection_time: Annotated[int | None, OMIT_JSON, DURATION_INPUT] = None
+    consecutive_5xx: Annotated[int | None, NEWER, UINT] = None
+    consecutive_gateway_failure: Annotated[int | None, NEWER, UINT] = None
     enforcing_consecutive_5xx: Annotated[int | None, OMIT_JSON, UINT] = None
+    enforcing_consecutive_gateway_failure: Annotated[int | None, NEWER, UINT] = None
     interval: Annotated[Duration, OMIT_JSON, DURATION_INPUT] = 0
     max_ejection_percent: Annotated[int | None, OMIT_JSON, UINT] = None
     max_failures: Annotated[Uint, OMIT_JSON] = 0
@@ -67,12 +60,36 @@ class PassiveHealthCheck(Record, frozen=True):
             return "passive health check interval cannot be negative"
         for name, share in (
             ("enforcing_consecutive_5xx", self.enforcing_consecutive_5xx),
+            ("enforcing_consecutive_gateway_failure", self.enforcing_consecutive_gateway_failure),
             ("max_ejection_percent", self.max_ejection_percent),
         ):
             if share is not None and share > 100:
                 return f"passive health check {name} must be a percentage between 0 and 100"
+        for name in ("consecutive_5xx", "consecutive_gateway_failure"):
+            if (getattr(self, name) or 0) > _COUNT_MAX:
+                return f"passive health check {name} must not be greater than {_COUNT_MAX}"
         negative = self.base_ejection_time is not None and self.base_ejection_time < 0
         return "passive health check base_ejection_time cannot be negative" if negative else ""
+
+
+class UpstreamLimits(Record, frozen=True):
+    """Limits of a proxy for an upstream; None for Envoy's defaults."""
+
+    max_concurrent_requests: Annotated[int | None, OMIT_JSON] = None
+    max_connections: Annotated[int | None, OMIT_JSON] = None
+    max_pending_requests: Annotated[int | None, OMIT_JSON] = None
+    passive_health_check: Annotated[PassiveHealthCheck | None, NEWER] = None
+
+    def problem(self) -> str:
+        """The problem with the limits; empty if there is none."""
+        for name, value in (
+            ("connections", self.max_connections),
+            ("pending requests", self.max_pending_requests),
+            ("concurrent requests", self.max_concurrent_requests),
+        ):
+            if value is not None and value < 0:
+                return f"max {name} cannot be negative"
+        return "" if self.passive_health_check is None else self.passive_health_check.problem()
 
 
 class UpstreamConfig(Record, frozen=True):
@@ -146,6 +163,7 @@ class ServiceConfigEntry(ConfigEntry, frozen=True):
     local_connect_timeout_ms: Annotated[int, OMIT_JSON] = 0
     local_request_timeout_ms: Annotated[int, OMIT_JSON] = 0
     max_inbound_connections: Annotated[int, OMIT_JSON] = 0
+    max_request_headers_kb: Annotated[int, NEWER, UINT] = msgspec.field(name="MaxRequestHeadersKB", default=0)
     mesh_gateway: MeshGatewayConfig = MeshGatewayConfig()
     mode: Annotated[str, OMIT_JSON] = ""
     mutual_tls_mode: Annotated[str, OMIT_JSON] = ""
@@ -177,6 +195,8 @@ class ServiceConfigEntry(ConfigEntry, frozen=True):
             problems.append(f"invalid value for balance_inbound_connections: {self.balance_inbound_connections}")
         if self.protocol not in _PROTOCOLS:
             problems.append(f"invalid value for protocol: {self.protocol}")
+        if self.max_request_headers_kb > HEADERS_KB_MAX:
+            problems.append(f"MaxRequestHeadersKB must not be greater than {HEADERS_KB_MAX}")
         if self.upstream_config is not None and self.destination is not None:
             refuse([*problems, "UpstreamConfig and Destination are mutually exclusive for service defaults"])
         if self.upstream_config is not None:

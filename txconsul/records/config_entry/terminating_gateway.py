@@ -8,10 +8,26 @@ from __future__ import annotations
 
 from typing import Annotated, ClassVar
 
+import msgspec
+
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
-from txconsul.records.base import OMIT_JSON, Record
+from txconsul.records.base import NEWER, OMIT_JSON, Record
 from txconsul.records.config_entry.base import ConfigEntry
+
+
+class GatewayCredentialInjection(Record, frozen=True):
+    """Of the Enterprise edition."""
+
+    message_timeout: Annotated[str, OMIT_JSON] = ""
+    uds_path: Annotated[str, OMIT_JSON] = msgspec.field(name="UDSPath", default="")
+
+
+class GatewayServiceCredential(Record, frozen=True):
+    """Of the Enterprise edition."""
+
+    binding_id: Annotated[str, OMIT_JSON] = ""
+    mode: Annotated[str, OMIT_JSON] = ""
 
 
 class LinkedService(Record, frozen=True):
@@ -26,6 +42,7 @@ class LinkedService(Record, frozen=True):
 
     ca_file: Annotated[str, OMIT_JSON] = ""
     cert_file: Annotated[str, OMIT_JSON] = ""
+    credential: Annotated[GatewayServiceCredential | None, NEWER] = None
     disable_auto_host_rewrite: Annotated[bool, OMIT_JSON] = False
     key_file: Annotated[str, OMIT_JSON] = ""
     name: Annotated[str, OMIT_JSON] = ""
@@ -38,6 +55,7 @@ class TerminatingGatewayConfigEntry(ConfigEntry, frozen=True):
     KIND: ClassVar[str] = "terminating-gateway"
     READ: ClassVar[str] = "service"
 
+    credential_injection: Annotated[GatewayCredentialInjection | None, NEWER] = None
     kind: str = KIND
     name: str = ""
     services: tuple[LinkedService, ...] | None = None
@@ -45,6 +63,8 @@ class TerminatingGatewayConfigEntry(ConfigEntry, frozen=True):
     def validate(self) -> None:
         """@raise InvalidRequest: the entry is invalid."""
         super().validate()
+        if self.credential_injection or any(service.credential for service in self.services or ()):
+            raise InvalidRequest("CredentialInjection and Credential are a Consul Enterprise feature")
         seen = set()
         for service in self.services or ():
             if not service.name:

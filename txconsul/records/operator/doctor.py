@@ -38,6 +38,7 @@ PORTS_TRIED = 2
 COUNTED_SECONDS_MAX = 60
 #: What agents of Consul and of older releases ignore.
 RATE_LIMITS, LOCALITY_ROUTING = "rate limits", "locality-aware routing"
+NEWER_SETTINGS = "the settings of Consul 2"
 #: The traffic of the WAN link, and how to encrypt each.
 WAN_CALLS, WAN_GOSSIP = "calls", "gossip"
 WAN_REMEDIES = {
@@ -264,7 +265,7 @@ class Examination(Record, frozen=True):
     @ivar clocks: nanoseconds by which an agent's clock is ahead of the first one's, by node, when its report arrived.
     @ivar waiting_replicas: the names of the read replicas that have not joined the servers yet.
     @ivar older_servers: the names of the servers that do not support read replicas.
-    @ivar ignoring_agents: the names of the agents whose proxies lack L{RATE_LIMITS} or L{LOCALITY_ROUTING}, by these.
+    @ivar ignoring_agents: the names of the agents whose proxies lack a setting such as L{RATE_LIMITS}, by these.
     @ivar ignoring_error: why those are not known.
     @ivar servers: those that have not left.
     @ivar primary: the primary datacenter of the agent that was asked.

@@ -25,7 +25,7 @@ from txconsul.state.catalog.registrations import (
 )
 from txconsul.state.db.sorted_rows import Range
 from txconsul.state.db.uuid_keys import digits_of_id
-from txconsul.state.schema.gateways import INGRESS
+from txconsul.state.schema.gateways import ROUTE_KINDS
 from txconsul.state.schema.names import PEER
 from txconsul.state.schema.tables import Pair, Tables
 
@@ -249,12 +249,12 @@ class Catalog:
     # ---- gateways ----
 
     def gateway_instances(self, kind: str, name: str) -> tuple[int, list[CheckServiceNode]]:
-        """The C{ingress-gateway}s or C{terminating-gateway}s for a service, with their checks."""
+        """The gateways of a kind for a service, with their checks."""
         tables = self._tables
         index = tables.index("config-entries", *(kind_indexes(kind) if kind else ()))
         keys = tables.gateways.instances(kind, name.lower())
         # Any service with the name of a gateway counts. The mesh index covers that only for terminating gateways.
-        gateways = tables.gateways.names(kind, name.lower()) if kind == INGRESS else ()
+        gateways = tables.gateways.names(kind, name.lower()) if kind in ROUTE_KINDS else ()
         return max(index, self.mesh_index(name), *map(self.health_index, gateways)), self._instances.all(keys)
 
     def gateway_services(self, name: str) -> tuple[int, list[GatewayService]]:

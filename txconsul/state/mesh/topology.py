@@ -121,10 +121,7 @@ def _gateway_services(tables: Tables, name: str, kind: str) -> Iterable[str]:
 def _gateways_of(tables: Tables, name: str) -> Iterator[str]:
     """Names, in lower case, of the ingress and API gateways for a service."""
     yield from tables.gateways.names("ingress-gateway", name.lower())
-    for key in tables.config_entries_by_kind.keys(_BOUND):
-        entry = as_kind(tables.config_entries.rows[key], BoundAPIGatewayConfigEntry)
-        if entry is not None and name.lower() in [service.lower() for service in entry.services or ()]:
-            yield key[1]
+    yield from tables.gateways.names(_API_GATEWAY, name.lower())
 
 
 def service_topology(neighbours: ServiceNeighbours) -> Steps[ServiceTopology]:

@@ -22,6 +22,7 @@ from txconsul.connect.chain_config_entries import CHAIN_KINDS
 from txconsul.connect.discovery_chain import Chain
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.services import NodeService
+from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry, BoundAPIGatewayConfigEntry
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
@@ -34,6 +35,9 @@ if TYPE_CHECKING:
     from txconsul.state.schema.tables import Pair, Tables
 
 INGRESS, TERMINATING = IngressGatewayConfigEntry.KIND, TerminatingGatewayConfigEntry.KIND
+API = APIGatewayConfigEntry.KIND
+#: The kinds of gateways for clients outside the mesh, each with the kind of the entries that name their services.
+ROUTE_KINDS = {INGRESS: INGRESS, API: BoundAPIGatewayConfigEntry.KIND}
 #: The wildcard for all services.
 ANY = "*"
 #: The servers' own service, which gateways never have.
@@ -51,6 +55,11 @@ def linked_services(entry: ConfigEntry) -> tuple[Pair, ...]:
     return tuple(dict.fromkeys([(entry.KIND, name.lower()) for name in names]))
 
 
+def routed_services(entry: ConfigEntry) -> Iterable[str]:
+    """The names, in lower case, of the services that the routes of an API gateway lead to."""
+    return {name.lower() for name in entry.services or ()} if isinstance(entry, BoundAPIGatewayConfigEntry) else ()
+
+
 class Gateways:
     """Computes the relation from the tables; nothing is stored."""
 
@@ -63,6 +72,8 @@ class Gateways:
 
         @param service: its name in lower case.
         """
+        if kind == API:
+            return [name for _, name in self._tables.api_gateways_by_service.keys(service)]
         by_service = self._tables.gateways_by_service
         keys = by_service.keys((kind, service))
         if (kind, ANY) in by_service and self._wildcard_includes(kind, service):

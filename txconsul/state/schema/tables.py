@@ -37,7 +37,7 @@ from txconsul.state.schema.acl_tables import ACLTables
 from txconsul.state.schema.chain_summaries import ChainSummaries
 from txconsul.state.schema.chunked_commands import Chunks
 from txconsul.state.schema.expiring_keys import ExpiringKeys
-from txconsul.state.schema.gateways import ANY, TERMINATING, Gateways, linked_services
+from txconsul.state.schema.gateways import ANY, TERMINATING, Gateways, linked_services, routed_services
 from txconsul.state.schema.names import PEER, mesh_name, upstream_names
 from txconsul.state.schema.service_tags import ServiceTags
 from txconsul.state.schema.upstream_names import UpstreamNames
@@ -185,6 +185,7 @@ class Tables:
         self.config_entries_by_kind: Index[Pair, ConfigEntry] = Index(lambda key, entry: (key[0],))
         #: Gateways by their kinds and the services in their entries.
         self.gateways_by_service: Index[Pair, ConfigEntry] = Index(lambda key, entry: linked_services(entry))
+        self.api_gateways_by_service: Index[Pair, ConfigEntry] = Index(lambda key, entry: routed_services(entry))
         #: By the services to which they route requests.
         self.config_entries_by_service: Index[Pair, ConfigEntry] = Index(lambda key, entry: entry.related_services)
         #: By the sources in this cluster.
@@ -199,6 +200,7 @@ class Tables:
                 self.config_entries_by_kind,
                 self.config_entries_by_service,
                 self.gateways_by_service,
+                self.api_gateways_by_service,
                 self.intentions_by_source,
                 self.intentions_by_id,
             ),

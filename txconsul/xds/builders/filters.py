@@ -59,6 +59,7 @@ def http_connection_manager(
     client_certificate: str = "",
     normalization: RequestNormalizationMeshConfig | None = None,
     is_traced: bool = True,
+    overrides: Message | None = None,
 ) -> Message:
     """
     An HTTP proxy.
@@ -68,6 +69,7 @@ def http_connection_manager(
     @param client_certificate: Envoy's mode for the header C{x-forwarded-client-cert}; empty to remove the header.
     @param normalization: None to leave requests as they are.
     @param is_traced: whether C{envoy_listener_tracing_json} applies.
+    @param overrides: fields of Envoy's message that only this listener has.
     """
     options = out.options
     fields: Message = {
@@ -78,6 +80,7 @@ def http_connection_manager(
         "max_request_headers_kb": options.max_request_headers_kb,
         "access_log": filter_access_logs(options.access_logs),
         "tracing": options.tracing if is_traced and options.tracing is not None else _ONLY_FORCED_TRACES,
+        **(overrides or {}),
     }
     if isinstance(routes, str):
         fields["rds"] = {"config_source": config_source(options.fetch_timeout), "route_config_name": routes}
@@ -99,6 +102,7 @@ def gateway_connection_manager(
     *,
     client_certificate: str = "",
     merges_slashes: bool = False,
+    overrides: Message | None = None,
 ) -> Message:
     """
     An HTTP proxy for clients outside the cluster, which must reach only what its routes publish.
@@ -116,6 +120,7 @@ def gateway_connection_manager(
         http_filters=dot_segment_filters(rules),
         client_certificate=client_certificate,
         normalization=rules,
+        overrides=overrides,
     )
 
 

@@ -40,6 +40,7 @@ class Inbound(Record, frozen=True):
     @ivar rate_limit: the HTTP filter that limits the requests that the intentions allow, if any.
     @ivar jwt_providers: those that the intentions name.
     @ivar idle_timeout: of TCP connections, in ns; 0 for no limit, None for Envoy's default.
+    @ivar max_request_headers_kb: 0 for the proxy's own setting.
     """
 
     protocol: str
@@ -51,6 +52,7 @@ class Inbound(Record, frozen=True):
     rate_limit: Sequence[Message] = ()
     jwt_providers: JWTProviders = {}
     idle_timeout: int | None = None
+    max_request_headers_kb: int = 0
 
 
 def trusted_peers(trust_domain: str, peers: Sequence[PeerTrust]) -> list[PeerTrust]:
@@ -131,6 +133,7 @@ def _http_filter(
         http_filters=filters,
         client_certificate="APPEND_FORWARD" if forwards or inbound.peers else "",
         normalization=normalization,
+        overrides={"max_request_headers_kb": limit} if (limit := inbound.max_request_headers_kb) else None,
     )
 
 

@@ -10,43 +10,39 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from txconsul.connect.api_gateways import Route, port_conflict, route_services
+from txconsul.connect.api_gateways import port_conflict, route_services
 from txconsul.connect.envoy_validation import certificate_problem
-from txconsul.records.base import Record
-from txconsul.records.config_entry.api_gateway import APIGatewayListener
 from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry
-from txconsul.records.config_entry.certificates import FileSystemCertificateConfigEntry, InlineCertificateConfigEntry
+from txconsul.records.config_entry.certificates import InlineCertificateConfigEntry
 from txconsul.records.config_entry.gateway_status import ResourceReference
-from txconsul.records.config_entry.mesh import MeshDirectionalTLSConfig
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.steps import Steps
 from txconsul.xds.builders.addresses import address
 from txconsul.xds.builders.filters import gateway_connection_manager
-from txconsul.xds.builders.gateway_tls import gateway_tls
 from txconsul.xds.builders.listeners import TLS_INSPECTOR, add_listener
 from txconsul.xds.builders.routes import UpstreamRouting
-from txconsul.xds.builders.secrets import LEAF, add_leaf, add_roots, secret_config
+from txconsul.xds.builders.secrets import add_leaf, add_roots
 from txconsul.xds.builders.upstreams import ResolvedUpstream, add_upstream_clusters, upstream_filter
 from txconsul.xds.config_snapshot import ConfigSnapshot
-from txconsul.xds.envoy_protobuf import SECRET, Message
+from txconsul.xds.envoy_protobuf import SECRET, Message, declare
+from txconsul.xds.errors import BadSetting
 from txconsul.xds.kinds.api_gateway_routes import add_http_routes
+from txconsul.xds.kinds.api_gateway_tls import (
+    GATEWAY_LEAF,
+    Certificate,
+    GatewayPort,
+    secret_name,
+    transport_sockets,
+    without_unusable_routes,
+)
 from txconsul.xds.kinds.bind_addresses import gateway_addresses
 from txconsul.xds.output import Output
 from txconsul.xds.unsupported_listeners import OUTBOUND
 
-Certificate = InlineCertificateConfigEntry | FileSystemCertificateConfigEntry
-
-
-class GatewayPort(Record, frozen=True):
-    """
-    A port of an API gateway.
-
-    @ivar listeners: those with this port, which have the same protocol and host name.
-    @ivar routes: of all these listeners.
-    """
-
-    listeners: Sequence[APIGatewayListener]
-    routes: Sequence[Route]
+declare("""
+enum ServerHeaderTransformation: OVERWRITE APPEND_IF_ABSENT PASS_THROUGH
+HttpConnectionManager: 10 server_name, 34 server_header_transformation ServerHeaderTransformation
+""")
 
 
 class APIGateway(ConfigSnapshot, frozen=True):
@@ -55,15 +51,21 @@ class APIGateway(ConfigSnapshot, frozen=True):
 
     @ivar certificates: those of the listeners, if they exist.
     @ivar upstreams: the services of the routes by name, if their discovery chains are known.
+    @ivar gateway_leaf: the certificate for its clients, with their host names; None if no port uses it.
+    @ivar needs_authorization: whether its entry enables C{ExtAuthz}, which only Consul Enterprise can have stored.
     """
 
     leaf: IssuedCert
     ports: Sequence[GatewayPort]
     certificates: Mapping[ResourceReference, Certificate]
     upstreams: Mapping[str, ResolvedUpstream]
+    gateway_leaf: IssuedCert | None = None
+    needs_authorization: bool = False
 
     def build(self, out: Output) -> Steps[None]:
         add_leaf(out, self.leaf)
+        if self.gateway_leaf is not None:
+            add_leaf(out, self.gateway_leaf, GATEWAY_LEAF)
         add_roots(out, self.proxy.roots)
         for name, upstream in self.upstreams.items():
             yield
@@ -71,17 +73,22 @@ class APIGateway(ConfigSnapshot, frozen=True):
         problems = {}
         for reference, certificate in self.certificates.items():
             yield
-            problems[reference] = out.part(_add_certificate, _secret_name(reference), reference, certificate)
+            problems[reference] = out.part(_add_certificate, secret_name(reference), reference, certificate)
         hosts = [*dict.fromkeys(host for host, _ in gateway_addresses(out, self.proxy).values())]
         for port in self.ports:
             yield
             name = f"port {port.listeners[0].port}"
-            if reason := _closed_reason(port, problems):
+            port = without_unusable_routes(out, port)
+            if self.needs_authorization:
+                out.closed(name, "ExtAuthz is a feature of Consul Enterprise")
+            elif reason := _closed_reason(port, problems):
                 out.closed(name, reason)
             elif port.routes:
                 used = (self.upstreams.get(service) for route in port.routes for service in route_services(route))
                 services = {upstream.routing.name: upstream.routing for upstream in used if upstream is not None}
-                yield from out.part_in_steps(_add_port, name, self.proxy.service.service, port, services, hosts)
+                certificates = {reference: self.certificates[reference] for reference in port.references}
+                gateway, header = self.proxy.service.service, self.proxy.settings.gateway.server_header
+                yield from out.part_in_steps(_add_port, name, gateway, port, certificates, services, hosts, header)
 
 
 def _closed_reason(port: GatewayPort, certificate_problems: Mapping[ResourceReference, str | None]) -> str:
@@ -95,10 +102,6 @@ def _closed_reason(port: GatewayPort, certificate_problems: Mapping[ResourceRefe
     return "" if conflict is None else conflict.message
 
 
-def _secret_name(certificate: ResourceReference) -> str:
-    return f"{certificate.kind}:{certificate.name}"
-
-
 def _add_certificate(out: Output, reference: ResourceReference, certificate: Certificate) -> str:
     """
     Add its secret. Envoy watches the directories of files, and reads them again when one is moved there.
@@ -109,39 +112,77 @@ def _add_certificate(out: Output, reference: ResourceReference, certificate: Cer
         return f"is invalid: {problem}"
     source = "inline_string" if isinstance(certificate, InlineCertificateConfigEntry) else "filename"
     pair = {"certificate_chain": {source: certificate.certificate}, "private_key": {source: certificate.private_key}}
-    out.add(SECRET, {"name": _secret_name(reference), "tls_certificate": pair})
+    out.add(SECRET, {"name": secret_name(reference), "tls_certificate": pair})
     return ""
 
 
 def _add_port(
-    out: Output, gateway: str, port: GatewayPort, services: dict[str, UpstreamRouting], hosts: list[str]
+    out: Output,
+    gateway: str,
+    port: GatewayPort,
+    certificates: dict[ResourceReference, Certificate],
+    services: dict[str, UpstreamRouting],
+    hosts: list[str],
+    server_header: str | None,
 ) -> Steps[None]:
     first = port.listeners[0]
-    certificates = [*dict.fromkeys(one for listener in port.listeners for one in listener.tls.certificates or ())]
-    stat_prefix = f"ingress_upstream_{certificates[0].name if certificates else first.port}"
-    if first.protocol == "http":
-        routes = [route for route in port.routes if isinstance(route, HTTPRouteConfigEntry)]
-        yield from add_http_routes(out, f"{gateway}-{first.name}", first.port, first.hostname, routes, services)
-        filters = {"http": gateway_connection_manager(out, stat_prefix, "http", str(first.port), merges_slashes=True)}
+    try:
+        sockets = transport_sockets(out, port, certificates)
+    except BadSetting as error:
+        out.closed(f"port {first.port}", str(error))
+        return
+    stat_prefix = f"ingress_upstream_{port.references[0].name if certificates else first.port}"
+    listeners: dict[str, list[Message]] = {}
+    if first.protocol == "tcp":
+        for name, routing in services.items():
+            last_filter = upstream_filter(out, replace(routing, stat_prefix=stat_prefix) if certificates else routing)
+            listeners[name] = [_chain(names, socket, last_filter) for names, socket in sockets.items()]
     else:
-        filters = {
-            name: upstream_filter(out, replace(routing, stat_prefix=stat_prefix) if certificates else routing)
-            for name, routing in services.items()
-        }
-    inspector = [TLS_INSPECTOR] if certificates else []
-    for prefix, last_filter in filters.items():
-        chain = {"filters": [last_filter], "transport_socket": _tls(first, certificates)}
-        for host in hosts:
-            add_listener(out, prefix, address(host, first.port), [chain], OUTBOUND, listener_filters=inspector)
+        prefix, overrides = f"{gateway}-{first.name}", _http_options(port, server_header)
+        filters = {}
+        for is_encrypted, (name, routes) in _route_groups(port, sockets).items():
+            yield from add_http_routes(
+                out, name, prefix, first.port, first.hostname, routes, services, hides_server=server_header is None
+            )
+            filters[is_encrypted] = gateway_connection_manager(
+                out, stat_prefix, first.protocol, name, merges_slashes=True, overrides=overrides
+            )
+        listeners[first.protocol] = [
+            _chain(names, socket, filters[bool(socket)]) for names, socket in sockets.items() if bool(socket) in filters
+        ]
+    inspector = [TLS_INSPECTOR] if certificates or len(sockets) > 1 else []
+    for prefix, chains in listeners.items():
+        for host in hosts if chains else ():
+            add_listener(out, prefix, address(host, first.port), chains, OUTBOUND, listener_filters=inspector)
 
 
-def _tls(listener: APIGatewayListener, certificates: list[ResourceReference]) -> Message | None:
-    """As in Consul, a listener with TLS settings but no certificates uses the gateway's certificate of the mesh."""
-    tls = listener.tls
-    if not tls.is_enabled:
-        return None
-    secrets = [secret_config(name) for name in [*map(_secret_name, certificates)] or [LEAF]]
-    limits = MeshDirectionalTLSConfig(
-        tls_min_version=tls.min_version, tls_max_version=tls.max_version, cipher_suites=tls.cipher_suites or None
-    )
-    return gateway_tls(listener.protocol, secrets, limits)
+def _chain(server_names: Sequence[str], socket: Message | None, last_filter: Message) -> Message:
+    match = {"server_names": [*server_names]} if server_names else None
+    return {"filter_chain_match": match, "filters": [last_filter], "transport_socket": socket}
+
+
+def _route_groups(
+    port: GatewayPort, sockets: Mapping[tuple[str, ...], Message | None]
+) -> dict[bool, tuple[str, list[HTTPRouteConfigEntry]]]:
+    """
+    The name of a route configuration and its routes, by whether they are for connections with TLS. A route with its own
+    certificate is never served in plain text.
+    """
+    name = str(port.listeners[0].port)
+    routes = [route for route in port.routes if isinstance(route, HTTPRouteConfigEntry)]
+    if sockets[()] is not None:
+        return {True: (name, routes)}
+    plain = [route for route in routes if port.own_certificate(route) is None]
+    groups = {False: (name, plain)} if plain else {}
+    return groups | ({True: (f"{name}_tls", routes)} if len(sockets) > 1 else {})
+
+
+def _http_options(port: GatewayPort, server_header: str | None) -> Message:
+    """Fields of Envoy's C{HttpConnectionManager}."""
+    fields: Message = {
+        "server_name": server_header or None,
+        "server_header_transformation": "PASS_THROUGH" if server_header is None else None,
+    }
+    if sizes := [listener.max_request_headers_kb for listener in port.listeners if listener.max_request_headers_kb]:
+        fields["max_request_headers_kb"] = min(sizes)
+    return fields

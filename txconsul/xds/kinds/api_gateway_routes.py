@@ -66,18 +66,22 @@ _Ranked = tuple[tuple[int, ...], list[Message]]
 
 def add_http_routes(
     out: Output,
+    configuration: str,
     name: str,
     port: int,
     hostname: str,
     routes: Sequence[HTTPRouteConfigEntry],
     services: Mapping[str, UpstreamRouting],
+    hides_server: bool,
 ) -> Steps[None]:
     """
-    Add the route configuration of a port. Of matches with equal precedence, that of the older route comes first.
+    Add a route configuration of a port. Of matches with equal precedence, that of the older route comes first.
 
+    @param configuration: its name.
     @param name: the start of the names of the virtual hosts.
     @param hostname: that of the listener.
     @param services: those whose discovery chains are known.
+    @param hides_server: whether to remove the header C{server}, which the sidecars of the services add.
     """
     by_host: dict[str, list[_Ranked]] = {}
     for route in sorted(routes, key=lambda route: (route.create_index, route.name)):
@@ -101,9 +105,10 @@ def add_http_routes(
             "name": f"{name}-{crc32(parsed(str.encode, host)):x}",
             "domains": domains,
             "routes": [route for _, some in sorted(by_host[host], key=itemgetter(0)) for route in some],
+            "response_headers_to_remove": ["server"] if hides_server else None,
         }
         virtual_hosts.append(prebuilt("VirtualHost", fields))
-    add_route_configuration(out, str(port), virtual_hosts, ignores_port=ignores_port)
+    add_route_configuration(out, configuration, virtual_hosts, ignores_port=ignores_port)
 
 
 def _rule_routes(
@@ -115,9 +120,10 @@ def _rule_routes(
     if problem := header_filters_problem(rule):
         out.problem(f"{where}: a header is not changed: {problem}")
     services: Sequence[HTTPService] = rule.services or ()
-    if rule.filters.jwt is not None or any(service.filters.jwt is not None for service in services):
-        out.problem(f"{where} refuses all requests: JWT is a feature of Consul Enterprise")
-        services = ()
+    for filters in rule.all_filters:
+        if feature := "JWT" if filters.jwt is not None else filters.external_filter:
+            out.problem(f"{where} refuses all requests: {feature} is a feature of Consul Enterprise")
+            services = ()
     services = [service for service in with_weights(services) if service.weight]
     chains = {name: chain_routes(out, routing) for name, routing in routings.items()}
     weights = [service.weight for service in services]

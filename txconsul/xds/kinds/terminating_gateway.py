@@ -67,6 +67,7 @@ class RepresentedService(Record, frozen=True):
     destination: DestinationConfig | None = None
     has_rate_limits: bool = False
     jwt_providers: JWTProviders = {}
+    max_request_headers_kb: int = 0
 
 
 class TerminatingGateway(ConfigSnapshot, frozen=True):
@@ -117,6 +118,7 @@ def _add_service(
         protocol=linked.protocol,
         intentions=linked.intentions,
         jwt_providers=linked.jwt_providers,
+        max_request_headers_kb=linked.max_request_headers_kb,
         leaf=linked_leaf_name(service.name),
         roots=add_roots(out, roots, peers),
         peers={peer.name: peer.trust_domain for peer in peers},

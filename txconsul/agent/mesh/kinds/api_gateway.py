@@ -6,12 +6,14 @@ Whether a listener has TLS follows from the gateway's own entry. The bound entry
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import asdict
 
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import config_entry, leaf_certificate
 from txconsul.agent.mesh.upstreams import resolve_upstream
-from txconsul.connect.api_gateways import Route, listeners_by_port, route_services
+from txconsul.connect.api_gateways import Route, listeners_by_port
 from txconsul.records.catalog.services import Upstream
 from txconsul.records.config_entry.api_gateway import (
     APIGatewayConfigEntry,
@@ -21,16 +23,19 @@ from txconsul.records.config_entry.api_gateway import (
 from txconsul.records.config_entry.api_gateway_routes import HTTPRouteConfigEntry, TCPRouteConfigEntry
 from txconsul.records.config_entry.certificates import FileSystemCertificateConfigEntry, InlineCertificateConfigEntry
 from txconsul.records.config_entry.gateway_status import ResourceReference
+from txconsul.records.config_entry.service_defaults import UpstreamLimits
 from txconsul.steps import Steps
+from txconsul.xds.builders.secrets import KEPT_BY_ENVOY
 from txconsul.xds.config_snapshot import Proxy
-from txconsul.xds.kinds.api_gateway import APIGateway, Certificate, GatewayPort
+from txconsul.xds.kinds.api_gateway import APIGateway
+from txconsul.xds.kinds.api_gateway_tls import GATEWAY_LEAF, Certificate, GatewayPort, gateway_leaf_names
 
-#: By protocol of the listener, and by kind.
-_ROUTES: dict[str, type[Route]] = {"http": HTTPRouteConfigEntry, "tcp": TCPRouteConfigEntry}
+#: By kind.
 _CERTIFICATES: dict[str, type[Certificate]] = {
     "file-system-certificate": FileSystemCertificateConfigEntry,
     "inline-certificate": InlineCertificateConfigEntry,
 }
+_NO_LIMITS = UpstreamLimits()
 
 
 def collect(queries: Queries, proxy: Proxy) -> Steps[APIGateway | None]:
@@ -40,9 +45,11 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[APIGateway | None]:
     entry = config_entry(queries, APIGatewayConfigEntry, name) or APIGatewayConfigEntry()
     bound = config_entry(queries, BoundAPIGatewayConfigEntry, name) or BoundAPIGatewayConfigEntry()
     references = {listener.name: listener.routes or () for listener in bound.listeners or ()}
+    domains = [domain for domain in (queries.sources.domain, queries.sources.alt_domain) if domain]
+    lookups = [f"*.api-gateway.{end}" for domain in domains for end in (domain, f"{queries.datacenter}.{domain}")]
     ports = []
     for listeners in listeners_by_port(entry).values():
-        kind = _ROUTES[listeners[0].protocol]
+        kind: type[Route] = TCPRouteConfigEntry if listeners[0].protocol == "tcp" else HTTPRouteConfigEntry
         names = [
             one.name for listener in listeners for one in references.get(listener.name, ()) if one.kind == kind.KIND
         ]
@@ -52,16 +59,52 @@ def collect(queries: Queries, proxy: Proxy) -> Steps[APIGateway | None]:
             route = config_entry(queries, kind, route_name)
             if route is not None and route.name:
                 routes.append(route)
-        ports.append(GatewayPort(listeners=listeners, routes=routes))
+        ports.append(GatewayPort(listeners=listeners, routes=_by_age(routes), tls=entry.tls, lookup_names=lookups))
+    limits: dict[str, list[UpstreamLimits]] = {}
+    for route in _by_age(route for port in ports for route in port.routes):
+        for destination in route.destinations:
+            limits.setdefault(destination.name, []).append(destination.limits or _NO_LIMITS)
     upstreams = {}
-    for service in dict.fromkeys(one for port in ports for route in port.routes for one in route_services(route)):
+    for service, own in limits.items():
         yield
-        if upstream := resolve_upstream(queries, Upstream(destination_name=service), proxy.roots.trust_domain):
-            upstreams[service] = upstream
+        upstream = Upstream(destination_name=service, config=_upstream_config(own, entry.defaults or _NO_LIMITS))
+        if resolved := resolve_upstream(queries, upstream, proxy.roots.trust_domain):
+            upstreams[service] = resolved
     certificates = yield from _certificates(queries, entry.listeners or ())
+    dns_names = gateway_leaf_names(ports)
+    # While the authority does not sign new names, the other certificate keeps the ports and their connections open.
+    other = None if leaf is KEPT_BY_ENVOY else leaf
+    gateway_leaf = (leaf_certificate(queries, name, dns_names, secret=GATEWAY_LEAF) or other) if dns_names else None
     if leaf is None:
         return None
-    return APIGateway(proxy=proxy, leaf=leaf, ports=ports, certificates=certificates, upstreams=upstreams)
+    return APIGateway(
+        proxy=proxy,
+        leaf=leaf,
+        ports=ports,
+        certificates=certificates,
+        upstreams=upstreams,
+        gateway_leaf=gateway_leaf,
+        needs_authorization=bool(entry.ext_authz and entry.ext_authz.enabled),
+    )
+
+
+def _by_age(routes: Iterable[Route]) -> list[Route]:
+    return sorted(routes, key=lambda route: (route.create_index, route.name))
+
+
+def _upstream_config(own: Sequence[UpstreamLimits], defaults: UpstreamLimits) -> dict[str, object]:
+    """
+    The limits of a service in the format of an upstream's configuration. All its routes share its connections, so the
+    lowest limit applies, and the first passive health check.
+
+    @param own: what each of its routes sets.
+    """
+    limits = {
+        name: min(filter(None, (getattr(one, name) or getattr(defaults, name) for one in own)), default=None)
+        for name in ("max_connections", "max_pending_requests", "max_concurrent_requests")
+    }
+    check = next((one.passive_health_check for one in (*own, defaults) if one.passive_health_check), None)
+    return {"limits": limits, "passive_health_check": None if check is None else asdict(check)}
 
 
 def _certificates(

@@ -59,5 +59,6 @@ def _linked_service(queries: Queries, link: GatewayService) -> RepresentedServic
         peers=peers,
         destination=defaults.destination if link.service_kind == "destination" else None,
         has_rate_limits=defaults.rate_limits is not None,
+        max_request_headers_kb=defaults.max_request_headers_kb,
         extensions=[extension.name for extension in chain.envoy_extensions or ()],
     )

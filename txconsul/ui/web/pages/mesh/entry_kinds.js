@@ -43,8 +43,9 @@ export const KINDS = new Map(
       Name: "terminating",
       Services: [{ Name: "billing" }],
     }),
-    "api-gateway": kind("The listeners of an API gateway.", "mesh", {
+    "api-gateway": kind("The listeners of an API gateway, its TLS, and limits for its services.", "mesh", {
       Name: "gateway",
+      Defaults: { MaxConnections: 1024, PassiveHealthCheck: { Consecutive5xx: 5 } },
       Listeners: [{ Name: "http", Port: 8080, Protocol: "http" }],
     }),
     "http-route": kind("Routes HTTP requests from an API gateway to services.", "mesh", {
