@@ -39,6 +39,8 @@ KEYS = [
     ("limits { txn_max_ops = 1024 }", "", EFFECT),
     ("limits { txn_max_ops = 1025 }", "limits.txn_max_ops must be from 1 to 1024", REFUSED),
     ("limits { txn_max_ops = 0 }", "limits.txn_max_ops must be from 1 to 1024", REFUSED),
+    ('connect { virtual_ip_cidr_v4 = "10.200.0.0/16" }', "connect.virtual_ip_cidr_v4", LOGGED),
+    ('connect { virtual_ip_cidr_v6 = "fd00::/64" }', "connect.virtual_ip_cidr_v6", LOGGED),
     ("reap = true", "reap", LOGGED),
     ('reporting { snapshot_retention_time = "9600h" }', "reporting.snapshot_retention_time", LOGGED),
     ("global_registry { enabled = false }", "", EFFECT),
@@ -78,10 +80,8 @@ class KeyTests(ConfigurationTestCase):
 
     def test_loadBalancing(self):
         """The key has two places in Consul's reference."""
-        self.assertIs(self.load(hcl="enable_xds_load_balancing = false").raw[_BALANCING], False)
-
-
-_BALANCING = "performance.enable_xds_load_balancing"
+        values = self.load(hcl="enable_xds_load_balancing = false").raw
+        self.assertIs(values["performance.enable_xds_load_balancing"], False)
 
 
 def _proxy(service=(), proxy=(), upstream=()):
@@ -137,6 +137,13 @@ class RequestTests(LoggingTestCase):
         self.assertIn("limits.http_max_request_body_size", response.text)
         self.assertEqual(ask(server, "PUT", "agent/service/register", {"Name": "web"}).status, 200)
         self.assertEqual(ask(server, "PUT", "kv/a", b"a" * 200).status, 200)
+
+    def test_intentionCheck(self):
+        """It gives the result that proxies have, also if C{acl.default_policy} is the opposite."""
+        for policy, access in (("allow", "deny"), ("deny", "allow")):
+            server = self.start(default_intention_policy=policy, acl=acl(default_policy=access))["server1"]
+            response = ask(server, "GET", "connect/intentions/check?source=a&destination=b")
+            self.assertEqual(response.json(), {"Allowed": policy == "allow"})
 
     def test_transactionKeys(self):
         """Keys are validated as in their own route."""

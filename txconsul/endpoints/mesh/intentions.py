@@ -323,7 +323,7 @@ def match(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) 
 def check(server: ServerContext, request: IntentionQueryRequest, authorizer: Authorizer) -> IntentionQueryCheckResponse:
     """
     Whether one service may connect to another. An intention with L7 permissions counts as a denial, since there is no
-    request to match. As in Consul, the agents' C{default_intention_policy} does not count here: each may have its own.
+    request to match. Without an intention, this server's C{default_intention_policy} decides.
     """
     pair = request.check
     if pair is None:
@@ -334,7 +334,9 @@ def check(server: ServerContext, request: IntentionQueryRequest, authorizer: Aut
         raise InvalidRequest(f"unsupported SourceType: {quote(pair.source_type)}")
     if pair.destination_name:
         authorizer.require("read", "service", pair.destination_name)
-    decision = server.store.intentions.decision(pair.source_name, pair.destination_name, authorizer.default)
+    policy = server.agent.intention_policy
+    default = policy == "allow" if policy else authorizer.default
+    decision = server.store.intentions.decision(pair.source_name, pair.destination_name, default)
     return IntentionQueryCheckResponse(allowed=decision.allowed)
 
 

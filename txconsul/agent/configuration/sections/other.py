@@ -120,6 +120,7 @@ OTHER_SETTINGS: tuple[Setting, ...] = (
         INT, "global_registry.delta_flush_interval global_registry.snapshot_interval limits.rpc_max_header_bytes"
     ),
     *_settings(DURATION, "reporting.snapshot_retention_time"),
+    *_settings(STRING, "connect.virtual_ip_cidr_v4 connect.virtual_ip_cidr_v6"),
     *_settings(
         BlockList(BlockKind({"accessor_id": STRING, "secret_id": STRING})), "acl.tokens.managed_service_provider"
     ),
