@@ -54,6 +54,7 @@ print(*sys.modules)
             "txconsul.agent.certificates.auto_encrypt",
             "txconsul.agent.certificates.automatic",
             "txconsul.agent.configuration.host.sockaddr",
+            "txconsul.agent.external_checks",
             "txconsul.agent.remote_exec",
             "txconsul.door.server_context",
             "txconsul.raft.autopilot",

@@ -186,6 +186,7 @@ SAMPLES = [
     *_reads("txconsul/kv/history?key=shop/a&before=1", "txconsul/kv/deletions?prefix=shop/&before=1"),
     *_reads("txconsul/kv?limit=100000", "txconsul/kv/folder?limit=0", "txconsul/kv/history", status=400),
     *_reads("txconsul/health/changes?service=web"),
+    *_reads("txconsul/health/not-run?service=web"),
     *_reads("txconsul/health/failing", "txconsul/health/failing?service=web&limit=5"),
     *_reads("txconsul/kv/events?prefix=shop/&from=99999999&wait=1s", status=410),
     Sample("PUT", "txconsul/kv/shop/t?ttl=0s", "x", 400),

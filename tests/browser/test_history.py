@@ -42,6 +42,18 @@ class HistoryTests(BrowserTestCase):
             run(AXE.read_text("utf-8"))
             self.comes(lambda: self.browser.execute_async_script(FAULTS), [])
 
+    def test_not_run(self) -> None:
+        """A check with a definition on a node without an agent is marked, and one that a program writes is not."""
+        self.register("web")
+        check = {"Name": "port", "ServiceID": "db", "Status": "passing", "Definition": {"TCP": "db.invalid:5432"}}
+        node = {"Node": "n1", "Address": "10.0.0.1", "Service": {"Service": "db"}, "Check": check}
+        self.api("PUT", "/v1/catalog/register", node)
+        for path in ("services/db", "nodes/n1/service-instances", "nodes/n1", "services/db/instances/n1/db"):
+            self.open(f"dc1/{path}")
+            self.comes(lambda: len(self.browser.find_elements("css selector", ".row .not-run")), 1)
+        self.sees("Nothing runs this check: its node has no agent")
+        self.assertAccessible()
+
     def test_flapping(self) -> None:
         """A flapping check is marked everywhere while it passes. With Consul's servers, pages say what they lack."""
         for status in ("passing", *["critical", "passing"] * 4):

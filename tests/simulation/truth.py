@@ -47,7 +47,7 @@ _SPREADING_SECONDS = 0.3
 #: Reads that are not about the replicated state. The overview is counted every five minutes, as in Consul.
 _NOT_COMPARED = re.compile(
     r"snapshot|operator/(autopilot/(health|state)|keyring)|coordinate/datacenters|txconsul/members|acl/replication"
-    r"|txconsul/kv/(events|history|deletions|replication)|txconsul/health/changes|internal/ui/catalog-overview"
+    r"|txconsul/kv/(events|history|deletions|replication)|txconsul/health/(changes|not-run)|internal/ui/catalog-overview"
 )
 #: Reads for which C{?cached} has an effect.
 _CACHEABLE = re.compile(

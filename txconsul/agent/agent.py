@@ -29,6 +29,7 @@ from txconsul.agent.local.check_settings import check_identity, check_tls_limits
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.parts.cluster import ClusterParts
+from txconsul.agent.parts.external_checks import ExternalCheckParts
 from txconsul.agent.parts.local import LocalParts
 from txconsul.agent.parts.requests import RequestParts
 from txconsul.agent.parts.serving import ServingParts
@@ -139,6 +140,7 @@ class Agent(ReportingMultiService):
         cursors = Cursors(configuration.data_dir or None, basic.file_writer)
         self._watchers = Watchers(cursors, partial(self._make_watcher, cursors))
         self._watchers.change(configured_watches(configuration.watches))
+        self._external_checks = ExternalCheckParts(basic, requests.door)
         if configuration.auto_reload_config:
             from txconsul.agent.auto_reload_config import ChangedFiles, files_of
 
@@ -199,6 +201,7 @@ class Agent(ReportingMultiService):
             self.tls.prepare,
             self._check_identities,
             self._configured_watches,
+            self._external_checks.prepare,
             reloading.at_once(lambda configuration: self.cache.limit(fetch_limits(configuration))),
             reloading.at_once(self._basic.cache_budget.change),
             reloading.at_once(self.routing.change),
@@ -311,6 +314,7 @@ class Agent(ReportingMultiService):
         if self.running and not self.leaving.has_started:
             self._watchers.setServiceParent(self)
             self._local_parts.catalog.setServiceParent(self)
+            self._external_checks.setServiceParent(self)
 
     def leave_at(self, signal_number: int) -> Deferred[None] | None:
         """See L{GracefulLeave.leave_at<txconsul.agent.graceful_leave.GracefulLeave.leave_at>}."""
@@ -342,6 +346,7 @@ class Agent(ReportingMultiService):
         await self.delegate.hand_over()
         await self.listeners.close()
         self._watchers.stopService()
+        await self._external_checks.stopService()
         self.leaves.stopService()
         self.cache.close()
         self.delegate.door.close()

@@ -17,6 +17,8 @@ from random import Random, SystemRandom
 from typing import Literal
 from uuid import UUID
 
+from twisted.internet.defer import Deferred
+
 from txconsul.agent.garbage_collector import GarbageCollector, configure_collector
 from txconsul.agent.pools.dns_over_tcp import Nameserver, system_nameserver
 from txconsul.language.duration import SECOND
@@ -40,6 +42,7 @@ class Environment:
     @ivar collector_callbacks: called by the garbage collector, like C{gc.callbacks}. A simulated process has its own
         list.
     @ivar wrote: called with the number of rows that the state store wrote; see L{GarbageCollector}.
+    @ivar ping: sends a ping in a simulated network; None for ICMP sockets.
     """
 
     random: Random
@@ -55,6 +58,7 @@ class Environment:
     environment: Mapping[str, str] = field(default_factory=dict)
     busy_seconds: Callable[[], float] = lambda: 0.0
     memory_blocks: Callable[[], int] = lambda: 0
+    ping: Callable[[str], Deferred[None]] | None = None
 
     def now_utc(self) -> float:
         """The time of day, in seconds since 1970."""

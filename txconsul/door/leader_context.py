@@ -88,6 +88,7 @@ class LeaderContext:
     @ivar session_ttl_min: nanoseconds.
     @ivar any_key: keys with dot segments or a leading slash may be written.
     @ivar servers_without: returns the names of the servers of all datacenters that do not announce a feature.
+    @ivar since: when this server became the leader, and C{first_index} its applied index then.
     """
 
     clock: Callable[[], float]
@@ -103,6 +104,8 @@ class LeaderContext:
     timers: SessionTimers
     servers_without: Callable[[str], list[str]] = lambda feature: []
     pending: PendingWrites = field(default_factory=PendingWrites, init=False)
+    since: float = field(default=0.0, init=False)
+    first_index: int = field(default=0, init=False)
 
     def require_servers_with(self, feature: str, setting: str) -> None:
         """

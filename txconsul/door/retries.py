@@ -37,7 +37,7 @@ FIRST_PAUSE_SHARE = 1 / 48
 #: Errors of requests that were certainly not carried out.
 _NOT_CARRIED_OUT = (NoLeader, ServerUnreachable, LeaderNotTracked)
 #: Methods that count as writes, but that are repeated like reads.
-_IDEMPOTENT = frozenset({"Session.Renew"})
+_IDEMPOTENT = frozenset({"Health.ShareChecks", "Session.Renew"})
 
 #: Routes a request again. Returns the response, or a Deferred of it.
 RouteAgain = Callable[["Endpoint", Record, "Context", "Retry | None"], object]

@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from txconsul.records.operator.doctor import RefusingLimit
     from txconsul.records.secure.invitation import InvitationInfo, InvitationRequest
     from txconsul.records.secure.operator import AuthorityStatus, ListedAgent, RemovedAgent
+    from txconsul.state.check_assignments import CheckAssignments
     from txconsul.state.secure import Row
 
 
@@ -352,6 +353,8 @@ class ServerContext(DoorContext):
     @ivar kv_events: the events of the key-value store; None without C{kv_events.enabled}.
     @ivar secure: None unless the cluster is secured by C{-secure} and invitations.
     @ivar key_replications: the state of C{kv_replication}, on the leader.
+    @ivar check_assignments: on the leader, once an agent with C{external_checks} has asked for its share.
+    @ivar new_check_assignments: loads their code, and makes empty ones.
     @ivar confirm_source: on the leader; see L{txconsul.leader.replication_sources.ReplicationSources.confirm}.
     @ivar gossip_keys: None unless the cluster is secured.
     @ivar read_indexes: None if this server forwards reads while it does not lead.
@@ -379,6 +382,8 @@ class ServerContext(DoorContext):
     kv_events: Feed | None = None
     secure: SecureAccess | None = None
     key_replications: Callable[[], Sequence[KeyReplicationStatus]] = list
+    check_assignments: CheckAssignments | None = None
+    new_check_assignments: Callable[[], Deferred[CheckAssignments]] = field(init=False)
     confirm_source: Callable[[str, bool], Awaitable[SourceConfirmation]] = lambda *_: succeed(SourceConfirmation())
     gossip_keys: StoredGossipKeys | None = None
     read_indexes: ReadIndexWaiter | None = None

@@ -154,6 +154,12 @@ KINDS = {
         "Check that the agent reaches a leader, and that the tokens of its services have service:read.",
         time_limit=900,
     ),
+    "external_checks": JobKind(
+        CATALOG,
+        "Running checks of external nodes",
+        "Check that the agent reaches a leader, and that external_checks.token may write the agent's own node, and the"
+        " external nodes and their services.",
+    ),
     "api_gateways": JobKind(CATALOG, "Binding routes to API gateways", _WRITES),
     "agent_removal": JobKind(CLUSTER, "Removing an agent", _WRITES),
     "autopilot": JobKind(CLUSTER, "Promoting and removing servers", "Check txconsul operator autopilot state."),

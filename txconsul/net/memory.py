@@ -349,6 +349,12 @@ class MemoryNetwork:
 
         return self.resolve(arguments["host"]).addCallback(connect_to)
 
+    def ping(self, address: str) -> Deferred[None]:
+        """Fires at once if a host has the address and packets pass in both directions; otherwise never."""
+        wire, name = self.wire, self.host_at(address)
+        replies = name and wire.is_up(name) and wire.can_reach(self.name, name) and wire.can_reach(name, self.name)
+        return succeed(None) if replies else Deferred()
+
     # ---- termination ----
 
     def kill(self, silent: bool = False) -> None:

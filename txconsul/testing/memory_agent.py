@@ -156,6 +156,7 @@ class MemoryAgent:
             begin=lambda: FILES,
             notify=lambda state: None,
             environment=self._variables,
+            ping=self._network.ping,
         )
         reread = self._load_configuration
         self._service = agent_service(

@@ -79,6 +79,8 @@ _OURS = frozenset(
         "ConfigEntry.Validate",
         "Health.Changes",
         "Health.Failing",
+        "Health.NotRun",
+        "Health.ShareChecks",
         "Invitation.Create",
         "Invitation.Delete",
         "Invitation.List",

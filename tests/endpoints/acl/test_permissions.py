@@ -38,6 +38,7 @@ from txconsul.records.agent import (
 )
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch, CoordinateUpdateRequest
 from txconsul.records.catalog.dns_lookups import NameSuffixRequest, ReverseLookupRequest
+from txconsul.records.catalog.external_checks import ShareRequest
 from txconsul.records.catalog.failing import FailingRequest
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.prepared_queries import (
@@ -65,7 +66,7 @@ from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntr
 from txconsul.records.config_entry.requests import ConfigEntryListAllRequest, ConfigEntryQuery, ConfigEntryRequest
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.event import EventFireRequest, UserEvent
-from txconsul.records.health import HealthCheck
+from txconsul.records.health import HealthCheck, HealthCheckDefinition
 from txconsul.records.kv.browsing import KeyFolderRequest, KeyHistoryRequest, KeySearchRequest
 from txconsul.records.kv.keys import (
     DirEntry,
@@ -179,6 +180,8 @@ REQUESTS: dict[str, Any] = {
     "Health.ChecksInState": ChecksInStateRequest(datacenter="dc1", state="any"),
     "Health.Changes": FailingRequest(datacenter="dc1", node="hush-node"),
     "Health.NodeChecks": _NODE,
+    "Health.NotRun": FailingRequest(datacenter="dc1", node="hush-node"),
+    "Health.ShareChecks": ShareRequest(datacenter="dc1", node="hush-node"),
     "Health.ServiceChecks": _OF_SERVICE,
     "Health.ServiceNodes": _OF_SERVICE,
     "Intention.Apply": IntentionRequest(datacenter="dc1", op="upsert", intention=INTENTION),
@@ -352,7 +355,8 @@ class RightsTests(SynchronousTestCase):
             Command.REGISTER,
             RegisterRequest(datacenter="dc1", node="hush-node", address="10.0.0.1", check=CHECK),
         )
-        failing = HealthCheck(check_id="hush-disk", node="hush-node", status="warning")
+        definition = HealthCheckDefinition(tcp="10.0.0.1:1")
+        failing = HealthCheck(check_id="hush-disk", node="hush-node", status="warning", definition=definition)
         served.write(
             Command.REGISTER, RegisterRequest(datacenter="dc1", node="hush-node", address="10.0.0.1", check=failing)
         )
@@ -439,6 +443,7 @@ class RightsTests(SynchronousTestCase):
 
 #: Methods that write, or return nothing with a name used here, or need a complete agent.
 _WITHOUT_WORDS = (
+    "Health.ShareChecks",
     "ACL.",
     *("Agent.ConnectAuthorize", "Agent.D", "Agent.E", "Agent.F", "Agent.H", "Agent.J", "Agent.L", "Agent.Ma"),
     *("Agent.AuthorizeLarge", "Invitation.", "Operator.ForgetDatacenter", "Peering.Establish", "Peering.GenerateToken"),

@@ -60,6 +60,7 @@ class CheckRunner:
     @param interval: seconds from the end of one run to the start of the next.
     @param timeout: seconds after which a run is cancelled, and counts as critical.
     @param notify: called with C{(status, output)} after each run that reaches a threshold.
+    @param step_max: see L{STEP_SHARE}.
     """
 
     _log = Logger("txconsul.agent")
@@ -73,10 +74,11 @@ class CheckRunner:
         clock: IReactorTime,
         rng: Random,
         notify: Callable[[str, str], object],
+        step_max: float = STEP_SECONDS_MAX,
     ) -> None:
         self._check = check
         self._interval = max(interval, INTERVAL_SECONDS_MIN)
-        self._step = min(self._interval * STEP_SHARE, STEP_SECONDS_MAX)
+        self._step = min(self._interval * STEP_SHARE, step_max)
         self._timeout = timeout
         self._thresholds = thresholds
         self._clock = clock
@@ -86,10 +88,10 @@ class CheckRunner:
         self._current: Deferred[CheckResult] | None = None
         self._running = False
 
-    def start(self) -> None:
-        """Start. The first run is at a random time within the interval."""
+    def start(self, delay: float | None = None) -> None:
+        """@param delay: seconds until the first run; by default a random time within the interval."""
         self._running = True
-        self._schedule(self._rng.random() * self._interval)
+        self._schedule(self._rng.random() * self._interval if delay is None else delay)
 
     def stop(self) -> None:
         """Stop, and cancel the current run."""

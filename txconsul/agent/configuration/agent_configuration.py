@@ -37,6 +37,7 @@ from txconsul.agent.configuration.sections.cluster import (
     RaftSettings,
 )
 from txconsul.agent.configuration.sections.definitions import CHECK, LOCALITY, SERVICE
+from txconsul.agent.configuration.sections.external_checks import ExternalChecksSection
 from txconsul.agent.configuration.sections.kv_replication import ROWS, ReplicationBlock
 from txconsul.agent.configuration.sections.snapshot_agent import SnapshotAgent
 from txconsul.agent.configuration.sections.transports import Transports
@@ -368,6 +369,7 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     kv_events: KVEventsSection = section("kv_events.")
     transports: Transports = section("transports.")
     kv_replication: _KVReplication = setting("Keys that the servers replicate from other datacenters.")
+    external_checks: ExternalChecksSection = section("external_checks.", reload=True)
     snapshot_agent: SnapshotAgent = section("snapshot_agent.")
     tls: TLS = section()
     telemetry: TelemetrySection = section("telemetry.", "Telemetry.")

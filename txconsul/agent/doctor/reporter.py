@@ -27,6 +27,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server
 from txconsul.endpoints.catalog.check_changes import changed_checks
+from txconsul.endpoints.catalog.external_checks import checks_not_run
 from txconsul.endpoints.operator.diagnosis_rules.agents import SLOW_SYNC
 from txconsul.endpoints.operator.diagnosis_rules.datacenters import replication_of_jobs
 from txconsul.endpoints.operator.diagnosis_rules.links import PINGS_MIN
@@ -35,6 +36,7 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.catalog.check_changes import ChangedChecks
 from txconsul.records.catalog.failing import FailingRequest
+from txconsul.records.operator.checks_not_run import ChecksNotRun
 from txconsul.records.operator.datacenter_links import NOTHING_TO_COPY, ReplicationState
 from txconsul.records.operator.doctor import (
     ISSUED_CERTIFICATE,
@@ -160,6 +162,7 @@ class Reporter:
         )
         space = await measuring
         flapping = await self._flapping(authorizer)
+        not_run = await self._not_run(authorizer)
         await pinging
         datacenters = await asking
         outcomes = await probing
@@ -199,6 +202,7 @@ class Reporter:
                 ]
             ),
             flapping_count=flapping.total,
+            not_run=not_run,
             lost_servers=self.history.lost_servers(),
             unadmitted=tuple(islice(self._unadmitted(authorizer), ROWS_MAX)),
             members=members,
@@ -237,6 +241,14 @@ class Reporter:
         if server is None or not server.store.check_history.flapping(now):
             return ChangedChecks()
         return await server.slices.run(changed_checks(server.store, FailingRequest(limit=ROWS_MAX), authorizer, now))
+
+    async def _not_run(self, authorizer: Authorizer) -> ChecksNotRun | None:
+        server = self._server
+        if server is None or not server.status.is_leader:
+            return None
+        steps = checks_not_run(server, FailingRequest(limit=ROWS_MAX), authorizer, only_faults=True)
+        found = await server.slices.run(steps)
+        return found if found.total else None
 
     def signs_of_trouble(self) -> list[tuple[str, ...]]:
         """What a server can see of findings without a call, for its timeline. A healthy one has none."""

@@ -141,6 +141,9 @@ class LeaderDuties(ReportingMultiService):
         for duty in self:
             for job in duty.jobs:
                 job.reset()
+        server = self._server
+        server.leader.since, server.leader.first_index = server.leader.now, server.consensus.applied_index
+        server.check_assignments = None
         super().startService()
 
     def restart(self) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
+from typing import TYPE_CHECKING
 
 from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -65,6 +66,9 @@ from txconsul.records.raft.log import Server as RaftServer
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.sized_cache import Budget
 from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.state.check_assignments import CheckAssignments
 
 #: Seconds before a new leader tries again to establish its leadership.
 ESTABLISH_RETRY_SECONDS = 1.0
@@ -260,6 +264,7 @@ class ServerService(ReportingMultiService, Observer):
             changes_role=agreement.is_changing,
             risks_promotion=self._risks_promotion,
         )
+        self.context.new_check_assignments = partial(stores.configuration.run, _new_check_assignments)
         self._new_tokens = NewTokens(self.context)
         self.context.after_primary = {
             method: partial(wait_for_replication, self.context, method) for method in REPLICATED_WRITES
@@ -457,3 +462,10 @@ class ServerService(ReportingMultiService, Observer):
         """The server cannot continue; or it was stopped before it had started."""
         if not (reason.check(CancelledError) and not self.running):
             self._failed(reason)
+
+
+def _new_check_assignments() -> CheckAssignments:
+    """This runs in a thread, since it loads a module that most clusters do not need."""
+    from txconsul.state.check_assignments import CheckAssignments
+
+    return CheckAssignments()

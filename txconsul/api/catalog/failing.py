@@ -1,4 +1,4 @@
-"""C{/v1/txconsul/health/}: what is not passing, and the last changes of checks. Consul has no such paths."""
+"""C{/v1/txconsul/health/}: what is not passing, has changed, or is not run. Consul has no such paths."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import Route, call_door, datacenter, options_of, prepared_record, render_value
 from txconsul.door.method_registry import Method
 from txconsul.endpoints.catalog.check_changes import check_changes
+from txconsul.endpoints.catalog.external_checks import not_run
 from txconsul.endpoints.catalog.failing import failing
 from txconsul.errors import BadRequest, NotFound, TxconsulError
 from txconsul.http.request import Request
@@ -55,4 +56,5 @@ def _action(method: Method[FailingRequest, Any], what: str) -> Action:
 ROUTES = [
     Route(b"/v1/txconsul/health/failing", {"GET": _action(failing, "summary of failing checks")}),
     Route(b"/v1/txconsul/health/changes", {"GET": _action(check_changes, "history of checks")}),
+    Route(b"/v1/txconsul/health/not-run", {"GET": _action(not_run, "list of checks that nothing runs")}),
 ]

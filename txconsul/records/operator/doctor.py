@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Annotated
 
 from txconsul.records.base import HIDE_JSON, OMIT_JSON, OMIT_WIRE, TIME, Duration, Record, Time
+from txconsul.records.operator.checks_not_run import ChecksNotRun
 from txconsul.records.operator.client_problems import MemberProblems
 from txconsul.records.operator.datacenter_links import DatacenterLink
 from txconsul.records.operator.jobs import JobStatus
@@ -190,6 +191,7 @@ class AgentReport(Record, frozen=True):
     @ivar primaries: those of the servers in the WAN pool, if they are not all the same.
     @ivar unadmitted: at a secured leader: some alive members without a record, that the token may read.
     @ivar flapping: some checks of the catalog, of C{flapping_count} that the token may read.
+    @ivar not_run: at the leader: the checks of external nodes that nothing runs, if the token may read any.
     @ivar probes: empty if it makes none: it is Consul, or an older txconsul.
     @ivar unfinished: the writes to its disk that hang.
     @ivar stored_items: how many stored items a client agent uses that no server has confirmed.
@@ -242,6 +244,7 @@ class AgentReport(Record, frozen=True):
     flapping: Annotated[tuple[FlappingCheck, ...], OMIT_JSON, OMIT_WIRE] = ()
     flapping_count: Annotated[int, OMIT_JSON, OMIT_WIRE] = 0
     refusing_limits: Annotated[tuple[RefusingLimit, ...], OMIT_JSON, OMIT_WIRE] = ()
+    not_run: Annotated[ChecksNotRun | None, OMIT_JSON, OMIT_WIRE] = None
 
 
 class SilentServer(Record, frozen=True):

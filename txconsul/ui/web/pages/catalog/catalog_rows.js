@@ -5,6 +5,7 @@ import { addressOf, agentState, isGossipCheck, isProxy, maintenanceOf, ports } f
 import { Filters, List, byText, select } from "../../list.js";
 import { Nothing, Tags, plural } from "../../parts.js";
 import { serviceAddress, useRoute } from "../../router.js";
+import { NotRun, useNotRun } from "./checks_not_run.js";
 import { Flapping, useFlapping } from "./check_changes.js";
 
 const SHOWN = 2; // failing checks in a row
@@ -63,9 +64,9 @@ export function FilteredList({ items, list, placeholder, what, row, few = 0 }) {
 }
 
 // since: a row of useFailing.
-export const Row = ({ to, health, title, mark, detail, since, isFlapping, children }) =>
+export const Row = ({ to, health, title, mark, detail, since, isFlapping, isNotRun, children }) =>
   html`<li><a class="row service" href=${to}>
-    <div>${health}${isFlapping && html`<${Flapping} />`}</div>
+    <div>${health}${isFlapping && html`<${Flapping} />`}${isNotRun && html`<${NotRun} />`}</div>
     <div class="name"><strong>${title}</strong>${mark && html` <span class="tag">${mark}</span>`}
       <div class="soft">${detail}</div></div>
     <div class="why">${children}</div><div class="when"><${Since} of=${since} /></div></a></li>`;
@@ -129,7 +130,7 @@ const INSTANCE_STATUS = statusChoice(({ status, checks }, value) =>
 const sourcesOf = ({ Service }) => [Service.Meta?.["external-source"] || "consul"];
 const ownerOf = (check) => (check.ofSidecar ? "Sidecar" : check.ServiceID ? "" : "Node");
 
-function InstanceRow({ dc, peer, instance, timeOf, flapping, onNode }) {
+function InstanceRow({ dc, peer, instance, timeOf, flapping, notRun, onNode }) {
   const { Node: node, Service: service, checks, status, sidecars } = instance;
   const causes = causesOf(checks);
   const place = service.Ports ? `${service.Address || node.Address} · ${ports(service)}` : addressOf(instance);
@@ -138,7 +139,8 @@ function InstanceRow({ dc, peer, instance, timeOf, flapping, onNode }) {
   return html`<${Row} to=${serviceAddress(peer, dc, service.Service, "instances", node.Node, service.ID, "health-checks")}
     health=${html`<${Status} status=${status} />`} title=${onNode ? service.Service : service.ID}
     mark=${isProxy(service) ? "proxy" : sidecars.length > 0 && "with sidecar"}
-    detail=${other ? `${other} · ${place}` : place} since=${timeOf(causes[0])} isFlapping=${checks.some(flapping.check)}>
+    detail=${other ? `${other} · ${place}` : place} since=${timeOf(causes[0])} isFlapping=${checks.some(flapping.check)}
+    isNotRun=${checks.some(notRun)}>
     <${Reasons} checks=${causes} whereOf=${ownerOf} noOutput=${noOutput} />
     ${
       !causes.length &&
@@ -150,6 +152,9 @@ function InstanceRow({ dc, peer, instance, timeOf, flapping, onNode }) {
 // The instances of a service, or those on a node. timeOf: see useCheckTimes.
 export function InstanceList({ instances, ...rest }) {
   const flapping = useFlapping(!rest.peer && rest.dc);
+  const external = instances.find(({ checks }) => checks.length > 0 && !checks.some(isGossipCheck));
+  const only = rest.onNode ? { node: external?.Node.Node } : { service: external?.Service.Service };
+  const notRun = useNotRun(!rest.peer && external && rest.dc, only);
   const { query } = useRoute();
   const choices = [
     INSTANCE_STATUS,
@@ -160,5 +165,5 @@ export function InstanceList({ instances, ...rest }) {
     placeholder=${rest.onNode ? "Service, address, tag or metadata" : "Instance, node, address, tag or metadata"}
     list=${{ choices, search: INSTANCE_SEARCH, orders: INSTANCE_ORDERS }}
     row=${(instance) => html`<${InstanceRow} key=${`${instance.Node.Node} ${instance.Service.ID}`}
-      instance=${instance} flapping=${flapping} ...${rest} />`} />`;
+      instance=${instance} flapping=${flapping} notRun=${notRun} ...${rest} />`} />`;
 }

@@ -7,6 +7,7 @@ import { Empty } from "../../parts.js";
 import { useRoute } from "../../router.js";
 import { exactDuration } from "../../time.js";
 import { FilteredList, sortChoice, statusChoice, valueChoices } from "./catalog_rows.js";
+import { NotRun, useNotRun } from "./checks_not_run.js";
 import { Changes, ChangesNote, Flapping, useChanges } from "./check_changes.js";
 
 const nameOf = (check) => check.Name || check.CheckID;
@@ -35,13 +36,15 @@ function ownerOf(check) {
   return check.ServiceID ? `of ${check.ServiceID}` : "of the node";
 }
 
-function Check({ check, since, changed }) {
+function Check({ check, since, changed, notRun }) {
   const status = statusOfCheck(check);
   const facts = [ownerOf(check), typeOf(check), check.Interval && `every ${exactDuration(check.Interval)}`].filter(
     Boolean,
   );
-  return html`<li class="row check"><div><${Status} status=${status} />${changed?.Flapping && html`<${Flapping} />`}</div>
+  return html`<li class="row check"><div><${Status} status=${status} />${changed?.Flapping && html`<${Flapping} />`}
+    ${notRun && html`<${NotRun} />`}</div>
     <div><strong>${nameOf(check)}</strong> <span class="soft about">${facts.join(" · ")}</span>
+      ${notRun && html`<div class="soft">Nothing runs this check: ${notRun.Reason}. Only a write to the catalog changes its status.</div>`}
       ${check.Notes && html`<div class="soft">${check.Notes}</div>`}
       ${check.Output && html`<pre class=${`output ${status}`} tabindex="0">${check.Output.trim()}</pre>`}
       <${Changes} row=${changed} /></div>
@@ -52,6 +55,7 @@ function Check({ check, since, changed }) {
 export function Checks({ dc, peer, checks, timeOf }) {
   const changes = useChanges(!peer && checks.length > 0 && dc, checks[0]?.Node);
   const changed = new Map((changes.data?.Checks || []).map((row) => [keyOf(row.CheckID), row]));
+  const notRun = useNotRun(!peer && checks.length > 0 && !checks.some(isGossipCheck) && dc, { node: checks[0]?.Node });
   const { query } = useRoute();
   if (!checks.length) return html`<${Empty} title="No checks">Without a check, the status is passing.<//>`;
   const choices = [
@@ -63,7 +67,7 @@ export function Checks({ dc, peer, checks, timeOf }) {
   return html`<${FilteredList} items=${checks} list=${{ choices, search: SEARCH, orders: ORDERS }} what="check"
     placeholder="Name, notes or output" few=${5}
     row=${(check) => html`<${Check} key=${check.CheckID} check=${check} since=${timeOf(check)}
-      changed=${changed.get(keyOf(check.CheckID))} />`} />
+      changed=${changed.get(keyOf(check.CheckID))} notRun=${notRun(check)} />`} />
     <${ChangesNote} result=${changes} />`;
 }
 

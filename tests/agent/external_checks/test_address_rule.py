@@ -1,0 +1,88 @@
+"""Which addresses external checks reach. No test here uses a real network."""
+
+from __future__ import annotations
+
+import os
+
+from twisted.internet.defer import succeed
+from twisted.internet.protocol import DatagramProtocol, Factory
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.agent.cluster.secured import ROOT, acl
+from tests.agent.external_checks.sites import EXTERNAL, CheckedSite, ExternalTestCase
+from txconsul.agent.external_checks.address_rule import AddressRule, RestrictedNetwork
+from txconsul.net.dialing import CannotDial
+
+
+class RuleTests(SynchronousTestCase):
+    def test_table(self):
+        local = "127.0.0.1 127.9.9.9 ::1 ::1%lo ::ffff:127.0.0.1 ::ffff:7f00:1 ::127.0.0.1 169.254.1.1 fe80::1%eth0"
+        local += " ::ffff:169.254.1.1 64:ff9b::169.254.1.1 fd00:ec2::254 100.100.100.200"
+        never = "0.0.0.0 0.1.2.3 :: ::ffff:0.0.0.0 224.0.0.1 ff02::1 255.255.255.255 127.1 name"
+        others = "10.1.2.3 ::ffff:10.1.2.3 192.0.2.1 2001:db8::1"
+        table = {
+            "": others,
+            "0.0.0.0/0 ::/0 0.0.0.0/8": others,
+            "10.0.0.0/8 128.0.0.0/2 126.0.0.0/7": "10.1.2.3 ::ffff:10.1.2.3",
+            "127.0.0.1/32": "127.0.0.1 ::ffff:127.0.0.1 ::ffff:7f00:1",
+            "::1/128 169.254.0.0/16": "::1 ::1%lo 169.254.1.1 ::ffff:169.254.1.1",
+        }
+        for networks, expected in table.items():
+            rule = AddressRule(networks.split())
+            allowed = [address for address in f"{local} {never} {others}".split() if not rule.refusal(address)]
+            self.assertEqual(allowed, expected.split(), networks)
+
+
+class NetworkTests(ExternalTestCase):
+    def test_every_type(self):
+        """Nothing reaches a link-local host or the agent's own ports, by any type of check. No program is run."""
+        self.launch({"server1": {}}, clients=0, enable_script_checks=True)
+        hidden, reached = CheckedSite(self.cluster.wire, "hidden", "169.254.1.1"), []
+        self.patch(hidden, "buildProtocol", reached.append)
+        receiver = DatagramProtocol()
+        receiver.datagramReceived = lambda data, sender: reached.append(sender)
+        hidden.host.datagrams("udp:80", receiver)
+        targets = ("169.254.1.1:80", "hidden:80", "[::ffff:169.254.1.1]:80", "localhost:8500", ":8500", "0.0.0.0:8500")
+        definitions = {
+            f"{kind} {target}": {kind: f"http://{target}/" if kind == "HTTP" else target}
+            for kind in ("HTTP", "TCP", "UDP", "GRPC", "H2PING")
+            for target in targets
+        }
+        definitions |= {"script": {"ScriptArgs": ["true"], "Interval": "1s"}, "ttl": {"TTL": "5s"}}
+        definitions |= {"docker": {"ScriptArgs": ["true"], "DockerContainerID": "a"}, "alias": {"AliasNode": "a"}}
+        self.register(definitions, meta=EXTERNAL | {"external-probe": "true"}, address="hidden")
+        self.cluster.advance(15)
+        self.assertEqual((set(self.checks().values()), reached), ({"warning"}, []))
+        outputs = self.checks("Output")
+        self.assertEqual({output.partition(":")[0] for output in outputs.values()}, {"No agent runs this check"})
+        self.assertEqual(set(self.not_run()), {*definitions, "externalNodeHealth"})
+
+    def test_unix(self):
+        self.launch({}, clients=0)
+        network = RestrictedNetwork(self.site.host, AddressRule([]), 1)
+        self.site.host.listen("unix:socket", self.site)
+        self.failureResultOf(network.connect("unix:path=socket", Factory()), CannotDial)
+
+    def test_names(self):
+        """A name is resolved once for each connection, also after a redirect. Its allowed addresses are tried."""
+        self.launch({"server1": {}}, clients=0)
+        hidden = CheckedSite(self.cluster.wire, "hidden", "169.254.1.1")
+        responses = [["169.254.1.1", "10.20.9.9", "10.20.0.5"], ["169.254.1.1"]]
+        network = self.cluster.wire.hosts["server1"]
+        self.patch(network, "resolve_all", lambda name: succeed(responses.pop(0) if name == "db" else [name]))
+        self.site.status = 302
+        self.site.closes = True
+        self.register({"c": {"HTTP": "http://db/", "Interval": "1h"}})
+        self.cluster.advance(20)
+        self.assertEqual((len(self.site.requests), hidden.requests, responses), (1, [], []))
+        self.assertIn("169.254.1.1 is a link-local address", self.checks("Output")["c"])
+
+    def test_nothing_of_the_agent(self):
+        """A request has no token of the agent, and does not go to the proxy of its environment."""
+        self.patch(os, "environ", {**os.environ, "HTTP_PROXY": "http://proxy:80", "NO_PROXY": "", "no_proxy": ""})
+        self.launch({"server1": {}}, clients=0, acl=acl())
+        proxy = CheckedSite(self.cluster.wire, "proxy", "10.20.0.6")
+        self.register({"c": "http://db/"})
+        self.cluster.advance(3)
+        ((_, _, request),) = self.site.requests
+        self.assertEqual((ROOT.encode() in request, proxy.requests), (False, []))

@@ -1,0 +1,51 @@
+"""External checks with real sockets, on loopback."""
+
+from __future__ import annotations
+
+from twisted.internet import reactor
+from twisted.internet.protocol import Factory
+
+from tests.agent.certificates.issued import Files
+from tests.agent.checks.peers import Page, PeerCase
+from tests.net.tls.issued import CA, CLIENT
+from txconsul.agent.external_checks.ping import CannotPing, ping
+from txconsul.testing import TestServer
+
+
+class LoopbackTests(PeerCase):
+    async def test_traffic(self):
+        """Checks pass and fail. A server that demands the agent's client certificate does not get it."""
+        files = Files.files(self, CLIENT, CA)
+        settings = {"enabled": True, "allowed_cidrs": ["127.0.0.1/32"], "ca_file": files["ca_file"]}
+        configuration = {"external_checks": settings, "enable_agent_tls_for_checks": True}
+        server = await TestServer(reactor, configuration | {"tls": {"internal_rpc": files}}).start()
+        self.addCleanup(server.stop)
+        plain, secure, demanding = [
+            await self.listen(Factory.forProtocol(Page), tls=tls, client_needed=needed)
+            for tls, needed in ((False, False), (True, False), (True, True))
+        ]
+        definitions = {
+            "tcp": {"TCP": plain},
+            "https": {"HTTP": f"https://{secure}/", "TLSServerName": "localhost"},
+            "demanding": {"HTTP": f"https://{demanding}/", "TLSServerName": "localhost"},
+        }
+        checks = [{"CheckID": id, "Status": "warning", "Definition": definitions[id]} for id in definitions]
+        node = {"Node": "db", "Address": "127.0.0.1", "NodeMeta": {"external-node": "true"}, "Checks": checks}
+        await server.request("PUT", "/v1/catalog/register", node)
+        index, statuses = "0", {"": "warning"}
+        while "warning" in statuses.values():
+            response = await server.request("GET", f"/v1/health/node/db?index={index}")
+            index, statuses = (
+                response.headers["x-consul-index"],
+                {row["CheckID"]: row["Status"] for row in response.json()},
+            )
+        self.assertEqual(statuses, {"tcp": "passing", "https": "passing", "demanding": "critical"}, response.body)
+        self.forget_tls_errors()
+
+    async def test_ping(self):
+        """The reply comes. trial would report a socket that is left open."""
+        try:
+            replied = ping(reactor, "127.0.0.1")
+        except CannotPing as error:
+            self.skipTest(str(error))
+        self.assertIsNone(await replied)

@@ -1,0 +1,107 @@
+"""What the results of external checks change in the catalog."""
+
+from __future__ import annotations
+
+from tests.agent.external_checks.sites import EXTERNAL, ExternalTestCase
+from txconsul.agent.external_checks.external_check import ExternalCheck
+from txconsul.agent.external_checks.result_writer import ResultWriter
+
+PROBED = EXTERNAL | {"external-probe": "true"}
+PROBE = "externalNodeHealth"
+
+
+class ResultTests(ExternalTestCase):
+    def last_index(self):
+        return self.cluster.leader().agent.server.consensus.last_index
+
+    def next_run(self):
+        count = len(self.site.requests)
+        self.cluster.until(lambda: len(self.site.requests) > count, 60)
+
+    def test_writes(self):
+        """Only changes are written, many at once, and a new output alone only after check_update_interval."""
+        self.launch({"client1": {}}, clients=1, disable_coordinates=True)
+        self.register({f"c{number}": "http://db/" for number in range(210)})
+        self.cluster.advance(4)
+        index, self.site.body = self.last_index(), b"other"
+        self.cluster.advance(5)
+        self.assertEqual((self.last_index(), len(self.site.requests)), (index, 420))
+        self.site.status = 500
+        self.cluster.advance(5)
+        self.assertEqual(set(self.checks().values()), {"critical"})
+        self.assertLessEqual(self.last_index() - index, 6)
+        self.assertEqual(self.site.host.streams, {})
+
+    def test_output(self):
+        self.launch({"server1": {}}, clients=0, check_update_interval="20s")
+        self.register({"c": {"HTTP": "http://db/", "Interval": "5s", "OutputMaxSize": 60}})
+        self.cluster.advance(4)
+        self.site.body = b"x" * 100
+        self.cluster.advance(25)
+        self.assertRegex(self.checks("Output")["c"], r"^HTTP GET .*x \.\.\. \(captured 60 of")
+
+    def test_thresholds(self):
+        """The example of consul-esm's README, and the way back."""
+        self.launch({"server1": {"critical_threshold": 3, "passing_threshold": 1}}, clients=0)
+        self.register({"c": "http://db/"})
+        statuses = ""
+        for result in "PFFPFFPFF" + "PP":
+            self.site.status = 200 if result == "P" else 500
+            self.next_run()
+            self.cluster.advance(1)
+            statuses += self.checks()["c"][0]
+        self.assertEqual(statuses, "ppppppppc" + "cp")
+
+    def test_changed_meanwhile(self):
+        """A result that is on its way changes nothing that was deleted or changed, and delays no other result."""
+        self.launch({"server1": {"node_probe_interval": "5s"}}, clients=0)
+        for node in ("gone", "changed", "moved", "kept"):
+            self.register({"c": "http://db/"}, node, PROBED)
+        self.cluster.advance(4)
+        write, held = ResultWriter.write, []
+        holding = self.patch(ResultWriter, "write", lambda *arguments: held.append(arguments))
+        self.site.host.kill(silent=True)
+        self.cluster.advance(16)
+        self.patch(ExternalCheck, "_on_result", lambda *_: None)
+        self.ask("PUT", "catalog/deregister", {"Node": "gone"})
+        self.register({"c": "http://other/"}, "changed", PROBED)
+        self.register({}, "moved", PROBED, "10.0.0.1")
+        holding.restore()
+        for writer, key, change in held:
+            write(writer, key, change)
+        self.cluster.advance(0.6)
+        self.assertEqual(self.checks(node="kept"), {"c": "critical", PROBE: "critical"})
+        self.assertEqual((self.checks(node="changed")["c"], self.checks(node="moved")[PROBE]), ("passing", "passing"))
+        self.assertEqual((self.checks(node="gone"), self.ask("GET", "catalog/node/gone")), ({}, None))
+
+    def test_registered_again(self):
+        """A registration that resets the status is corrected at once, not after the interval."""
+        self.launch({"server1": {}}, clients=0)
+        self.site.status = 500
+        for _ in range(2):
+            self.register({"c": {"HTTP": "http://db/", "Interval": "1h"}})
+            self.cluster.advance(3)
+            self.assertEqual(self.checks(), {"c": "critical"})
+
+    def test_removal(self):
+        """A service and then its node are removed. The time counts on when another agent takes over."""
+        settings = {"node_reconnect_timeout": "4m"}
+        self.launch({"client1": settings})
+        self.register(
+            {"c": {"TCP": "db:80", "Interval": "10s", "Timeout": "1s", "DeregisterCriticalServiceAfter": "2m"}},
+            meta=PROBED,
+        )
+        self.register({"c": {"TCP": "localhost:1", "DeregisterCriticalServiceAfter": "1s"}}, "refused")
+        self.cluster.advance(5)
+        self.assertEqual(self.checks("Output")[PROBE], "Node alive or reachable")
+        self.site.host.kill(silent=True)
+        self.cluster.advance(70)
+        self.cluster["client1"].kill()
+        self.configure("client2", **settings)
+        self.cluster.advance(55)
+        self.assertEqual(self.checks(), {"c": "critical", PROBE: "critical"})
+        self.cluster.advance(40)
+        self.assertEqual(self.checks(), {PROBE: "critical"})
+        self.cluster.advance(110)
+        self.assertEqual((self.ask("GET", "catalog/node/db"), self.checks(node="refused")), (None, {"c": "warning"}))
+        self.assertEqual(len(self.lines("critical for too long")), 2)
