@@ -123,6 +123,16 @@ class ClusterTests(BrowserTestCase):
         self.click("Pause")
         self.named("Resume")
 
+    def test_zones(self) -> None:
+        """With redundancy zones, each server is listed with its zone, as text."""
+        self.run_first(CHANGE_DIAGNOSIS)
+        self.open("dc1/overview/server-status")
+        self.browser.execute_script(
+            "window.change = ({Summary}) => Object.assign(Summary.Servers[0], {Zone: '<b>west', Role: 'standby'})"
+        )
+        self.log_in()
+        self.sees("<b>west", "standby")
+
     def test_members(self) -> None:
         """A client agent shows both pools. A failed member is forced to leave, but only with the permission."""
         host = self.own_address()[0]

@@ -92,6 +92,18 @@ class ZonesTests(OperatedTestCase):
         self.wait(lambda: self.voters() == "----")
         self.assertEqual([finding["Problem"] for finding in self.findings()], ["server-without-zone"])
 
+    def test_failedStandby(self):
+        """A standby that has just failed with its zone gets no vote, although it still counts as healthy."""
+        self.start_zones("abcc", {"autopilot": {"redundancy_zone_tag": "zone"}, "node_meta": {"zone": "a"}})
+        self.cluster.advance(5)
+        self.wait(lambda: self.voters() == "abc")
+        state, leader = self.state(), self.leader().agent.server
+        voter, standby = (self.cluster[state["Servers"][id]["Name"]] for id in state["RedundancyZones"]["c"]["Servers"])
+        voter.kill(silent=True)
+        standby.kill(silent=True)
+        self.cluster.result(leader.duties.membership.remove(voter.node_id), 10)
+        self.assertTrue(self.works(self.leader()))
+
     def test_olderServer(self):
         """The tag is refused while a server would ignore it."""
         self.patch(tags, "FEATURES", tuple(one for one in tags.FEATURES if one != REDUNDANCY_ZONES))
