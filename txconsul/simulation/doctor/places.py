@@ -57,8 +57,12 @@ class FaultPlace:
 
     @property
     def datacenters(self) -> set[str]:
-        """Those with a machine at fault, or with an end of a link at fault."""
-        return {self._datacenter(host) for host in self.machines.union(*self.links)}
+        """Those with a machine at fault, or with an end of a link at fault that has traffic."""
+        return {self._datacenter(host) for host in self.machines.union(*filter(self._has_traffic, self.links))}
+
+    def _has_traffic(self, link: frozenset[str]) -> bool:
+        """Between datacenters, only servers talk to each other."""
+        return len(set(map(self._datacenter, link))) == 1 or all(self._agents[host].is_server for host in link)
 
     def is_named(self, finding: dict[str, Any], asked: MemoryAgent) -> bool:
         """
