@@ -80,7 +80,7 @@ class Field(NamedTuple):
         if value == self.default:
             return True
         if self.shape.kind is Kind.RECORD:
-            return all(field.is_empty(getattr(value, field.attribute)) for field in fields_of(type(value)))
+            return all(field.is_empty(getattr(value, field.attribute)) for field in fields_of(self.shape.of))
         return self.shape.kind is not Kind.SCALAR and not value
 
 

@@ -55,9 +55,10 @@ def linked_services(entry: ConfigEntry) -> tuple[Pair, ...]:
     return tuple(dict.fromkeys([(entry.KIND, name.lower()) for name in names]))
 
 
-def routed_services(entry: ConfigEntry) -> Iterable[str]:
+def routed_services(entry: ConfigEntry) -> tuple[str, ...]:
     """The names, in lower case, of the services that the routes of an API gateway lead to."""
-    return {name.lower() for name in entry.services or ()} if isinstance(entry, BoundAPIGatewayConfigEntry) else ()
+    services = entry.services if isinstance(entry, BoundAPIGatewayConfigEntry) else None
+    return tuple(dict.fromkeys([name.lower() for name in services or ()]))
 
 
 class Gateways:
