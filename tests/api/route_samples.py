@@ -328,6 +328,8 @@ SAMPLES = [
     *_reads("status/leader", "status/peers", "operator/raft/configuration", "operator/autopilot/configuration"),
     *_reads("operator/autopilot/health", "operator/autopilot/state", "operator/usage?global", "snapshot"),
     *_reads("operator/usage", scope=Scope.DATACENTER),
+    *_reads("operator/features", "operator/feature/consul-ai"),
+    Sample("PUT", "operator/feature/consul-ai?cas=1", {"Enabled": True}),
     Sample("PUT", "operator/autopilot/configuration?cas=1", {"MaxTrailingLogs": 250}),
     Sample("DELETE", f"operator/raft/peer?id={_UNKNOWN}", status=500),
     Sample("POST", f"operator/raft/transfer-leader?id={_UNKNOWN}", status=500, scope=Scope.DATACENTER),

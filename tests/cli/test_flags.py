@@ -198,6 +198,9 @@ class FlagTests(SynchronousTestCase):
             return APIResponse(found.status, found.headers, BytesIO(found.body))
         if request.target.startswith(("/v1/operator/agent/", "/v1/operator/authority/")):
             return answer(json.dumps(AUTHORITY))
+        if request.target.startswith("/v1/operator/feature/"):
+            gate = json.loads(self.ask("GET", "/v1/operator/feature/consul-ai", b"").body)
+            return answer(json.dumps({"Applied": True, "Feature": gate}))
         has_fields = re.match(
             "/v1/(invitation|(acl|peering|session|event|operator/raft|txconsul/datacenter)/)", request.target
         )

@@ -135,6 +135,7 @@ FIELDS: dict[str, list[Fields]] = {
     "KVS.ListKeys": [*_PREFIXES, {"prefix": b"a/", "seperator": b"/"}],
     "KVS.Page": [fields | {"limit": 2, "values": True} for fields in _PREFIXES],
     "KVS.Search": [fields | {"value": b"1"} for fields in _PREFIXES],
+    "Operator.FeatureGateGet": _each("name", "", "consul-ai"),
     "Operator.UsageHere": _ONE,
     "Peering.Stored": _each("name", "", PEER),
     "Peering.TrustBundleListByService": _with(_WEB, {"kind": "mesh-gateway"}),

@@ -167,6 +167,10 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
     ("operator", "export-for-consul"): CommandRow(
         "Write a secured agent's files for Consul", ".commands.operator.export_for_consul:run", on_windows=False
     ),
+    ("operator", "feature"): CommandRow("List and set feature gates"),
+    ("operator", "feature", "get"): CommandRow("Show a feature gate", ".commands.operator.feature:get_gate"),
+    ("operator", "feature", "list"): CommandRow("List the feature gates", ".commands.operator.feature:list_gates"),
+    ("operator", "feature", "set"): CommandRow("Set a feature gate", ".commands.operator.feature:set_gate"),
     ("operator", "list-agents"): CommandRow(
         "List the agents of a secured datacenter", ".commands.operator.agents:list_agents"
     ),

@@ -196,6 +196,11 @@ GROUP_HELP = {
   The primary datacenter has the ACLs, the configuration entries and the root
   certificate of a federation. These commands help when it is lost or replaced.
 """,
+    "operator feature": """
+  Lists and sets the feature gates of Consul 2.1, for the whole datacenter.
+
+      $ txconsul operator feature list
+""",
     "operator raft": """
   Shows and changes which servers replicate the state.
 

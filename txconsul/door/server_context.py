@@ -9,7 +9,7 @@ from dataclasses import InitVar, dataclass, field
 from typing import TYPE_CHECKING, Any, BinaryIO, ClassVar, Protocol
 
 import msgspec
-from twisted.internet.defer import Deferred, succeed
+from twisted.internet.defer import Deferred, DeferredLock, succeed
 
 from txconsul.connect.leaf_signing_requests import LeafSubject
 from txconsul.connect.spiffe import SpiffeID
@@ -357,6 +357,7 @@ class ServerContext(DoorContext):
     @ivar new_check_assignments: loads their code, and makes empty ones.
     @ivar confirm_source: on the leader; see L{txconsul.leader.replication_sources.ReplicationSources.confirm}.
     @ivar gossip_keys: None unless the cluster is secured.
+    @ivar feature_gate_lock: held while the leader sets a feature gate.
     @ivar read_indexes: None if this server forwards reads while it does not lead.
     @ivar check_shared_write: raises an error while the servers disagree on the primary datacenter, so that a write of
         what all datacenters share could be lost.
@@ -386,6 +387,7 @@ class ServerContext(DoorContext):
     new_check_assignments: Callable[[], Deferred[CheckAssignments]] = field(init=False)
     confirm_source: Callable[[str, bool], Awaitable[SourceConfirmation]] = lambda *_: succeed(SourceConfirmation())
     gossip_keys: StoredGossipKeys | None = None
+    feature_gate_lock: DeferredLock = field(default_factory=DeferredLock)
     read_indexes: ReadIndexWaiter | None = None
     check_shared_write: Callable[[], None] = lambda: None
     changes_role: Callable[[], bool] = lambda: False

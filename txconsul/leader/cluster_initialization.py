@@ -18,6 +18,7 @@ from twisted.python.failure import Failure
 from txconsul.door.method_registry import Method, call_method
 from txconsul.endpoints.mesh.config_entries import apply as apply_config_entry
 from txconsul.endpoints.operator.cluster import set_autopilot_settings, write_metadata
+from txconsul.endpoints.operator.feature_gates import gate_state, gate_write, log_lack_of_effect, stored_gates
 from txconsul.interfaces import ICaller
 from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
@@ -37,7 +38,7 @@ from txconsul.state.store import Store
 #: C{virtual-ips-term-gateway} those behind terminating gateways, too. C{intention-format}: intentions are config
 #: entries.
 FEATURES = {"virtual-ips": "true", "virtual-ips-term-gateway": "true", FORMAT: FORMAT_OF_ENTRIES}
-
+_log = Logger("txconsul.leader")
 
 Request = TypeVar("Request")
 
@@ -59,8 +60,6 @@ class FirstWrite(NamedTuple, Generic[Request]):
 
 class FirstWrites(Service, Generic[Request]):
     """While leading: write what is missing. If a write fails, the next leader repeats it."""
-
-    _log = Logger("txconsul.leader")
 
     def __init__(self, door: ICaller, missing: Callable[[], Iterable[FirstWrite[Request]]], job: Job) -> None:
         """@param missing: one of the functions below. It may look at the state again after each write."""
@@ -99,7 +98,7 @@ class FirstWrites(Service, Generic[Request]):
     def _on_failure(self, reason: Failure, write: FirstWrite[Request]) -> None:
         self._has_failed = True
         self._job.failed(f"{write.problem}: {reason.getErrorMessage()}", lasting=True)
-        self._log.emit(write.level, "{problem}: {error}", problem=write.problem, error=reason.getErrorMessage())
+        _log.emit(write.level, "{problem}: {error}", problem=write.problem, error=reason.getErrorMessage())
 
 
 def autopilot_settings(
@@ -121,6 +120,18 @@ def features(store: Store, datacenter: str) -> Iterator[FirstWrite[SystemMetadat
             entry = SystemMetadataEntry(key=feature, value=value)
             request = SystemMetadataRequest(datacenter=datacenter, op="upsert", entry=entry)
             yield FirstWrite(write_metadata, request, f"Cannot write the system metadata key={feature}")
+
+
+def feature_gates(store: Store, gates: Iterable[tuple[str, bool]]) -> Iterator[FirstWrite[SystemMetadataRequest]]:
+    """Yield the writes of C{feature_gates.bootstrap}, if no gate was ever set. Otherwise log those that differ."""
+    is_first = not stored_gates(store)
+    for name, enabled in gates:
+        if is_first:
+            log_lack_of_effect(name, enabled)
+            request = gate_write(name, enabled, "bootstrap")
+            yield FirstWrite(write_metadata, request, f"Cannot write the feature gate {name}")
+        elif gate_state(store, name).desired_enabled != enabled:
+            _log.warn("feature_gates.bootstrap diverges from the stored gate, and is ignored: name={name}", name=name)
 
 
 def config_entries(

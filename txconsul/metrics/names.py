@@ -180,6 +180,12 @@ _TABLE = """
     leader.replication.*.index | gauge | | Index of the primary datacenter up to which this type has been copied
     leader.replication.*.status | gauge | | 1 on the leader while copying this type from the primary datacenter works
     leader.replication.paused | gauge | source | 1 on the leader while this source is another cluster than before
+    leaf-certs.cert_expiry | gauge | datacenter service kind | Seconds until a service's certificate expires
+    leaf-certs.cert_renewal_failure | gauge | datacenter service kind reason | 1 if its last renewal failed; else 0
+    leaf-certs.consecutive_rate_limit_errors | gauge | datacenter service kind | Its rate limited renewals in a row
+    leaf-certs.renewal_failed | counter | | Renewals of services' certificates that failed, but not by the rate limit
+    leaf-certs.renewal_failed_rate_limited | counter | | Renewals that the CA's rate limit refused
+    leaf-certs.renewal_success | counter | | Renewals of services' certificates
     memberlist.degraded.probe | counter | network | Probes with a longer timeout because of this node's health score
     memberlist.degraded.timeout | counter | network | Members declared dead with fewer confirmations than possible
     memberlist.gossip | sample | network | Encrypting and sending gossip packets

@@ -58,3 +58,13 @@ class ExpiryTests(SynchronousTestCase):
         expiry.startService()
         self.assertTrue(isnan(next(expiry.gauges()).value))
         self.assertEqual(self.said, [])
+
+
+class ThresholdTests(SynchronousTestCase):
+    """C{telemetry.certificate}."""
+
+    def test_levels(self):
+        """A certificate with a long life is logged at the level of the nearest threshold."""
+        expiry = CertificateExpiry(lambda: None, lambda: 0.0, Clock(), days=(3, 21, 60))
+        levels = [expiry._level(365 * 86400, days * 86400) for days in (2, 20, 59, 61)]
+        self.assertEqual([level and level.name for level in levels], ["error", "warn", "info", None])

@@ -103,6 +103,8 @@ operator/keyring Internal.KeyringOperation
 operator/raft/configuration Operator.RaftGetConfiguration
 operator/raft/peer Operator.RaftRemovePeerByID Operator.RaftRemovePeerByAddress
 operator/raft/transfer-leader TransferLeader
+operator/feature/ Operator.FeatureGateGet Operator.FeatureGateSet
+operator/features Operator.FeatureGateGet
 operator/usage Operator.Usage
 peering/ PeeringRead PeeringDelete
 peering/establish Establish

@@ -26,6 +26,7 @@ ELSEWHERE = {
     "health.ingress.query-tags": "tests.door.test_request_metrics.DoorTests.test_ingress",
     "host.*": "tests.agent.introspection.test_host_info",
     "kv.replication.*": "tests.leader.kv.test_replication.KeyReplicatorTests.test_lost",
+    "leaf-certs.*": "tests.agent.certificates.test_leaf_metrics",
     "leader.replication.paused": "tests.leader.test_replication_sources.PauseTests",
     "memberlist.tls.*": "tests.transports.tls.test_packets.PacketTests",
     "probe.failing": "tests.agent.cluster.test_probes.AlertTests",

@@ -97,6 +97,8 @@ _OURS = frozenset(
         "Operator.ChangeGossipKeys",
         "Operator.CheckPromotion",
         "Operator.ConfirmSource",
+        "Operator.FeatureGateGet",
+        "Operator.FeatureGateSet",
         "Operator.Diagnose",
         "Operator.DismissServer",
         "Operator.ForgetDatacenter",

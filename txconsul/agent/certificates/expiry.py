@@ -11,6 +11,7 @@ from math import nan
 
 from cryptography.x509 import Certificate
 from twisted.internet.interfaces import IReactorTime
+from twisted.logger import LogLevel
 
 from txconsul.agent.timers import PeriodicService
 from txconsul.endpoints.operator.diagnosis_rules import expires_soon
@@ -22,6 +23,8 @@ _DAY = 86400.0
 CHECK_SECONDS = 3600.0
 #: A renewal is overdue if less of a certificate's lifetime is left. The latest is due when a tenth is left.
 _OVERDUE_SHARE = 0.08
+#: Seconds. Thresholds in days do not fit a certificate with a shorter lifetime, so it has the doctor's rule.
+_SHORT_LIFETIME = 30 * _DAY
 
 
 def _lifetime(certificate: Certificate) -> float:
@@ -40,13 +43,15 @@ class CertificateExpiry(PeriodicService):
         clock: IReactorTime,
         *,
         renewed: bool = False,
+        days: tuple[int, int, int] = (0, 0, 0),
     ) -> None:
         """
         @param get_certificate: returns the certificate, or None.
         @param renewed: the servers renew it (C{auto_encrypt}), so no warning is needed.
+        @param days: how long before its end errors, warnings and information are logged.
         """
         super().__init__(clock, CHECK_SECONDS, "Watching the expiry of the agent's certificate has stopped")
-        self._renewed = renewed
+        self._renewed, self._days = renewed, days
         self._get_certificate = get_certificate
         self._now_utc = now_utc
 
@@ -58,18 +63,24 @@ class CertificateExpiry(PeriodicService):
         is_in_time = certificate is not None and left > _OVERDUE_SHARE * _lifetime(certificate)
         yield Gauge("agent.tls.cert.renewing", int(self._renewed and is_in_time))
 
+    def _level(self, lifetime: float, left: float) -> LogLevel | None:
+        if lifetime < _SHORT_LIFETIME:
+            return LogLevel.warn if expires_soon(0, lifetime, lifetime - left) else None
+        levels = zip((LogLevel.error, LogLevel.warn, LogLevel.info), self._days, strict=True)
+        return next((level for level, days in levels if left < days * _DAY), None)
+
     def _act(self) -> None:
         certificate = self._get_certificate()
         if certificate is None or self._renewed:
             return
-        started, end = certificate.not_valid_before_utc.timestamp(), certificate.not_valid_after_utc.timestamp()
-        left = end - self._now_utc()
+        left = certificate.not_valid_after_utc.timestamp() - self._now_utc()
         if left <= 0:
             self._log.error(
                 "This agent's TLS certificate has expired, and is refused: replace the file, and reload the agent"
             )
-        elif expires_soon(started, end, self._now_utc()):
-            self._log.warn(
+        elif (level := self._level(_lifetime(certificate), left)) is not None:
+            self._log.emit(
+                level,
                 "This agent's TLS certificate expires in {days} days, on {end}: replace the file, and reload the agent",
                 days=int(left / _DAY),
                 end=certificate.not_valid_after_utc.strftime("%Y-%m-%d"),

@@ -404,6 +404,9 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     config_entries: tuple[Mapping[str, object], ...] = setting(
         "Initial configuration entries of a new cluster.", "ConfigEntryBootstrap", key="config_entries.bootstrap"
     )
+    feature_gates: Mapping[str, bool] = setting(
+        "Initial feature gates of a datacenter, by name.", "FeatureGatesBootstrap", key="feature_gates.bootstrap"
+    )
     watches: tuple[Mapping[str, object], ...] = setting("Watches that the agent runs.", "Watches", reload=True)
 
     raw: Mapping[str, object]

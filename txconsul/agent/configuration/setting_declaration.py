@@ -31,6 +31,7 @@ from txconsul.agent.configuration.value_types import (
     STRINGS,
     UINT,
     UINT64,
+    Map,
     ValueKind,
 )
 
@@ -74,6 +75,7 @@ _TYPES: Mapping[object, Type] = {
     tuple[str, ...]: Type(STRINGS, MergedValues.strings),
     tuple[Mapping[str, object], ...]: Type(OPAQUES, MergedValues.strings),
     Mapping[str, str]: Type(STRING_MAP, MergedValues.mapping),
+    Mapping[str, bool]: Type(Map(BOOL), MergedValues.mapping),
     Mapping[str, Any]: Type(OPAQUE, MergedValues.mapping),
 }
 

@@ -25,6 +25,7 @@ from txconsul.agent.configuration.secured import validate_secured
 from txconsul.errors import InvalidRequest, RequestRefused
 from txconsul.language.go.base64 import BadBase64, decode_base64
 from txconsul.language.go.quote import quote
+from txconsul.records.operator.feature_gates import GATES
 
 _NAME = re.compile(r"[a-z0-9_-]+")
 _X509_NAME = re.compile(r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?")
@@ -258,6 +259,10 @@ def _validate_bootstrap(configuration: AgentConfiguration, values: MergedValues)
         "bootstrap_expect",
         "bootstrap",
     )
+    gates = "feature_gates.bootstrap"
+    values.refuse_if(configuration.feature_gates and not server, f"{gates} requires server = true", gates, "server")
+    for name in configuration.feature_gates:
+        values.refuse_if(name not in GATES, f'{gates} contains unknown feature "{name}"', gates)
     replica = configuration.read_replica
     values.refuse_if(replica and not server, "'read_replica = true' requires 'server = true'", "read_replica", "server")
     values.refuse_if(

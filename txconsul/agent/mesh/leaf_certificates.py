@@ -15,7 +15,7 @@ Source: Consul's documentation of C{/v1/agent/connect/ca/leaf}.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 
 from msgspec.structs import replace
@@ -43,6 +43,7 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
 from txconsul.metrics.jobs import Job
+from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.certificate_requests import CASignRequest, IndexedCARoots, IssuedCert
 from txconsul.records.query import Context, QueryOptions
@@ -82,6 +83,8 @@ class _CachedLeaf:
     @ivar replaced_index: that of the certificate before. It may be higher, after a restore or in another cluster.
     @ivar is_loaded: it is from the data directory.
     @ivar is_refused: the token had no permission for the last renewal.
+    @ivar failure: why the last renewal failed, as a label of metrics; empty if it did not.
+    @ivar rate_limited: how many renewals in a row the CA's rate limit has refused.
     """
 
     def __init__(self, life: Leaf, held: Held) -> None:
@@ -91,6 +94,7 @@ class _CachedLeaf:
         self.issued: IssuedCert | None = None
         self.signer = ""
         self.is_loaded = self.is_refused = False
+        self.failure, self.rate_limited = "", 0
         self.replaced_index = 0
         self.issued_at = 0.0
         self.used_at = 0.0
@@ -118,12 +122,19 @@ class LeafCertificates(Service):
         job: Job | None = None,
         budget: Budget | None = None,
         stored: StoredLeaves | None = None,
+        metrics: Metrics | None = None,
     ) -> None:
         """
         @param cache: handles the queries.
         @param wait: the default duration of blocking queries, in seconds.
         @param job: gets the results of renewals, if these are not the certificates of services.
+        @param metrics: gets the expiry and the renewals of the certificates.
         """
+        metrics = metrics or Metrics()
+        metrics.gauges(self._gauges)
+        self._renewed = metrics.counter("leaf-certs.renewal_success")
+        self._not_renewed = metrics.counter("leaf-certs.renewal_failed")
+        self._rate_limited = metrics.counter("leaf-certs.renewal_failed_rate_limited")
         self._datacenter = datacenter
         self._cache = cache
         self._signing_context = signing_context
@@ -157,6 +168,22 @@ class LeafCertificates(Service):
             if not self._failing:
                 self._job.idle()
         return [self._job] if self._cached else []
+
+    def _gauges(self) -> Iterator[Gauge]:
+        """Of several certificates for one service, that which expires first is reported."""
+        first: dict[tuple[str, str], tuple[int, _CachedLeaf]] = {}
+        for subject, leaf in self._cached.items():
+            if leaf.issued is not None:
+                key = subject.service, "mesh-gateway" if subject.is_mesh_gateway else ""
+                end = unpack_time(leaf.issued.valid_before)
+                if key not in first or end < first[key][0]:
+                    first[key] = end, leaf
+        for (service, kind), (end, leaf) in first.items():
+            labels = (("datacenter", self._datacenter), ("service", service), ("kind", kind))
+            yield Gauge("leaf-certs.cert_expiry", int(end / SECOND - self._signing_context.now()), labels)
+            reason = ("reason", leaf.failure)
+            yield Gauge("leaf-certs.cert_renewal_failure", int(bool(leaf.failure)), (*labels, reason))
+            yield Gauge("leaf-certs.consecutive_rate_limit_errors", leaf.rate_limited, labels)
 
     def _is_in_use(self, leaf: _CachedLeaf) -> bool:
         return not leaf.idle or self._clock.seconds() - leaf.used_at < IN_USE_SECONDS
@@ -365,6 +392,9 @@ class LeafCertificates(Service):
         leaf.signer = authority_key_id(read_certificate(issued.cert_pem))
         leaf.life.signed(leaf.signer, starts, ends, clock)
         leaf.driver.schedule_drain()
+        if leaf.issued is not None:
+            self._renewed.add()
+        leaf.failure, leaf.rate_limited = "", 0
         leaf.issued, leaf.issued_at = issued, clock
         self._failing.discard(leaf)
         if not self._failing:
@@ -382,11 +412,16 @@ class LeafCertificates(Service):
         if isinstance(error, PermissionDenied) and self._stored is not None:
             leaf.is_refused = True
             self._stored.delete(subject)
-        leaf.life.failed(now, busy=isinstance(error, ca.SigningTooOften))
+        is_busy = isinstance(error, ca.SigningTooOften)
+        if leaf.issued is not None:
+            (self._rate_limited if is_busy else self._not_renewed).add()
+            leaf.failure = "rate_limited" if is_busy else "signing_error"
+            leaf.rate_limited = leaf.rate_limited + 1 if is_busy else 0
+        leaf.life.failed(now, busy=is_busy)
         leaf.driver.schedule_drain()
         valid = leaf.life.valid(now)
         self._log.debug("Cannot get a leaf certificate: {error}", error=error)
-        if leaf.issued is not None and self._is_in_use(leaf) and not isinstance(error, ca.SigningTooOften):
+        if leaf.issued is not None and self._is_in_use(leaf) and not is_busy:
             if leaf not in self._failing:
                 text = "Cannot renew a certificate: service={service} error={error}"
                 self._log.warn(text, service=subject.service, error=error)

@@ -67,11 +67,21 @@ class ClusterParts:
         PoolMetrics(pools, basic.metrics, configuration.datacenter, basic.clock).setServiceParent(basic.parent)
 
         self.grpc_tls = GRPCTLSPort(configuration, links.clients)
-        expiry = CertificateExpiry(
-            lambda: self.tls.certificate, environment.now_utc, basic.clock, renewed=configuration.tls.automatic
-        )
-        expiry.setServiceParent(basic.parent)
-        basic.metrics.gauges(expiry.gauges)
+        if (telemetry := configuration.telemetry).certificate_enabled:
+            days = (
+                telemetry.certificate_critical_days,
+                telemetry.certificate_warning_days,
+                telemetry.certificate_info_days,
+            )
+            expiry = CertificateExpiry(
+                lambda: self.tls.certificate,
+                environment.now_utc,
+                basic.clock,
+                renewed=configuration.tls.automatic,
+                days=days,
+            )
+            expiry.setServiceParent(basic.parent)
+            basic.metrics.gauges(expiry.gauges)
 
         self.dialer = Dialer(
             links.rpc,

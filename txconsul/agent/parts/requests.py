@@ -75,8 +75,9 @@ class RequestParts:
             lambda: _count_agents(cluster.pools.lan),
         )
         leaves = StoredLeaves(basic.stored, basic.owners, basic.unconfirmed) if basic.stored.is_enabled else None
+        metrics = basic.metrics if configuration.telemetry.certificate_enabled else None
         self.leaves = LeafCertificates(
-            configuration.datacenter, self.cache, self.signing, wait=wait, budget=budget, stored=leaves
+            configuration.datacenter, self.cache, self.signing, wait=wait, budget=budget, stored=leaves, metrics=metrics
         )
         self.leaves.setServiceParent(basic.parent)
 

@@ -250,7 +250,7 @@ class ServerDelegate(ReportingMultiService):
             reloading.at_once(self._pools.change_tls),
             reloading.at_once(lambda _: self.port.port.close_anonymous_connections()),
             reloading.at_once(self.port.change),
-            reloading.at_once(lambda _: self._peer_port and self._peer_port.reload()),
+            reloading.at_once(lambda _: self._peer_port.reload() if self._peer_port else None),
             reloading.at_once(self.rate_limiters.change),
         ]
 
@@ -258,7 +258,8 @@ class ServerDelegate(ReportingMultiService):
         now = self._now_utc()
         yield from server_gauges(self.server)
         yield log_age_gauge(self.server, now)
-        yield from authority_gauges(self.server, now)
+        if self._configuration.telemetry.certificate_enabled:
+            yield from authority_gauges(self.server, now)
         yield from state_gauges(self.server, self._configuration.datacenter)
 
     async def hand_over(self) -> None:

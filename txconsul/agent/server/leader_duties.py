@@ -30,6 +30,7 @@ from txconsul.leader.cluster_initialization import (
     Request,
     autopilot_settings,
     config_entries,
+    feature_gates,
     features,
 )
 from txconsul.leader.kv.replication import KeyReplicator
@@ -119,6 +120,11 @@ class LeaderDuties(ReportingMultiService):
             *writers,
             Tombstones(store, door, datacenter, clock),
             self._first_writes("Autopilot", lambda: autopilot_settings(store, datacenter, settings.autopilot)),
+            *(
+                [self._first_writes("feature gates", lambda: feature_gates(store, settings.feature_gates))]
+                if settings.feature_gates
+                else ()
+            ),
             *self._mesh_duties(),
             # after the features: services that config entries name get virtual addresses
             self._takeover.after(

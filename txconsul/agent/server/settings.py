@@ -55,6 +55,7 @@ class ServerSettings(Record, frozen=True):
     @ivar key_lists: C{acl.enable_key_list_policy}.
     @ivar initial_token: the secret of the initial management token; empty for none.
     @ivar config_entries: the first ones of a new cluster.
+    @ivar feature_gates: the first ones of a datacenter, with their states.
     @ivar peering: whether there may be cluster peers.
     @ivar kv_events: how much of the keys' changes is kept, if the stores have a history.
     @ivar kv_replication: which keys are copied from other datacenters.
@@ -87,6 +88,7 @@ class ServerSettings(Record, frozen=True):
     key_lists: bool = False
     initial_token: str = ""
     config_entries: tuple[ConfigEntry, ...] = ()
+    feature_gates: tuple[tuple[str, bool], ...] = ()
     peering: bool = True
     kv_events: HistoryLimits = HistoryLimits()
     kv_replication: tuple[KeyReplication, ...] = ()
@@ -120,6 +122,7 @@ def server_settings(configuration: AgentConfiguration, node_id: str, registratio
         authority=_authority(configuration),
         domain=configuration.domain,
         federation_state_interval=configuration.federation_state_interval,
+        feature_gates=tuple(configuration.feature_gates.items()),
         config_entries=tuple(map(parse_bootstrap_entry, configuration.config_entries))
         if configuration.primary_datacenter == configuration.datacenter
         else (),

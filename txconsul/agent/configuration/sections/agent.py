@@ -268,6 +268,30 @@ class TelemetrySection(Section, frozen=True, kw_only=True):
         "Start even if a metrics server cannot be reached, and retry later.", "RetryFailedConfiguration", True
     )
     enable_host_metrics: bool = setting("Also report the host's CPU, memory and disk usage.", "EnableHostMetrics")
+    certificate_enabled: bool = setting(
+        "Report the expiry of certificates in the metrics and the log.",
+        "CertificateEnabled",
+        True,
+        key="telemetry.certificate.enabled",
+    )
+    certificate_critical_days: int = setting(
+        "Days before the agent's certificate expires, from which errors are logged.",
+        "CertificateCriticalThresholdDays",
+        7,
+        key="telemetry.certificate.critical_threshold_days",
+    )
+    certificate_warning_days: int = setting(
+        "Days before the agent's certificate expires, from which warnings are logged.",
+        "CertificateWarningThresholdDays",
+        30,
+        key="telemetry.certificate.warning_threshold_days",
+    )
+    certificate_info_days: int = setting(
+        "Days before the agent's certificate expires, from which the log mentions it.",
+        "CertificateInfoThresholdDays",
+        90,
+        key="telemetry.certificate.info_threshold_days",
+    )
 
     @staticmethod
     def derive_fields(values: MergedValues) -> dict[str, object]:

@@ -92,6 +92,8 @@ OTHER_SETTINGS: tuple[Setting, ...] = (
     # ---- without effect ----
     # As in Consul, a JWT can always be used again.
     *_settings(BOOL, "auto_config.authorization.static.allow_reuse", neutral=True),
+    *_settings(DURATION, "telemetry.certificate.cache_duration"),
+    *_settings(BOOL, "telemetry.certificate.exclude_auto_renewable", neutral=True),
     *_settings(BOOL, "reporting.license.enabled", neutral=False),
     *_settings(BOOL, "telemetry.disable_per_tenancy_usage_metrics", neutral=True),
     *_settings(
