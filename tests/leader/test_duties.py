@@ -169,7 +169,7 @@ class FeatureTests(SynchronousTestCase):
         served = Served()
         for _ in range(2):
             duty = FirstWrites(
-                served.door, lambda: features(served.store, "dc1"), Job("initialization", Clock().seconds)
+                served.door, lambda: features(served.store, "dc1", ()), Job("initialization", Clock().seconds)
             )
             duty.startService()
             duty.stopService()

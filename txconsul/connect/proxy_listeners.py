@@ -11,17 +11,43 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from txconsul.language.host_port import join_address, split_address
-from txconsul.language.ip_addresses import canonical_address
+from txconsul.language.ip_addresses import ANY_IPV4, ANY_IPV6, LOOPBACK_IPV4, LOOPBACK_IPV6, canonical_address
 from txconsul.records.catalog.services import ExposePath, NodeService, Upstream
 
 #: The default port of a transparent proxy's outbound listener.
 OUTBOUND_PORT = 15001
 #: The settings with the addresses of listeners in the bootstrap configuration.
 _BOOTSTRAP_ADDRESSES = ("envoy_prometheus_bind_addr", "envoy_stats_bind_addr", "envoy_ready_bind_addr")
-_LOOPBACK, _ANY_IPV4, _ANY_IPV6 = "127.0.0.1", "0.0.0.0", "::"
+#: The default hosts of listeners with a dual stack. Each stands for two, so that programs can use either family.
+DUAL_LOOPBACK, DUAL_ANY = "loopback of both families", "all addresses of both families"
+_DUAL_HOSTS = {DUAL_LOOPBACK: (LOOPBACK_IPV6, LOOPBACK_IPV4), DUAL_ANY: (ANY_IPV6, ANY_IPV4)}
+
+
+def loopback_host(dual_stack: bool) -> str:
+    """The default host of listeners for the proxy's own service."""
+    return DUAL_LOOPBACK if dual_stack else LOOPBACK_IPV4
+
+
+def wildcard_host(dual_stack: bool) -> str:
+    """The default host of listeners for other machines."""
+    return DUAL_ANY if dual_stack else ANY_IPV4
+
+
+def bound_hosts(host: str) -> tuple[str, ...]:
+    """The addresses that a listener's host stands for."""
+    return _DUAL_HOSTS.get(host) or (host,)
+
+
+def uses_ipv6(registration: Mapping[str, Any]) -> bool:
+    """
+    Whether a proxy's registration in JSON has an IPv6 address, as by default each sidecar has with a dual stack. A
+    service's token may read it, but not the agent's configuration.
+    """
+    hosts = (registration.get("Address"), (registration.get("Proxy") or {}).get("LocalServiceAddress"))
+    return any(":" in (host or "") for host in hosts)
 
 
 class ProxyListener(NamedTuple):
@@ -54,7 +80,9 @@ class PortConflict(NamedTuple):
         return f"{self.later} has the same port as {self.earlier}"
 
 
-def port_conflicts(service: NodeService, check_paths: Sequence[ExposePath] = ()) -> Iterator[PortConflict]:
+def port_conflicts(
+    service: NodeService, check_paths: Sequence[ExposePath] = (), *, dual_stack: bool = False
+) -> Iterator[PortConflict]:
     """
     The conflicts among the listeners of a registration.
 
@@ -62,9 +90,9 @@ def port_conflicts(service: NodeService, check_paths: Sequence[ExposePath] = ())
     """
     by_address: dict[tuple[str, int], ProxyListener] = {}
     by_family: dict[tuple[str, int], ProxyListener] = {}
-    for listener in listeners_of(service, check_paths):
+    for listener in listeners_of(service, check_paths, dual_stack=dual_stack):
         host, port = listener.host, listener.port
-        wildcard = _ANY_IPV6 if ":" in host else _ANY_IPV4
+        wildcard = ANY_IPV6 if ":" in host else ANY_IPV4
         overlapping = by_family if host == wildcard else by_address
         if earlier := by_address.get((host, port)) or overlapping.get((wildcard, port)):
             yield PortConflict(earlier, listener)
@@ -72,37 +100,43 @@ def port_conflicts(service: NodeService, check_paths: Sequence[ExposePath] = ())
         by_family.setdefault((wildcard, port), listener)
 
 
-def listeners_of(service: NodeService, check_paths: Sequence[ExposePath] = ()) -> list[ProxyListener]:
+def listeners_of(
+    service: NodeService, check_paths: Sequence[ExposePath] = (), *, dual_stack: bool = False
+) -> list[ProxyListener]:
     """The listeners of a sidecar, the most important first. Those that the user's JSON replaces are left out."""
     if service.kind != "connect-proxy":
         return []
     return [
-        listener._replace(host=canonical_address(listener.host))
-        for listener in _each_listener(service, check_paths)
+        listener._replace(host=canonical_address(host))
+        for listener in _each_listener(service, check_paths, dual_stack)
         if listener.port
+        for host in bound_hosts(listener.host)
     ]
 
 
-def _each_listener(service: NodeService, check_paths: Sequence[ExposePath]) -> Iterator[ProxyListener]:
+def _each_listener(
+    service: NodeService, check_paths: Sequence[ExposePath], dual_stack: bool
+) -> Iterator[ProxyListener]:
     proxy, config = service.proxy, _by_lower_name(service.proxy.config)
-    host = str(config.get("bind_address") or service.address or _ANY_IPV4)
+    host = str(config.get("bind_address") or service.address or wildcard_host(dual_stack))
+    loopback = loopback_host(dual_stack)
     for name in filter(config.get, _BOOTSTRAP_ADDRESSES):
         with suppress(ValueError):  # a Unix socket, a variable, or invalid
             metrics_host, port = split_address(str(config[name]))
-            yield ProxyListener(name, metrics_host or _ANY_IPV4, port)
+            yield ProxyListener(name, metrics_host or ANY_IPV4, port)
     if service.port and not config.get("envoy_public_listener_json"):
         with suppress(ValueError, OverflowError):  # then it stays closed
             port = int(float(str(config.get("bind_port") or 0)))
             yield ProxyListener("the sidecar's own listener", host, port or service.port)
     if proxy.mode == "transparent":
         port = proxy.transparent_proxy.outbound_listener_port or OUTBOUND_PORT
-        yield ProxyListener("the outbound listener", _LOOPBACK, port)
+        yield ProxyListener("the outbound listener", loopback, port)
     for path in proxy.expose.paths or ():
         yield ProxyListener(f"the exposed path {path.path}", host, path.listener_port, path)
     for upstream in proxy.upstreams or ():
         if not upstream.local_bind_socket_path and not _by_lower_name(upstream.config).get("envoy_listener_json"):
             name = f"the upstream {upstream.destination_name}"
-            yield ProxyListener(name, upstream.local_bind_address or _LOOPBACK, upstream.local_bind_port, upstream)
+            yield ProxyListener(name, upstream.local_bind_address or loopback, upstream.local_bind_port, upstream)
     for path in check_paths:
         yield ProxyListener(f"the exposed check {path.path}", host, path.listener_port, path)
 

@@ -37,6 +37,7 @@ from txconsul.errors import InvalidRequest, NoPathToDatacenter, NotFound, Txcons
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
+from txconsul.records.mesh.virtual_ip import virtual_forms
 
 #: CNAME records of this domain that are followed in a chain.
 ALIASES_MAX = 16
@@ -207,10 +208,11 @@ class AnswerRecords(msgspec.Struct):
         # Each datacenter assigns its own virtual addresses, so the last label names a peer, not a datacenter.
         peer = lookup.peer or lookup.place
         host = await self.lookups.virtual_address(lookup.name, peer, self.settings.datacenter)
-        address = rr.parse_address(host) if host else None
-        if address is not None:
-            ttl = self.context.ttl_of(lookup.name, self.settings.node_ttl)
-            self.answer.append(rr.address_record(self._lowercase_name(), address, ttl))
+        ttl = self.context.ttl_of(lookup.name, self.settings.node_ttl)
+        kind = self.kind if self.kind in (AAAA, ANY) else A  # as in Consul, other types get the IPv4 address
+        for form in virtual_forms(host, dual_stack=self.settings.dual_stack) if host else ():
+            if (address := rr.parse_address(form)) is not None and rr.has_type(address, kind):
+                self.answer.append(rr.address_record(self._lowercase_name(), address, ttl))
 
     def _add_encoded_address(self, lookup: ParsedName) -> None:
         address = address_of(lookup.name)

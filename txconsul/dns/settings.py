@@ -25,6 +25,7 @@ class DNSSettings(msgspec.Struct, frozen=True, kw_only=True):
         C{cache_max_age} seconds old; 0 for the default of that cache.
     @ivar a_record_limit: addresses in a response; 0 for no limit.
     @ivar udp_answer_limit: records in a small UDP response.
+    @ivar dual_stack: whether virtual names also have IPv6 addresses.
     @ivar soa_minimum: seconds that resolvers may cache negative responses.
     """
 
@@ -45,6 +46,7 @@ class DNSSettings(msgspec.Struct, frozen=True, kw_only=True):
     enable_truncate: bool = False
     disable_compression: bool = False
     translate_wan_addrs: bool = False
+    dual_stack: bool = False
     soa_refresh: int = 3600
     soa_retry: int = 600
     soa_expire: int = 86400

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
+LOOPBACK_IPV4, LOOPBACK_IPV6 = "127.0.0.1", "::1"
+#: The hosts of listeners at all addresses.
+ANY_IPV4, ANY_IPV6 = "0.0.0.0", "::"
+
 
 def parse_ip(text: str) -> IPv4Address | IPv6Address | None:
     """Parse an IP address; None for any other text."""

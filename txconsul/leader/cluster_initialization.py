@@ -31,6 +31,10 @@ from txconsul.records.operator.autopilot import (
     SystemMetadataRequest,
 )
 from txconsul.records.query import ITSELF
+from txconsul.serf.members import Member
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.server_members import VIRTUAL_IPV6, server_of
+from txconsul.state.catalog.virtual_ips import IPV6_SWITCH
 from txconsul.state.mesh.intentions import FORMAT, FORMAT_OF_ENTRIES
 from txconsul.state.store import Store
 
@@ -111,15 +115,31 @@ def autopilot_settings(
         yield FirstWrite(set_autopilot_settings, request, problem)
 
 
-def features(store: Store, datacenter: str) -> Iterator[FirstWrite[SystemMetadataRequest]]:
+def features(store: Store, datacenter: str, members: Iterable[Member]) -> Iterator[FirstWrite[SystemMetadataRequest]]:
     """Yield the writes that enable the L{FEATURES}, so that every replica uses them from the same log entry on."""
     tables = store.tables
+    if (shows_ipv6 := _all_use_ipv6(members, datacenter)) != store.virtual_ips.shows_ipv6:
+        yield _metadata_write(datacenter, IPV6_SWITCH, "true" if shows_ipv6 else "")
     for feature, value in FEATURES.items():
         # Intentions from before Consul 1.9 would be lost, because only Consul can convert them.
         if feature not in tables.metadata.rows and not (feature == FORMAT and Command.INTENTION in tables.preserved):
-            entry = SystemMetadataEntry(key=feature, value=value)
-            request = SystemMetadataRequest(datacenter=datacenter, op="upsert", entry=entry)
-            yield FirstWrite(write_metadata, request, f"Cannot write the system metadata key={feature}")
+            yield _metadata_write(datacenter, feature, value)
+
+
+def _metadata_write(datacenter: str, key: str, value: str) -> FirstWrite[SystemMetadataRequest]:
+    request = SystemMetadataRequest(datacenter=datacenter, op="upsert", entry=SystemMetadataEntry(key=key, value=value))
+    return FirstWrite(write_metadata, request, f"Cannot write the system metadata key={key}")
+
+
+def _all_use_ipv6(members: Iterable[Member], datacenter: str) -> bool:
+    """Whether all servers advertise IPv6 addresses, and know the IPv6 form of virtual addresses."""
+    servers = [server for server in filter(None, map(server_of, members)) if server.datacenter == datacenter]
+    usable = [
+        ":" in server.host and VIRTUAL_IPV6 in server.flags
+        for server in servers
+        if server.status is not MemberStatus.LEFT
+    ]
+    return bool(usable) and all(usable)
 
 
 def feature_gates(store: Store, gates: Iterable[tuple[str, bool]]) -> Iterator[FirstWrite[SystemMetadataRequest]]:

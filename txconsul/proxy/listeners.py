@@ -6,6 +6,7 @@ Source: Consul's documentation of the built-in proxy, and of C{/v1/agent/connect
 
 from __future__ import annotations
 
+from contextlib import suppress
 from random import Random
 from typing import Any, NamedTuple
 
@@ -15,7 +16,8 @@ from twisted.internet.protocol import Factory
 from txconsul.codec.apipath import api_path
 from txconsul.connect.spiffe import ServiceID
 from txconsul.errors import PermissionDenied, Unavailable
-from txconsul.net.dialing import DialTarget, TLSOptions, dial
+from txconsul.language.ip_addresses import LOOPBACK_IPV4, LOOPBACK_IPV6
+from txconsul.net.dialing import CannotDial, DialTarget, TLSOptions, dial
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.contexts import wrap
 from txconsul.proxy.connection_requirements import CACHED
@@ -87,7 +89,12 @@ class InboundForwarder:
         if limit and len(self._forwarded) >= limit:
             raise Unavailable(f"{client} may not come in: {limit} connections are open (max_inbound_connections)")
         self._forwarded.add(transport)
-        return await _connect(self._agent, DialTarget(*self._public.program), self._public.local_seconds)
+        host, port = self._public.program
+        if host == LOOPBACK_IPV6:  # the default with a dual stack, but many programs only use IPv4
+            with suppress(CannotDial):
+                return await _connect(self._agent, DialTarget(host, port), self._public.local_seconds)
+            host = LOOPBACK_IPV4
+        return await _connect(self._agent, DialTarget(host, port), self._public.local_seconds)
 
 
 class UpstreamInstance(NamedTuple):

@@ -15,6 +15,7 @@ from twisted.python.failure import Failure
 
 from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest
+from txconsul.language.ip_addresses import ANY_IPV4
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.connection_limit import ConnectionLimit, connections_allowed
 from txconsul.proxy.identity import MeshIdentity
@@ -179,7 +180,7 @@ class BuiltinProxy(MultiService):
             await maybeDeferred(self._ports.pop(port).stopListening)
         for port, listener in needed.items():
             name = port[1]
-            description = f"tcp:{name.port}:interface=" + name.address.replace(":", r"\:")
+            description = f"tcp:{name.port}:interface=" + (name.address or ANY_IPV4).replace(":", r"\:")
             limit = self._limits.setdefault(
                 description, ConnectionLimit(f"port {name.port}", self._agent.network.clock)
             )

@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from txconsul.connect.proxy_listeners import bound_hosts, loopback_host, uses_ipv6
 from txconsul.errors import InvalidRequest
 from txconsul.language.duration import SECOND
 from txconsul.language.go.strconv import parse_int
 from txconsul.language.host_port import PORT_MAX
+from txconsul.language.ip_addresses import LOOPBACK_IPV4, LOOPBACK_IPV6
 from txconsul.records.base import Record
 from txconsul.xds.proxy_config import proxy_settings, read_integer, settings, upstream_settings
 from txconsul.xds.unsupported_listeners import OWN_LISTENER
@@ -83,7 +85,7 @@ class BuiltinProxySettings(Record, frozen=True):
     telemetry: object = None
 
 
-def read_upstream(string: str) -> UpstreamPort:
+def read_upstream(string: str, default_host: str = LOOPBACK_IPV4) -> UpstreamPort:
     """
     Parse an upstream from the command line: C{name:port}, C{name:address:port}, C{name.query:port}.
 
@@ -105,7 +107,7 @@ def read_upstream(string: str) -> UpstreamPort:
         number = 0
     if not name or not 0 < number <= PORT_MAX:
         raise InvalidRequest(f"upstream {string!r} has no {'port' if name else 'name'}")
-    return UpstreamPort(name=name, port=number, address=address.strip("[]") or "127.0.0.1", is_query=kind == "query")
+    return UpstreamPort(name=name, port=number, address=address.strip("[]") or default_host, is_query=kind == "query")
 
 
 def read_service(
@@ -133,7 +135,7 @@ def read_service(
         public = _read_public_listener(service, config, problems)
     if ignored := _only_for_envoy(proxy, config):
         problems.append(f"the built-in proxy ignores {', '.join(ignored)}; use Envoy")
-    upstreams = [*_read_upstreams(proxy.get("Upstreams") or (), problems)]
+    upstreams = [*_read_upstreams(proxy.get("Upstreams") or (), problems, uses_ipv6(service))]
     return BuiltinProxySettings(
         proxy["DestinationServiceName"], public, tuple(upstreams), config.get("telemetry")
     ), problems
@@ -167,14 +169,17 @@ def _read_public_listener(service: Mapping[str, Any], config: dict[str, object],
     return Public(
         address=str(config.get("bind_address") or service.get("Address") or ""),
         port=port,
-        program=(proxy.get("LocalServiceAddress") or "127.0.0.1", proxy.get("LocalServicePort") or 0),
+        program=(
+            proxy.get("LocalServiceAddress") or (LOOPBACK_IPV6 if uses_ipv6(service) else LOOPBACK_IPV4),
+            proxy.get("LocalServicePort") or 0,
+        ),
         local_seconds=common.local_connect_timeout / SECOND or LOCAL_SECONDS,
         handshake_seconds=common.handshake_timeout / SECOND or HANDSHAKE_SECONDS,
         connections_max=common.max_inbound_connections,
     )
 
 
-def _read_upstreams(rows: Iterable[Mapping[str, Any]], problems: list[str]) -> Iterable[UpstreamPort]:
+def _read_upstreams(rows: Iterable[Mapping[str, Any]], problems: list[str], dual_stack: bool) -> Iterable[UpstreamPort]:
     for row in rows:
         name = row.get("DestinationName", "")
         config = upstream_settings(row.get("Config"))
@@ -192,11 +197,12 @@ def _read_upstreams(rows: Iterable[Mapping[str, Any]], problems: list[str]) -> I
         if config.limits or config.ejection_counts or config.ejection_times or config.cluster_json is not None:
             problems.append(f"upstream {name}: limits, passive_health_check and envoy_cluster_json have no effect")
         problems += [f"upstream {name}: {problem}" for problem in config.problems]
-        yield UpstreamPort(
-            name=name,
-            port=row["LocalBindPort"],
-            address=row.get("LocalBindAddress") or "127.0.0.1",
-            is_query=row.get("DestinationType") == _QUERY,
-            datacenter=row.get("Datacenter") or "",
-            seconds=config.connect_timeout / SECOND or UPSTREAM_SECONDS,
-        )
+        for host in bound_hosts(row.get("LocalBindAddress") or loopback_host(dual_stack)):
+            yield UpstreamPort(
+                name=name,
+                port=row["LocalBindPort"],
+                address=host,
+                is_query=row.get("DestinationType") == _QUERY,
+                datacenter=row.get("Datacenter") or "",
+                seconds=config.connect_timeout / SECOND or UPSTREAM_SECONDS,
+            )

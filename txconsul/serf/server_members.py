@@ -38,6 +38,8 @@ CACHED_TOKENS = "ct"
 PROBLEM_REPORTS = "pr"
 #: The feature of servers that have the auth method type C{oidc}.
 OIDC_LOGIN = "oi"
+#: The feature of servers that can show the IPv6 form of virtual addresses in the catalog.
+VIRTUAL_IPV6 = "vs"
 #: The feature of servers that have L{PRIMARY_TAG} whenever they have the setting.
 ANNOUNCES_PRIMARY = "pd"
 #: The feature of servers that keep one voter in each redundancy zone when they lead.

@@ -51,6 +51,7 @@ def make_proxy(
     lacks_defaults: bool = False,
     envoy_api: EnvoyAPI = NOT_INSTALLED,
     envoy_version: str = "",
+    dual_stack: bool = False,
 ) -> Proxy:
     """Parse the settings of a registration."""
     settings = proxy_settings(service.proxy.config)
@@ -63,6 +64,7 @@ def make_proxy(
         max_request_headers_kb=settings.max_request_headers_kb,
         access_logs=usable_access_logs(service.proxy.access_logs)[0],
         envoy_api=envoy_api,
+        dual_stack=dual_stack,
     )
     return Proxy(
         service=service,

@@ -32,6 +32,7 @@ Status: 1 code int32, 2 message
 Node: 1 id, 2 cluster, 3 metadata Struct
 
 Address: 1 socket_address SocketAddress, 2 pipe Pipe
+AdditionalAddress: 1 address Address
 SocketAddress: 2 address, 3 port_value uint32
 Pipe: 1 path, 2 mode uint32
 ConfigSource: 3 ads Ads, 4 initial_fetch_timeout Duration, 6 resource_api_version ApiVersion
@@ -68,11 +69,12 @@ Http2ProtocolOptions
 ClusterLoadAssignment = envoy.config.endpoint.v3.ClusterLoadAssignment: 1 cluster_name, 2 endpoints LocalityLbEndpoints*
 LocalityLbEndpoints: 2 lb_endpoints LbEndpoint*
 LbEndpoint: 1 endpoint Endpoint, 2 health_status HealthStatus, 4 load_balancing_weight UInt32Value
-Endpoint: 1 address Address
+Endpoint: 1 address Address, 4 additional_addresses AdditionalAddress*
 
 Listener = envoy.config.listener.v3.Listener: 1 name, 2 address Address, 3 filter_chains FilterChain*,
     9 listener_filters ListenerFilter*, 16 traffic_direction TrafficDirection,
-    20 connection_balance_config ConnectionBalanceConfig, 25 default_filter_chain FilterChain
+    20 connection_balance_config ConnectionBalanceConfig, 25 default_filter_chain FilterChain,
+    33 additional_addresses AdditionalAddress*
 ConnectionBalanceConfig: 1 exact_balance ExactBalance
 ExactBalance
 FilterChain: 1 filter_chain_match FilterChainMatch, 3 filters Filter*, 6 transport_socket TransportSocket,

@@ -19,6 +19,7 @@ class ProxyOptions(Record, frozen=True):
     @ivar fetch_timeout: how long Envoy waits for endpoints and routes, in ns; 0 for no limit, None for its default.
     @ivar max_request_headers_kb: None for Envoy's default.
     @ivar access_logs: None if there are none.
+    @ivar dual_stack: whether its agent is bound to an IPv6 address. Then the defaults are those of both families.
     @ivar tracing: the user's C{Tracing} for HTTP listeners. C{ConfigSnapshot.configure} sets it, and C{extensions}.
     """
 
@@ -30,5 +31,6 @@ class ProxyOptions(Record, frozen=True):
     max_request_headers_kb: int | None
     access_logs: AccessLogsConfig | None = None
     envoy_api: EnvoyAPI = NOT_INSTALLED
+    dual_stack: bool = False
     tracing: Message | None = None
     extensions: Extensions | None = None

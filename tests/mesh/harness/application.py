@@ -50,7 +50,7 @@ class Application:
         self._tls = tls
         self._listener = listener or socket.create_server((own_address()[0], 0))
         self._connections: list[socket.socket] = []
-        self.address = Address(*self._listener.getsockname())
+        self.address = Address(*self._listener.getsockname()[:2])
         self._accepting = threading.Thread(target=self._accept, daemon=True)
         self._accepting.start()
 

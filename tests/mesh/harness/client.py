@@ -16,6 +16,7 @@ from h2.events import DataReceived, ResponseReceived, StreamEnded, StreamReset, 
 from tests.mesh.harness.messages import GRPC, Response, grpc_frame, header_map
 from tests.real.process import own_address
 from tests.waiting import DEADLINE_SECONDS, may_block
+from txconsul.language.host_port import join_address
 
 #: They are below the ports that the system chooses, so none is that of an earlier address.
 _FURTHER_PORTS = count(24000)
@@ -28,7 +29,7 @@ class Address(NamedTuple):
     port: int
 
     def __str__(self) -> str:
-        return f"{self.host}:{self.port}"
+        return join_address(self.host, self.port)
 
     def fields(self) -> dict[str, Any]:
         """As registrations and config entries have it."""

@@ -8,6 +8,7 @@ import socket
 import ssl
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from ipaddress import ip_address
 from itertools import count
 from typing import Any
 
@@ -23,6 +24,7 @@ from tests.real.process import until
 from txconsul.cli import transport
 
 SERVER, CLIENT = "10.0.0.1", "10.0.0.2"
+SERVER_IPV6, CLIENT_IPV6 = "fd00::1", "fd00::2"
 #: Envoy runs as root, and the sockets of applications belong to this user.
 PROXY_UID, APPLICATION_UID = 0, 1000
 _PASSING = {"TTL": "1h", "Status": "passing"}
@@ -34,7 +36,7 @@ class AddressIn(Address):
     namespace: Namespace
 
     def connect(self, tls: ssl.SSLContext | None = None, server_name: str = "") -> socket.socket:
-        connection = socket_in(self.namespace, uid=APPLICATION_UID)
+        connection = socket_in(self.namespace, uid=APPLICATION_UID, host=self.host)
         try:
             connection.connect(self)
         except OSError:
@@ -63,18 +65,18 @@ class Pod:
         """An address, as the application reaches it."""
         return address_in(self.namespace, host, port)
 
-    def resolve(self, name: str, name_server: str = CLIENT) -> str:
+    def resolve(self, name: str, name_server: str = CLIENT, kind: int = dns.A) -> str:
         """The address of a name, as soon as it has one."""
         query = dns.Message(recDes=1)
-        query.addQuery(name.encode(), dns.A)
+        query.addQuery(name.encode(), kind)
 
         def ask() -> str:
-            with socket_in(self.namespace, socket.SOCK_DGRAM, APPLICATION_UID) as client:
+            with socket_in(self.namespace, socket.SOCK_DGRAM, APPLICATION_UID, name_server) as client:
                 client.connect((name_server, 53))
                 client.send(query.toStr())
                 response = dns.Message()
                 response.fromStr(client.recv(512))
-            return response.answers[0].payload.dottedQuad() if response.answers else ""
+            return str(ip_address(response.answers[0].payload.address)) if response.answers else ""
 
         return until(ask, lambda: f"{name} has no address")
 
@@ -97,7 +99,7 @@ class Datacenter:
 
     def _start_agent(self, host: str, **keys: Any) -> Agent:
         node = self._node
-        node.namespace.run(f"ip address add {host}/24 dev bridge")
+        node.namespace.run(f"ip address add {host}/{'64 nodad' if ':' in host else 24} dev bridge")
         keys |= {
             "client_addr": host,
             "ports": {"dns": 53, "grpc": 8502, "grpc_tls": 8503},
@@ -131,13 +133,20 @@ class Datacenter:
         """Write an intention."""
         self.call("PUT", f"connect/intentions/exact?source={source}&destination={destination}", {"Action": action})
 
-    def pod(self, definition: Mapping[str, Any], firewall: str = "", redirect: Sequence[str] = ()) -> Pod:
+    def pod(
+        self,
+        definition: Mapping[str, Any],
+        firewall: str = "",
+        redirect: Sequence[str] = (),
+        listens_at: str = "0.0.0.0",
+    ) -> Pod:
         """
         Start an application, register it with a transparent sidecar, and start Envoy. The rules come before Envoy,
         since they may cut its connection to the agent.
 
         @param firewall: the one that gets the rules; empty for no rules.
         @param redirect: otherwise, the command that adds them.
+        @param listens_at: the application's address.
         """
         namespace, host = self._node.add_namespace()
         sidecar = {"Check": _PASSING, "Checks": None, "Proxy": {"Mode": "transparent"}}
@@ -145,7 +154,7 @@ class Datacenter:
             merged({"Port": 8080, **definition}, {"Connect": {"SidecarService": sidecar}}), {"Address": host}
         )
         id = definition.get("ID") or definition["Name"]
-        application = self._node.application(id, definition["Port"], namespace=namespace)
+        application = self._node.application(id, definition["Port"], listens_at, namespace=namespace)
         self.call("PUT", "agent/service/register", definition)
         if firewall:
             flags = f"-proxy-id {id}-sidecar-proxy -proxy-uid {PROXY_UID} -firewall {firewall} -netns {namespace.path}"
@@ -155,9 +164,9 @@ class Datacenter:
         envoy = self._start_envoy(namespace, f"{id}-sidecar-proxy", definition["Name"])
         return Pod(namespace, host, application, envoy)
 
-    def gateway(self, kind: str, name: str, *services: str) -> Envoy:
+    def gateway(self, kind: str, name: str, *services: str, **fields: Any) -> Envoy:
         """Start a gateway in the node's namespace. Its token may write these services; without any, everything."""
-        definition = {"Kind": kind, "Name": name, "Address": self.host, "Port": 8443, "Check": _PASSING}
+        definition = {"Kind": kind, "Name": name, "Address": self.host, "Port": 8443, "Check": _PASSING, **fields}
         self.call("PUT", "agent/service/register", definition)
         return self._start_envoy(self._node.namespace, name, *([name, *services] if services else ()))
 
@@ -166,7 +175,7 @@ class Datacenter:
         identities = [{"ServiceName": name} for name in services]
         token = self.call("PUT", "acl/token", {"ServiceIdentities": identities})["SecretID"] if identities else TOKEN
         admin = address_in(namespace, "127.0.0.1", 19000 + len(node.envoys))
-        flags = f"-bootstrap -proxy-id {proxy_id} -grpc-addr {self.host}:8502 -admin-bind {admin}"
+        flags = f"-bootstrap -proxy-id {proxy_id} -grpc-addr {Address(self.host, 8502)} -admin-bind {admin}"
         bootstrap = node.site.directory / f"{self.name}-{proxy_id}.json"
         bootstrap.write_bytes(self.command("connect", "envoy", *flags.split(), token=token).out)
         node.envoys.append(Envoy(proxy_id, namespace.start(envoy_program(), "-c", str(bootstrap), *OPTIONS), admin))
@@ -176,8 +185,10 @@ class Datacenter:
 class Node:
     """The namespace with the bridge. It is the default route of the pods, and forwards nothing."""
 
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: Site, ipv6: bool = False) -> None:
+        """@param ipv6: whether pods also have IPv6 addresses, and are registered with these."""
         self.site = site
+        self._ipv6 = ipv6
         self.namespace = Namespace(site)
         self.namespace.run("ip link add name bridge up type bridge")
         # Connections that leave the mesh for a virtual address are refused at once.
@@ -192,7 +203,10 @@ class Node:
         namespace = self.namespace.add_neighbour(f"pod{number}", f"10.0.0.{number}")
         self.namespace.run(f"ip link set pod{number} master bridge")
         namespace.run(f"ip route add default via {SERVER}")
-        return namespace, f"10.0.0.{number}"
+        if not self._ipv6:
+            return namespace, f"10.0.0.{number}"
+        namespace.run(f"ip address add fd00::{number}/64 nodad dev eth0; ip route add default via {SERVER_IPV6}")
+        return namespace, f"fd00::{number}"
 
     def application(
         self,

@@ -38,6 +38,16 @@ def skip_reason(*programs: str) -> str | None:
     return f"no network namespace can be set up: {probe.stderr.strip()}" if probe.returncode else None
 
 
+@cache
+def ipv6_skip_reason() -> str | None:
+    """Why connections by IPv6 cannot be redirected here; None if they can."""
+    if reason := skip_reason("iptables", "ip6tables", "nft"):
+        return reason
+    script = "ip6tables -t nat -A OUTPUT -p tcp -j REDIRECT --to-ports 1"
+    probe = subprocess.run(["unshare", "--net", "sh", "-c", script], capture_output=True, text=True)
+    return f"the kernel cannot redirect IPv6: {probe.stderr.strip()}" if probe.returncode else None
+
+
 class Site(ExitStack):
     """A directory with a certificate authority, and processes. L{close} removes all."""
 

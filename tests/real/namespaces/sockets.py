@@ -37,16 +37,16 @@ def open_in(namespace: Namespace, make: Callable[[], T], uid: int = 0) -> T:
         return thread.submit(enter_and_make).result()
 
 
-def socket_in(namespace: Namespace, kind: int = socket.SOCK_STREAM, uid: int = 0) -> socket.socket:
-    """A new IPv4 socket. See L{open_in}."""
-    made = open_in(namespace, lambda: socket.socket(socket.AF_INET, kind), uid)
+def socket_in(namespace: Namespace, kind: int = socket.SOCK_STREAM, uid: int = 0, host: str = "") -> socket.socket:
+    """A new socket for the family of a host, by default IPv4. See L{open_in}."""
+    made = open_in(namespace, lambda: socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, kind), uid)
     made.settimeout(DEADLINE_SECONDS)
     return made
 
 
 def bound_in(namespace: Namespace, address: str, port: int, kind: int = socket.SOCK_STREAM) -> socket.socket:
     """A listening socket, which is closed with the namespace's site."""
-    listener = namespace.site.enter_context(socket_in(namespace, kind))
+    listener = namespace.site.enter_context(socket_in(namespace, kind, host=address))
     listener.settimeout(None)
     listener.bind((address, port))
     if kind == socket.SOCK_STREAM:

@@ -9,7 +9,7 @@ import socket
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from tests.cli.invoking import Outcome, invoke
-from tests.real.namespaces.network import Namespace, Site, skip_reason
+from tests.real.namespaces.network import Namespace, Site, ipv6_skip_reason, skip_reason
 from tests.real.namespaces.sockets import bound_in, socket_in
 from tests.waiting import DEADLINE_SECONDS
 
@@ -43,16 +43,16 @@ class IptablesTests(SynchronousTestCase):
             for port in ports
         }
 
-    def redirect(self, *words: str, firewall: str = "") -> Outcome:
+    def redirect(self, *words: str, firewall: str = "", **variables: str) -> Outcome:
         """Run the command for the namespace."""
         words = ("-netns", self.pod.path, "-firewall", firewall or self.firewall, *PROXY, *words)
-        outcome = invoke("connect", "redirect-traffic", *words, environment={"PATH": os.environ["PATH"]})
+        outcome = invoke("connect", "redirect-traffic", *words, environment={"PATH": os.environ["PATH"], **variables})
         self.assertEqual(outcome.status, 0, outcome.err)
         return outcome
 
     def receiver(self, sender: Namespace, address: str, port: int, uid: int = 0, kind: int = socket.SOCK_STREAM) -> str:
         """The listener that gets a connection or a datagram."""
-        with socket_in(sender, kind, uid) as client:
+        with socket_in(sender, kind, uid, address) as client:
             client.connect((address, port))
             client.send(b"?")
             [listener], _, _ = select.select([*self.listeners], [], [], DEADLINE_SECONDS)
@@ -100,11 +100,40 @@ class IptablesTests(SynchronousTestCase):
         self.assertIn("--dport 99", self.pod.run("iptables -t nat -S"))
 
     def test_ipv6(self) -> None:
-        """It is not redirected, and the command says so."""
-        if not os.path.exists("/proc/net/if_inet6"):
-            raise SkipTest("the kernel has no IPv6")
-        self.pod.run("ip address add fd00::2/64 dev eth0")
+        """With a dual stack, both families are redirected. A run without it removes that, and warns."""
+        if reason := ipv6_skip_reason():
+            raise SkipTest(reason)
+        outside, excluded, pod = "fd00::1", "fd00::81", "fd00::2"
+        self.pod.run(f"ip address add {pod}/64 nodad dev eth0")
+        self.outside.run("; ".join(f"ip address add {host}/64 nodad dev pod" for host in (outside, excluded)))
+        for name, namespace, host, port in (
+            ("inbound", self.pod, pod, 20000),
+            ("outbound", self.pod, "::1", 15001),
+            ("dns", self.pod, "::1", 8600),
+            ("local", self.pod, "::1", 80),
+            ("outside", self.outside, outside, 80),
+            ("excluded", self.outside, excluded, 80),
+            ("name server", self.outside, outside, 53),
+        ):
+            self.listeners[bound_in(namespace, host, port)] = name
+        words = ("-exclude-outbound-cidr", "fd00::80/121,10.0.0.128/25", "-consul-dns-port", "8600")
+        self.assertEqual(self.redirect(*words, CONSUL_DUAL_STACK="true").err, "")
+        self.assertEqual(self.receiver(self.outside, pod, 80), "inbound")
+        self.assertEqual(self.receiver(self.pod, outside, 80, PROXY_UID), "outside")
+        for host, port, expected in (
+            (outside, 80, "outbound"),
+            (excluded, 80, "excluded"),
+            ("::1", 80, "local"),
+            ("::1", 53, "dns"),
+            (OUTSIDE, 80, "pod 15001"),
+            (EXCLUDED, 80, "outside 80"),
+            ("127.0.0.1", 53, "pod 8600"),
+        ):
+            self.assertEqual(self.receiver(self.pod, host, port), expected)
+        self.redirect("-consul-dns-ip", outside)
+        self.assertEqual(self.receiver(self.pod, "fd00::99", 53), "name server")
         self.assertIn("Connections by IPv6 bypass the proxy", self.redirect().err)
+        self.assertEqual(self.receiver(self.pod, outside, 80), "outside")
 
 
 class NftablesTests(IptablesTests):

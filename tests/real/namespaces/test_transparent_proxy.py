@@ -2,15 +2,27 @@
 
 from __future__ import annotations
 
+import json
 import ssl
 from collections.abc import Callable
 
+from twisted.names import dns
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from tests.mesh.harness import Envoy, Examples, certificate_files, examples
 from tests.mesh.harness.envoy import envoy_program
-from tests.real.namespaces.mesh import CLIENT, PROXY_UID, SERVER, AddressIn, Datacenter, Node, address_in
-from tests.real.namespaces.network import Site, skip_reason
+from tests.real.namespaces.mesh import (
+    CLIENT,
+    CLIENT_IPV6,
+    PROXY_UID,
+    SERVER,
+    SERVER_IPV6,
+    AddressIn,
+    Datacenter,
+    Node,
+    address_in,
+)
+from tests.real.namespaces.network import Site, ipv6_skip_reason, skip_reason
 from tests.real.namespaces.sockets import bound_in
 from tests.real.process import until
 from tests.waiting import DEADLINE_SECONDS
@@ -44,16 +56,18 @@ def connect_timeouts(envoy: Envoy) -> dict[str, str]:
     }
 
 
-class TransparentProxyTests(SynchronousTestCase):
+class NodeTestCase(SynchronousTestCase):
     """Each test has its own node and agents."""
 
+    ipv6 = False
+
     def setUp(self) -> None:
-        if reason := skip_reason("iptables", "nft"):
+        if reason := ipv6_skip_reason() if self.ipv6 else skip_reason("iptables", "nft"):
             raise SkipTest(reason)
         envoy_program()
         site = Site()
         self.addCleanup(site.close)
-        self.node = Node(site)
+        self.node = Node(site, self.ipv6)
         self.node.namespace.run(f"ip address add {EXTERNAL} dev lo; ip address add {OTHER} dev lo")
 
     def tearDown(self) -> None:
@@ -72,6 +86,10 @@ class TransparentProxyTests(SynchronousTestCase):
     def assert_reaches(self, address: AddressIn, expected: str | int, **request: object) -> None:
         """Wait until requests to an address have this L{responder}."""
         self.assert_eventually(lambda: responder(address, **request), expected)  # type: ignore[arg-type]
+
+
+class TransparentProxyTests(NodeTestCase):
+    """With IPv4."""
 
     def test_services(self) -> None:
         """Through a client agent: virtual addresses, single instances, the outside, and permissive mTLS."""
@@ -199,3 +217,45 @@ class TransparentProxyTests(SynchronousTestCase):
         there.write(Kind="service-intentions", Name="db", Sources=[{"Name": "web", "Peer": "dc1", "Action": "allow"}])
         web = here.pod({"Name": "web"}, "iptables")
         self.assert_reaches(web.to(web.resolve("db.virtual.dc2.consul", SERVER)), "db")
+
+
+class IPv6Tests(NodeTestCase):
+    """The agents and the services have IPv6 addresses."""
+
+    ipv6 = True
+
+    def test_services(self) -> None:
+        """Both forms of a virtual address, explicit upstreams, gateways, and applications of either family."""
+        cluster = Datacenter(self.node, "dc1", SERVER_IPV6, CLIENT_IPV6)
+        self.node.namespace.run("ip address add 2001:db8::7 dev lo")
+        self.node.application("outside", 80, "2001:db8::7")
+        [(redirect, _)] = section("IPv6").replace("-proxy-uid envoy", f"-proxy-uid {PROXY_UID}").commands()
+        proxy = {"Upstreams": [{"DestinationName": "db", "LocalBindPort": 5432}]}
+        web = cluster.pod({"Name": "web", "Connect": {"SidecarService": {"Proxy": proxy}}}, redirect=redirect[1:])
+        api = cluster.pod({"Name": "api"}, "nftables", listens_at="::1")
+        cluster.intend("*", "*")
+
+        host = web.resolve("api.virtual.consul", "2001:db8::53", dns.AAAA)
+        [sidecar] = cluster.call("GET", "catalog/connect/api")
+        self.assertEqual((host, sidecar["ServiceTaggedAddresses"]["consul-virtual"]["Address"]), ("2000::2",) * 2)
+        self.assert_reaches(web.to(host), "api")
+        self.assert_reaches(web.to(web.resolve("api.virtual.consul", CLIENT_IPV6)), "api")
+        self.assert_reaches(api.to(api.resolve("web.virtual.consul", CLIENT_IPV6, dns.AAAA)), "web")
+        self.assertEqual(responder(web.to("2001:db8::7")), "outside")
+        self.assertEqual(responder(address_in(self.node.namespace, api.host, 8080)), "closed")
+
+        # A gateway without an address listens in both families, and resolves a host name in both.
+        self.node.application("db", 5432, "127.0.0.1")
+        cluster.call(
+            "PUT",
+            "catalog/register",
+            {"Node": "db", "Address": "localhost", "Service": {"Service": "db", "Port": 5432}},
+        )
+        cluster.write(Kind="terminating-gateway", Name="out", Services=[{"Name": "db"}])
+        gateway = cluster.gateway("terminating-gateway", "out", Address="")
+        for loopback in ("::1", "127.0.0.1"):
+            self.assert_eventually(web.to(loopback, 5432).send, b"db: hello")
+            address_in(self.node.namespace, loopback, 8443).connect().close()
+        self.assertIn('"ALL"', json.dumps(gateway.config("dynamic_active_clusters")))
+        cluster.intend("web", "api", "deny")
+        self.assert_reaches(web.to(host), "closed")

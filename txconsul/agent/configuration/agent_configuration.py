@@ -426,6 +426,11 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
         return tuple(filter(None, map(str.strip, self.token_dirs.split(","))))
 
     @property
+    def is_dual_stack(self) -> bool:
+        """Whether the service mesh uses IPv6 beside IPv4."""
+        return ":" in self.bind_address
+
+    @property
     def rpc_source_address(self) -> str:
         """The local address of connections to servers; empty for the system's choice."""
         return "" if is_wildcard(self.rpc_bind.host) else self.rpc_bind.host

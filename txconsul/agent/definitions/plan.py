@@ -7,6 +7,7 @@ from typing import NamedTuple
 import msgspec
 
 from txconsul.agent.definitions.sidecar import as_service, checks_of, checks_or_defaults, sidecar_of
+from txconsul.language.ip_addresses import LOOPBACK_IPV6
 from txconsul.records.catalog.services import CheckType, NodeService, ServiceDefinition
 
 
@@ -32,11 +33,18 @@ def plan_registration(definition: ServiceDefinition) -> ServicePlan:
     return ServicePlan(definition, service, checks_of(definition), sidecar)
 
 
-def complete_sidecar(sidecar: ServicePlan, port: int, deregister_after: int = 0) -> ServicePlan:
+def complete_sidecar(
+    sidecar: ServicePlan, port: int, deregister_after: int = 0, dual_stack: bool = False
+) -> ServicePlan:
     """
     Return a sidecar with its port, and with the default checks if it has no others.
 
     @param deregister_after: nanoseconds after which the default checks remove a critical sidecar; 0 for never.
+    @param dual_stack: whether the default addresses of the service and of the check are IPv6.
     """
-    service = msgspec.structs.replace(sidecar.service, port=port)
-    return ServicePlan(sidecar.definition, service, checks_or_defaults(service, sidecar.checks, deregister_after))
+    proxy, given = sidecar.service.proxy, sidecar.definition.proxy
+    if dual_stack and proxy.local_service_address and not (given and given.local_service_address):
+        proxy = msgspec.structs.replace(proxy, local_service_address=LOOPBACK_IPV6)
+    service = msgspec.structs.replace(sidecar.service, port=port, proxy=proxy)
+    checks = checks_or_defaults(service, sidecar.checks, deregister_after, dual_stack)
+    return ServicePlan(sidecar.definition, service, checks)

@@ -11,6 +11,7 @@ from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 import msgspec
 
 from txconsul.errors import InvalidRequest
+from txconsul.language.ip_addresses import LOOPBACK_IPV4, LOOPBACK_IPV6
 from txconsul.records.catalog.services import (
     CheckType,
     ConnectProxyConfig,
@@ -23,7 +24,6 @@ from txconsul.records.catalog.services import (
 from txconsul.records.copying import FieldsOf, copier
 
 SUFFIX = "-sidecar-proxy"
-LOOPBACK = "127.0.0.1"
 _NO_CHECK = CheckType()
 _NO_CONNECT = ServiceConnect()
 _service_of = copier(
@@ -85,7 +85,7 @@ def sidecar_of(service: NodeService, definition: ServiceDefinition) -> NodeServi
         if service.socket_path:
             defaults["local_service_socket_path"] = service.socket_path
         else:
-            defaults["local_service_address"] = proxy.local_service_address or LOOPBACK
+            defaults["local_service_address"] = proxy.local_service_address or LOOPBACK_IPV4
             defaults["local_service_port"] = proxy.local_service_port if proxy.local_service_port > 0 else service.port
     return msgspec.structs.replace(
         sidecar,
@@ -121,7 +121,7 @@ def free_port(low: int, high: int, used: Container[int]) -> int:
 
 
 def checks_or_defaults(
-    sidecar: NodeService, configured: Iterable[CheckType], deregister_after: int = 0
+    sidecar: NodeService, configured: Iterable[CheckType], deregister_after: int = 0, dual_stack: bool = False
 ) -> tuple[CheckType, ...]:
     """
     Return a sidecar's configured checks; without any, a TCP check of its port and an alias check of its service.
@@ -131,7 +131,8 @@ def checks_or_defaults(
     checks = tuple(configured)
     if checks:
         return checks
-    host = sidecar.address or LOOPBACK
+    bound = str((sidecar.proxy.config or {}).get("bind_address") or "::")
+    host = sidecar.address or (LOOPBACK_IPV6 if dual_stack and ":" in bound else LOOPBACK_IPV4)
     alias = CheckType(
         name=f"Connect Sidecar Aliasing {sidecar.proxy.destination_service_id}",
         alias_service=sidecar.proxy.destination_service_id,

@@ -54,6 +54,7 @@ def dns_settings(configuration: AgentConfiguration) -> DNSSettings:
     return DNSSettings(
         datacenter=configuration.datacenter,
         node_name=configuration.node_name,
+        dual_stack=configuration.is_dual_stack,
         domain=configuration.domain,
         alternative=configuration.alt_domain,
         node_ttl=int(settings.node_ttl),

@@ -23,7 +23,7 @@ from txconsul.records.health import CRITICAL, PASSING, WARNING
 STATUSES = (PASSING, WARNING, CRITICAL)
 
 
-def validate_service(registration: ServicePlan) -> None:
+def validate_service(registration: ServicePlan, dual_stack: bool) -> None:
     """
     Validate a definition from the HTTP API.
 
@@ -39,12 +39,15 @@ def validate_service(registration: ServicePlan) -> None:
     _refuse("Invalid Service Meta", metadata_problem(definition.meta or {}, definition.kind))
     if definition.connect is not None:
         service = msgspec.structs.replace(service, connect=definition.connect)
-    _refuse("Validation failed", service_problem(service) or port_problem(service))
+    _refuse("Validation failed", service_problem(service) or port_problem(service, dual_stack))
     _validate_checks(checks, "Invalid check")
     if sidecar is not None:
         _validate_checks(sidecar.checks, "Invalid check in sidecar_service")
         _refuse("Invalid SidecarService", metadata_problem(sidecar.definition.meta or {}, sidecar.definition.kind))
-        _refuse("Failed Validation", service_problem(sidecar.service, complete=False) or port_problem(sidecar.service))
+        _refuse(
+            "Failed Validation",
+            service_problem(sidecar.service, complete=False) or port_problem(sidecar.service, dual_stack),
+        )
 
 
 def _refuse(prefix: str, problem: str) -> None:

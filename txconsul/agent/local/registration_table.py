@@ -64,6 +64,7 @@ class RegistrationTable:
 
     @ivar replaced: if it is set, it collects what changes replace, so that they can be undone.
     @ivar is_restoring: the agent is starting, so TTL checks get their stored states.
+    @ivar dual_stack: whether sidecars use IPv6 by default.
     @param sidecar_ports: the first and the last port for sidecars without a configured port.
     @param deregister_sidecars_after: nanoseconds; see L{complete_sidecar}.
     @param wall: returns the wall clock time in Unix seconds, for stored states.
@@ -83,7 +84,9 @@ class RegistrationTable:
         sidecar_ports: tuple[int, int],
         exposed_checks: ExposedChecks,
         deregister_sidecars_after: int,
+        dual_stack: bool,
     ) -> None:
+        self.dual_stack = dual_stack
         self._node = node
         self._local = local
         self._running = running
@@ -113,7 +116,7 @@ class RegistrationTable:
             self._running.validate(check, configured)
         if (sidecar := registration.sidecar) is not None:
             port = sidecar.service.port or self._sidecar_port(sidecar.service, registration.service.port)
-            sidecar = complete_sidecar(sidecar, port, self._deregister_sidecars_after)
+            sidecar = complete_sidecar(sidecar, port, self._deregister_sidecars_after, self.dual_stack)
             for check in sidecar.checks:
                 self._running.validate(check, configured)
             self._add_service(sidecar, sidecar.definition.token or token, replace_checks, configured)
@@ -173,7 +176,8 @@ class RegistrationTable:
         before = self.services.get(id)
         if (before is None or before.service.service != name) and (text := dns_name_warning(name)):
             self._log.warn("{text} service={name}", text=text, name=name)
-        if (text := port_problem(registered.service)) and (before is None or port_problem(before.service) != text):
+        text = port_problem(registered.service, self.dual_stack)
+        if text and (before is None or port_problem(before.service, self.dual_stack) != text):
             self._log.warn("Ports of a proxy collide: {text} service={id}", text=text, id=id)
         if self.replaced is not None:
             self.replaced.services.setdefault(id, before)

@@ -74,6 +74,7 @@ class Registrations(PeriodicService):
         sidecar_ports: tuple[int, int] = (-1, -1),
         exposed_ports: tuple[int, int] = (0, 0),
         deregister_sidecars_after: int = 0,
+        dual_stack: bool = False,
     ) -> None:
         super().__init__(clock, REAP_SECONDS, "Deregistering critical services", now=False)
         self.node = node
@@ -85,7 +86,17 @@ class Registrations(PeriodicService):
         self._clock = clock
         self.exposed_checks = exposed = ExposedChecks(*exposed_ports)
         self._table = RegistrationTable(
-            node, local, running, entries, files, clock, wall, sidecar_ports, exposed, deregister_sidecars_after
+            node,
+            local,
+            running,
+            entries,
+            files,
+            clock,
+            wall,
+            sidecar_ports,
+            exposed,
+            deregister_sidecars_after,
+            dual_stack,
         )
         self._changes = StoredChanges(self._table, local, files)
         self.loader = DefinitionLoader(self._table, local, running, files)
@@ -120,7 +131,7 @@ class Registrations(PeriodicService):
         @raise TxconsulError: the definition is invalid, or cannot be run.
         """
         registration = plan_registration(definition)
-        validate_service(registration)
+        validate_service(registration, self._table.dual_stack)
         return self._changes.make_or_undo(
             lambda: self._table.register(registration, token, replace_checks, configured=False)
         )

@@ -47,6 +47,7 @@ class ProxySources(NamedTuple):
     is_server: bool = False
     locality: Locality | None = None
     uses_tokens: bool = True
+    dual_stack: bool = False
     on_authorized: Callable[[str, str], object] = lambda proxy_id, token: None
     on_refused: Callable[[str], Deferred[None]] = lambda token: succeed(None)
 

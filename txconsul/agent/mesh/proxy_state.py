@@ -88,7 +88,17 @@ def _proxy(
         service = replace(service, proxy=merge_proxy(service.proxy, defaults))
     lacks_defaults = registration.needs_defaults and defaults is None
     default_allow, api = queries.sources.default_allow, envoy_api_for(queries, service)
-    proxy = make_proxy(service, roots, mesh, queries.datacenter, default_allow, lacks_defaults, api, envoy_version)
+    proxy = make_proxy(
+        service,
+        roots,
+        mesh,
+        queries.datacenter,
+        default_allow,
+        lacks_defaults,
+        api,
+        envoy_version,
+        queries.sources.dual_stack,
+    )
     if defaults is not None:
         proxy = replace(proxy, rate_limits=defaults.rate_limits.instance_level)
     return replace(proxy, check_paths=registration.check_paths, agent_address=queries.sources.address)

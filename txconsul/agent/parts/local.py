@@ -70,6 +70,7 @@ class LocalParts:
             (ports.sidecar_min, ports.sidecar_max),
             (ports.expose_min, ports.expose_max),
             int(configuration.connect.default_deregister_critical_service_after * SECOND),
+            configuration.is_dual_stack,
         )
         self.registrations.setServiceParent(basic.parent)
         own = registration_of(configuration, basic.stores.node_id)

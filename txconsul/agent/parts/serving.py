@@ -177,6 +177,7 @@ class ServingParts:
             on_authorized=requests.on_proxy_authorized,
             on_refused=lambda token: Deferred.fromCoroutine(requests.on_proxy_refused(token)),
             uses_tokens=configuration.acl.sends_tokens,
+            dual_stack=configuration.is_dual_stack,
         )
         proxies = RegisteredProxies(sources, basic.local, basic.tokens, requests.proxy_tokens)
         proxies.setServiceParent(basic.parent)

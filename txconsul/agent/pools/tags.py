@@ -27,6 +27,7 @@ from txconsul.serf.server_members import (
     READ_REPLICAS,
     REDUNDANCY_ZONES,
     UNCHECKED_ENTRIES,
+    VIRTUAL_IPV6,
     build_of,
     server_of,
 )
@@ -42,6 +43,7 @@ FEATURES: tuple[str, ...] = (
     frames.FEATURE,
     LIMITS_AND_LOCALITY,
     SIZED_SNAPSHOTS,
+    VIRTUAL_IPV6,
     UNCHECKED_ENTRIES,
     NEWER_ENTRIES,
     ANNOUNCES_PRIMARY,

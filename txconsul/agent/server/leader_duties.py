@@ -125,7 +125,7 @@ class LeaderDuties(ReportingMultiService):
                 if settings.feature_gates
                 else ()
             ),
-            *self._mesh_duties(),
+            *self._mesh_duties(group),
             # after the features: services that config entries name get virtual addresses
             self._takeover.after(
                 self._first_writes("config entries", lambda: config_entries(store, datacenter, settings.config_entries))
@@ -185,10 +185,10 @@ class LeaderDuties(ReportingMultiService):
     def _first_writes(self, subject: str, missing: Callable[[], Iterable[FirstWrite[Request]]]) -> Service:
         return FirstWrites(self._door, missing, Job("initialization", self._server.clock.seconds, subject))
 
-    def _mesh_duties(self) -> Iterator[Service]:
+    def _mesh_duties(self, group: ServerPool) -> Iterator[Service]:
         server, datacenter = self._server, self._settings.datacenter
         if self._settings.connect:
-            yield self._first_writes("features", lambda: features(server.store, datacenter))
+            yield self._first_writes("features", lambda: features(server.store, datacenter, group.members()))
             yield APIGateways(server.store, server.consensus.propose, self._wall, server.clock)
             yield Federation(server, datacenter, self._settings.federation_state_interval)
 

@@ -41,12 +41,12 @@ def check_service(service: NodeService) -> None:
         raise InvalidRequest(problem)
 
 
-def port_problem(service: NodeService) -> str:
+def port_problem(service: NodeService, dual_stack: bool = False) -> str:
     """
     The first conflict among the ports of a sidecar; empty for none. Only the HTTP API refuses it, because an agent
     must still start with such a stored registration, and send it to the servers.
     """
-    return str(next(port_conflicts(service), "")) if service.kind else ""
+    return str(next(port_conflicts(service, dual_stack=dual_stack), "")) if service.kind else ""
 
 
 def dns_name_warning(name: str) -> str:

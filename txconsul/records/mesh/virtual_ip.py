@@ -6,9 +6,15 @@ Source: Consul's documentation of transparent proxy; Consul's types ServiceVirtu
 
 from __future__ import annotations
 
+from ipaddress import IPv4Address, IPv4Network, IPv6Network
+
 import msgspec
 
+from txconsul.language.ip_addresses import parse_ip
 from txconsul.records.base import Record, Uint
+
+#: A virtual address is a number within both ranges. The second is the start of Consul's, which is 2000::/3.
+_IPV4_RANGE, _IPV6_RANGE = IPv4Network("240.0.0.0/4"), IPv6Network("2000::/96")
 
 
 class ServiceName(Record, frozen=True):
@@ -72,3 +78,35 @@ class AssignServiceManualVIPsResponse(Record, frozen=True):
 
     found: bool = False
     unassigned_from: tuple[PeeredServiceName, ...] | None = None
+
+
+def virtual_ipv4(number: int) -> str:
+    """The IPv4 form of the virtual address with this number."""
+    return str(IPv4Address((int(_IPV4_RANGE.network_address) + number) % 2**32))
+
+
+def virtual_ipv6(number: int) -> str:
+    """The IPv6 form of the virtual address with this number."""
+    return str(_IPV6_RANGE[number])
+
+
+def virtual_number(host: str) -> int | None:
+    """The number of a virtual address in either form; None for any other text."""
+    address = parse_ip(host)
+    if address is None:
+        return None
+    network = _IPV4_RANGE if address.version == 4 else _IPV6_RANGE
+    return int(address) - int(network.network_address) if address in network else None
+
+
+def virtual_forms(host: str, *, dual_stack: bool) -> list[str]:
+    """
+    The forms of a virtual address that an agent uses: IPv4, and with a dual stack also IPv6. Any other is unchanged.
+
+    >>> virtual_forms("240.0.0.17", dual_stack=True), virtual_forms("2000::11", dual_stack=False)
+    (['240.0.0.17', '2000::11'], ['240.0.0.17'])
+    """
+    number = virtual_number(host) if dual_stack or ":" in host else None
+    if number is None:
+        return [host]
+    return [virtual_ipv4(number), virtual_ipv6(number)] if dual_stack else [virtual_ipv4(number)]

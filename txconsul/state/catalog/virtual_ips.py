@@ -1,5 +1,6 @@
 """
-Virtual addresses: each service in the mesh has one from 240.0.0.0/4 while it has instances or config entries.
+Virtual addresses: each service in the mesh has one while it has instances or config entries. The state has its
+number, from which its IPv4 and IPv6 forms follow.
 
 Released addresses are assigned before new ones. The leader enables this with a system metadata entry when all servers
 support it.
@@ -16,7 +17,14 @@ from msgspec.structs import replace
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.services import ServiceAddress
 from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
-from txconsul.records.mesh.virtual_ip import FreeVirtualIP, PeeredServiceName, ServiceName, ServiceVirtualIP
+from txconsul.records.mesh.virtual_ip import (
+    FreeVirtualIP,
+    PeeredServiceName,
+    ServiceName,
+    ServiceVirtualIP,
+    virtual_ipv4,
+    virtual_ipv6,
+)
 from txconsul.state.schema.gateways import TERMINATING
 from txconsul.state.schema.tables import Tables
 
@@ -24,14 +32,15 @@ from txconsul.state.schema.tables import Tables
 SWITCH = "virtual-ips"
 #: The one that enables them for services of terminating gateways.
 GATEWAY_SWITCH = "virtual-ips-term-gateway"
+#: The one with which instances show the IPv6 form. A server's own address must not decide that: all have one state.
+IPV6_SWITCH = "virtual-ips-ipv6"
 #: Kinds of config entries that give their service a virtual address even without instances.
 ADDRESSED_KINDS = ("service-resolver", "service-router", "service-splitter", "service-defaults", "service-intentions")
 #: The tag of an instance's virtual address in its tagged addresses. Terminating gateways have one for each of their
 #: services: a colon and the service's name follow.
 TAG = "consul-virtual"
 
-#: The first address, and the number of addresses (the last one is the broadcast address).
-_BEGIN = 240 << 24
+#: The number of addresses (the last one is the broadcast address).
 _COUNT = (16 << 24) - 2
 #: The prefix of IPv4 addresses in Go's 16 bytes.
 _IPV4_IN_16 = bytes(10) + b"\xff\xff"
@@ -53,6 +62,11 @@ class VirtualIPs:
         """Whether services of terminating gateways have virtual addresses."""
         return self._is_flag_set(GATEWAY_SWITCH)
 
+    @property
+    def shows_ipv6(self) -> bool:
+        """Whether instances show the IPv6 form of their virtual addresses."""
+        return self._is_flag_set(IPV6_SWITCH)
+
     def _is_flag_set(self, switch: str) -> bool:
         fact = self._tables.metadata.rows.get(switch)
         return fact is not None and bool(fact.value)
@@ -70,20 +84,23 @@ class VirtualIPs:
         return {f"{TAG}:{name}": ServiceAddress(address=self.assign(index, name)) for name in names}
 
     def of_service(self, name: str, peer: str = "") -> str:
-        """A service's virtual address; empty if it has none."""
+        """A service's virtual address, in the IPv4 form that all agents know; empty if it has none."""
         row = self._tables.virtual_ips.rows.get((peer.lower(), name.lower()))
-        return "" if row is None else _format_ip(row.ip)
+        return "" if row is None else virtual_ipv4(_ip_to_number(row.ip))
+
+    def _shown(self, ip: bytes | None) -> str:
+        return (virtual_ipv6 if self.shows_ipv6 else virtual_ipv4)(_ip_to_number(ip))
 
     def assign(self, index: int, name: str, peer: str = "") -> str:
         """
-        The virtual address of a service, assigned now if it has none.
+        The virtual address that a service's instances show, assigned now if it has none.
 
         @raise InvalidRequest: there are no free addresses.
         """
         tables = self._tables
         key = (peer.lower(), name.lower())
         if key in tables.virtual_ips.rows:
-            return self.of_service(name, peer)
+            return self._shown(tables.virtual_ips.rows[key].ip)
         free = tables.free_virtual_ips
         back, counter = free.rows.get(False), free.rows.get(True)
         if back is not None:
@@ -99,7 +116,7 @@ class VirtualIPs:
         row = ServiceVirtualIP(service=service, ip=ip, create_index=index, modify_index=index)
         tables.virtual_ips.put(key, row)
         tables.raise_index(index, "service-virtual-ips")
-        return _format_ip(ip)
+        return self._shown(ip)
 
     def manual(self, name: str, peer: str = "") -> tuple[str, ...] | None:
         """The addresses that an operator assigned to a service; None if it has no virtual address at all."""
@@ -154,7 +171,3 @@ class VirtualIPs:
 
 def _ip_to_number(ip: bytes | None) -> int:
     return int.from_bytes((ip or b"")[-4:], "big")
-
-
-def _format_ip(ip: bytes | None) -> str:
-    return ".".join(map(str, (_BEGIN + _ip_to_number(ip)).to_bytes(5, "big")[-4:]))

@@ -11,12 +11,12 @@ from __future__ import annotations
 import re
 from functools import partial
 
+from txconsul.connect.proxy_listeners import loopback_host
 from txconsul.language.ip_addresses import parse_ip
 from txconsul.records.catalog.services import Upstream
 from txconsul.xds.envoy_protobuf import Message
 from txconsul.xds.errors import BadSetting, parsed
 
-THIS_HOST = "127.0.0.1"
 _IPV4 = re.compile(r"\.".join(["(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"] * 4))
 _SOCKET_MODE_MAX = 0o777
 #: The longest path of a Unix socket on Linux.
@@ -35,7 +35,19 @@ def is_ip(host: str) -> bool:
     return parse_ip(host) is not None
 
 
-def upstream_address(upstream: Upstream) -> Message:
+def lookup_family(discovery_type: str, dual_stack: bool, otherwise: str = "V4_ONLY") -> str:
+    """
+    Envoy's C{DnsLookupFamily} for a cluster with host names. C{LOGICAL_DNS} tries the addresses of a name in turn.
+    C{STRICT_DNS} would send a share of the traffic to each, so it uses IPv4 only for names without IPv6.
+
+    @param otherwise: without a dual stack.
+    """
+    if not dual_stack:
+        return otherwise
+    return "ALL" if discovery_type == "LOGICAL_DNS" else "AUTO"
+
+
+def upstream_address(upstream: Upstream, dual_stack: bool) -> Message:
     """
     Envoy's C{Address} of an upstream's listener.
 
@@ -43,7 +55,7 @@ def upstream_address(upstream: Upstream) -> Message:
     """
     path = upstream.local_bind_socket_path
     if not path:
-        return address(upstream.local_bind_address or THIS_HOST, upstream.local_bind_port)
+        return address(upstream.local_bind_address or loopback_host(dual_stack), upstream.local_bind_port)
     mode = parsed(partial(int, base=8), upstream.local_bind_socket_mode or "0")
     if not 0 <= mode <= _SOCKET_MODE_MAX:
         raise BadSetting(f"there is no socket mode {upstream.local_bind_socket_mode}")

@@ -19,7 +19,7 @@ from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import Locality
 from txconsul.records.health import CRITICAL, PASSING, WARNING
 from txconsul.steps import Steps
-from txconsul.xds.builders.addresses import address, is_ip
+from txconsul.xds.builders.addresses import address, is_ip, lookup_family
 from txconsul.xds.builders.config_source import config_source
 from txconsul.xds.builders.locality import DISTANCES, NO_LOCALITY, distance, priority_fields
 from txconsul.xds.envoy_protobuf import ENDPOINT, Message, duration, prebuilt
@@ -85,26 +85,29 @@ def add_endpoints(out: Output, cluster: str, instances: Instances) -> Steps[Mess
         return {"type": "EDS", "eds_cluster_config": {"eds_config": config_source(out.options.fetch_timeout)}}
     uses_all = has_ips or instances.resolves_all_names
     used = map(add, by_name, by_ip) if uses_all else [(healthy_names or names)[:1]]
+    kind = "STRICT_DNS" if uses_all else "LOGICAL_DNS"
     return {
-        "type": "STRICT_DNS" if uses_all else "LOGICAL_DNS",
+        "type": kind,
         "dns_refresh_rate": duration(_LOOKUP_SECONDS * SECOND),
-        "dns_lookup_family": "V4_PREFERRED" if has_ips else "V4_ONLY",
+        "dns_lookup_family": lookup_family(kind, out.options.dual_stack, "V4_PREFERRED" if has_ips else "V4_ONLY"),
         "load_assignment": load_assignment(cluster, *used),
     }
 
 
-def fixed_endpoint(cluster: str, target: Message) -> Message:
+def fixed_endpoint(cluster: str, target: Message, *fallbacks: Message) -> Message:
     """
     The fields of Envoy's C{Cluster} for one address.
 
+    @param fallbacks: other addresses of the same program, which are tried if the first fails.
     @raise BadSetting: its port is invalid.
     """
     socket = target.get("socket_address")
     if socket and not 0 <= socket["port_value"] <= PORT_MAX:
         raise BadSetting(f"there is no port {socket['port_value']}")
+    endpoint = {"address": target, "additional_addresses": [{"address": other} for other in fallbacks]}
     return {
         "type": "STATIC" if socket is None or is_ip(socket["address"]) else "STRICT_DNS",
-        "load_assignment": load_assignment(cluster, [{"endpoint": {"address": target}}]),
+        "load_assignment": load_assignment(cluster, [{"endpoint": endpoint}]),
     }
 
 

@@ -23,7 +23,7 @@ from txconsul.records.config_entry.jwt_provider import (
     LocalJWKS,
     RemoteJWKS,
 )
-from txconsul.xds.builders.addresses import address, is_ip
+from txconsul.xds.builders.addresses import address, is_ip, lookup_family
 from txconsul.xds.builders.clusters import Cluster, add_cluster
 from txconsul.xds.builders.endpoints import fixed_endpoint
 from txconsul.xds.builders.filters import envoy_filter
@@ -182,7 +182,8 @@ def _add_key_server(out: Output, provider: str, remote: RemoteJWKS) -> str:
         discovery["type"] = settings.discovery_type
     elif settings.discovery_type not in ("", discovery["type"]):
         out.problem(f"jwt-provider {provider}: DiscoveryType {settings.discovery_type} cannot find {host}; ignored")
-    discovery["dns_lookup_family"] = _LOOKUP_FAMILIES.get(discovery["type"])
+    if (kind := discovery["type"]) in _LOOKUP_FAMILIES:
+        discovery["dns_lookup_family"] = lookup_family(kind, out.options.dual_stack, _LOOKUP_FAMILIES[kind])
     add_cluster(out, Cluster(name=name, connect_timeout=settings.connect_timeout, tls=tls), discovery)
     return name
 

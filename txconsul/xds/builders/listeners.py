@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from txconsul.connect.proxy_listeners import bound_hosts
 from txconsul.language.host_port import PORT_MAX
 from txconsul.xds.access_logs import listener_access_logs
+from txconsul.xds.builders.addresses import address as socket_address
 from txconsul.xds.builders.addresses import is_ip
 from txconsul.xds.builders.filters import envoy_filter
 from txconsul.xds.envoy_protobuf import LISTENER, Message
@@ -40,14 +42,17 @@ def add_listener(
     @param authorizes: whether it applies intentions.
     """
     name, socket = listener_name(prefix, address), address.get("socket_address")
-    if socket and not is_ip(socket["address"]):
+    hosts = bound_hosts(socket["address"]) if socket else ()
+    if socket and not is_ip(hosts[0]):
         out.closed(name, f"{socket['address']} is no IP address")
     elif socket and not 0 < socket["port_value"] <= PORT_MAX:
         out.closed(name, f"there is no port {socket['port_value']}")
     else:
+        first, *others = [socket_address(host, socket["port_value"]) for host in hosts] if socket else [address]
         message: Message = {
             "name": name,
-            "address": address,
+            "address": first,
+            "additional_addresses": [{"address": other} for other in others],
             "filter_chains": [*chains],
             "default_filter_chain": default_chain,
             "listener_filters": [*listener_filters],
@@ -61,7 +66,9 @@ def add_listener(
 def listener_name(prefix: str, address: Message) -> str:
     """The name of a listener."""
     socket = address.get("socket_address")
-    return f"{prefix}:{socket['address']}:{socket['port_value']}" if socket else f"{prefix}:{address['pipe']['path']}"
+    if not socket:
+        return f"{prefix}:{address['pipe']['path']}"
+    return f"{prefix}:{bound_hosts(socket['address'])[0]}:{socket['port_value']}"
 
 
 def usable_server_names(names: Iterable[str]) -> list[str]:

@@ -64,7 +64,7 @@ class CalledServices:
         if position := added.index((target, protocol)):
             name = f"{name}_{position + 1}"
         host, _, port = target.uri.rpartition("://")[2].rpartition(":")
-        fields = fixed_endpoint(name, address(host or "localhost", parsed(int, port)))
+        fields = fixed_endpoint(name, address(host.strip("[]") or "localhost", parsed(int, port)))
         fields["connect_timeout"] = optional_duration(target.timeout)  # as in Consul, Envoy's default otherwise
         add_cluster(self._out, Cluster(name=name, protocol=protocol), fields)
         return name

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from txconsul.connect.proxy_listeners import DUAL_ANY, bound_hosts, wildcard_host
+from txconsul.language.ip_addresses import ANY_IPV4, canonical_address
 from txconsul.xds.config_snapshot import Proxy
 from txconsul.xds.output import Output
 from txconsul.xds.proxy_config import HostPort, Invalid
@@ -10,7 +12,7 @@ from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN
 
 def default_host(proxy: Proxy) -> str:
     """The address on which a proxy listens."""
-    return proxy.settings.bind_address or proxy.service.address or "0.0.0.0"
+    return proxy.settings.bind_address or proxy.service.address or wildcard_host(proxy.options.dual_stack)
 
 
 def gateway_addresses(out: Output, proxy: Proxy) -> dict[str, HostPort]:
@@ -30,5 +32,9 @@ def gateway_addresses(out: Output, proxy: Proxy) -> dict[str, HostPort]:
             out.closed(name, host_port.why)
         else:
             addresses[name] = host_port
+    addresses = {name: (canonical_address(host), port) for name, (host, port) in addresses.items()}
+    hosts = {host for host, _ in addresses.values()}
+    if DUAL_ANY in hosts and not hosts.isdisjoint(bound_hosts(DUAL_ANY)):  # Envoy refuses an address twice
+        addresses["default"] = ANY_IPV4, service.port
     first_names = {addresses[name]: name for name in sorted(addresses, reverse=True)}
     return {name: addresses[name] for name in sorted(first_names.values())}

@@ -19,7 +19,7 @@ from txconsul.records.base import Record
 from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.config_entry.service_defaults import DestinationConfig
 from txconsul.steps import Steps
-from txconsul.xds.builders.addresses import address
+from txconsul.xds.builders.addresses import address, lookup_family
 from txconsul.xds.builders.clusters import Cluster, add_cluster_with_instances, outlier_detection
 from txconsul.xds.builders.endpoints import Instances, fixed_endpoint
 from txconsul.xds.builders.filters import http_connection_manager, tcp_proxy
@@ -104,7 +104,7 @@ def external_clusters(out: Output, destination: str, config: DestinationConfig) 
     """The C{discovery} of each cluster of a destination, by the cluster's name."""
     by_name = {
         "type": "LOGICAL_DNS",
-        "dns_lookup_family": "V4_ONLY",
+        "dns_lookup_family": lookup_family("LOGICAL_DNS", out.options.dual_stack),
         "dns_refresh_rate": duration(_LOOKUP_SECONDS * SECOND),
     }
     return {

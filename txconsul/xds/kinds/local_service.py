@@ -11,8 +11,10 @@ import re
 from collections.abc import Sequence
 from ipaddress import ip_address, ip_network
 
+from txconsul.connect.proxy_listeners import bound_hosts
+from txconsul.language.ip_addresses import LOOPBACK_IPV4, LOOPBACK_IPV6
 from txconsul.records.catalog.services import ExposePath
-from txconsul.xds.builders.addresses import THIS_HOST, address, is_ip
+from txconsul.xds.builders.addresses import address, is_ip
 from txconsul.xds.builders.clusters import Cluster, add_cluster
 from txconsul.xds.builders.custom_resources import LOCAL, LOCAL_CLUSTER, add_custom_cluster, parse_setting
 from txconsul.xds.builders.endpoints import fixed_endpoint
@@ -56,11 +58,15 @@ def local_action(settings: ProxySettings, cluster: str, default_timeout: str | N
     }
 
 
+def _this_host(proxy: Proxy) -> str:
+    return LOOPBACK_IPV6 if proxy.options.dual_stack else LOOPBACK_IPV4
+
+
 def _local_address(proxy: Proxy) -> Message:
     config = proxy.service.proxy
     if config.local_service_socket_path:
         return {"pipe": {"path": config.local_service_socket_path}}
-    return address(config.local_service_address or THIS_HOST, config.local_service_port)
+    return address(config.local_service_address or _this_host(proxy), config.local_service_port)
 
 
 def _add_cluster(out: Output, proxy: Proxy, name: str, target: Message, protocol: str) -> None:
@@ -71,7 +77,10 @@ def _add_cluster(out: Output, proxy: Proxy, name: str, target: Message, protocol
         connect_timeout=proxy.settings.local_connect_timeout,
         limits={"max_connections": connections} if connections else {},
     )
-    add_cluster(out, cluster, fixed_endpoint(name, target))
+    socket, fallbacks = target.get("socket_address"), []
+    if proxy.options.dual_stack and socket and socket["address"] == LOOPBACK_IPV6:  # many programs only use IPv4
+        fallbacks = [address(LOOPBACK_IPV4, socket["port_value"])]
+    add_cluster(out, cluster, fixed_endpoint(name, target, *fallbacks))
 
 
 def add_exposed_paths(out: Output, proxy: Proxy, paths: Sequence[ExposePath]) -> None:
@@ -96,7 +105,7 @@ def _uses_local_cluster(proxy: Proxy, path: ExposePath) -> bool:
 def _add_exposed_path(out: Output, proxy: Proxy, path: ExposePath, cluster: str) -> None:
     if cluster != LOCAL:
         is_service_port = path.local_path_port == proxy.service.proxy.local_service_port
-        target = _local_address(proxy) if is_service_port else address(THIS_HOST, path.local_path_port)
+        target = _local_address(proxy) if is_service_port else address(_this_host(proxy), path.local_path_port)
         _add_cluster(out, proxy, cluster, target, path.protocol)
     letters = _NOT_ALPHANUMERIC.sub("", path.path)
     prefix, bind_address = f"exposed_path_{letters}", address(default_host(proxy), path.listener_port)
@@ -118,9 +127,9 @@ def _agent_ranges(proxy: Proxy) -> list[Message]:
     """
     own = [host for host in (proxy.agent_address, proxy.service.address) if is_ip(host)]
     networks = [*map(ip_network, _LOOPBACK), *(ip_network(host) for host in own if not ip_address(host).is_loopback)]
-    version = 6 if ":" in default_host(proxy) else 4
+    versions = {6 if ":" in host else 4 for host in bound_hosts(default_host(proxy))}
     return [
         {"address_prefix": str(network.network_address), "prefix_len": network.prefixlen}
         for network in dict.fromkeys(networks)
-        if network.version == version
+        if network.version in versions
     ]

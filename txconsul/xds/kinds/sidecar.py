@@ -107,7 +107,7 @@ class Sidecar(ConfigSnapshot, frozen=True):
 def _closed_listeners(out: Output, service: NodeService, check_paths: Sequence[ExposePath]) -> list[object]:
     """The paths, and the names of the upstreams, whose addresses are taken. Envoy would keep any one listener."""
     closed: list[object] = []
-    for conflict in port_conflicts(service, check_paths):
+    for conflict in port_conflicts(service, check_paths, dual_stack=out.options.dual_stack):
         source = conflict.later.source
         if conflict.is_same_address and source is not None:
             out.closed(conflict.later.name, f"its address is that of {conflict.earlier.name}")
@@ -182,4 +182,11 @@ def _add_upstream(out: Output, upstream: ResolvedUpstream, listens: bool) -> Ste
 
 def _add_upstream_listener(out: Output, upstream: Upstream, routing: UpstreamRouting, exact_balance: bool) -> None:
     chain = {"filters": [upstream_filter(out, routing)]}
-    add_listener(out, routing.name, upstream_address(upstream), [chain], OUTBOUND, exact_balance=exact_balance)
+    add_listener(
+        out,
+        routing.name,
+        upstream_address(upstream, out.options.dual_stack),
+        [chain],
+        OUTBOUND,
+        exact_balance=exact_balance,
+    )

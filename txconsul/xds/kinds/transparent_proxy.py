@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from txconsul.connect.proxy_listeners import OUTBOUND_PORT
+from txconsul.connect.proxy_listeners import OUTBOUND_PORT, loopback_host
 from txconsul.connect.sni import internal_server_name
 from txconsul.connect.spiffe import ServiceID
 from txconsul.records.base import Record
 from txconsul.steps import Steps
-from txconsul.xds.builders.addresses import THIS_HOST, address
+from txconsul.xds.builders.addresses import address
 from txconsul.xds.builders.clusters import Cluster, add_cluster
 from txconsul.xds.builders.filters import tcp_proxy
 from txconsul.xds.builders.listeners import add_listener
@@ -87,7 +87,7 @@ def _add_upstream(out: Output, upstream: ImplicitUpstream) -> Steps[_Reachable |
     if add_custom_upstream_listener(out, upstream.resolved):
         return None
     timeouts = {target.service: target.connect_timeout for target in (routing.chain.targets or {}).values()}
-    return _Reachable(routing, (yield from claims_of(upstream)), timeouts)
+    return _Reachable(routing, (yield from claims_of(upstream, out.options.dual_stack)), timeouts)
 
 
 def _add_listener(out: Output, port: int, upstreams: Sequence[_Reachable], egresses: Sequence[Egress]) -> Steps[None]:
@@ -115,7 +115,7 @@ def _add_listener(out: Output, port: int, upstreams: Sequence[_Reachable], egres
     chains += yield from destination_chains(out, egresses, PASSTHROUGH if default_chain else "")
     if chains or default_chain:  # Envoy needs one
         filters = [ORIGINAL_DESTINATION, *tls_inspectors(egresses)]
-        bind_address = address(THIS_HOST, port)
+        bind_address = address(loopback_host(out.options.dual_stack), port)
         add_listener(
             out, LISTENER, bind_address, chains, OUTBOUND, listener_filters=filters, default_chain=default_chain
         )

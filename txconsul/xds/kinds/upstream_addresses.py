@@ -16,6 +16,7 @@ from typing import NamedTuple
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import NodeService
+from txconsul.records.mesh.virtual_ip import virtual_forms
 from txconsul.steps import Steps
 from txconsul.xds.builders.endpoints import host_and_port
 from txconsul.xds.builders.upstreams import ResolvedUpstream
@@ -74,10 +75,10 @@ class Claim(NamedTuple):
     owner: Owner
 
 
-def claims_of(upstream: ImplicitUpstream) -> Steps[dict[str, Claim]]:
+def claims_of(upstream: ImplicitUpstream, dual_stack: bool) -> Steps[dict[str, Claim]]:
     """The best claim of an upstream to each of its addresses."""
     claims: dict[str, Claim] = {}
-    for count, (text, claim) in enumerate(_each_claim(upstream), 1):
+    for count, (text, claim) in enumerate(_each_claim(upstream, dual_stack), 1):
         if (address := canonical_ip(text)) and (address not in claims or claim < claims[address]):
             claims[address] = claim
         if not count % _ADDRESSES_PER_STEP:
@@ -85,20 +86,21 @@ def claims_of(upstream: ImplicitUpstream) -> Steps[dict[str, Claim]]:
     return claims
 
 
-def _each_claim(upstream: ImplicitUpstream) -> Iterator[tuple[str, Claim]]:
+def _each_claim(upstream: ImplicitUpstream, dual_stack: bool) -> Iterator[tuple[str, Claim]]:
     resolved = upstream.resolved
     chain, owner = resolved.routing.chain, Owner(False, resolved.routing.name)
-    for address in (*(chain.auto_virtual_ips or ()), *(chain.manual_virtual_ips or ())):
+    automatic = [form for host in chain.auto_virtual_ips or () for form in virtual_forms(host, dual_stack=dual_stack)]
+    for address in (*automatic, *(chain.manual_virtual_ips or ())):
         yield address, Claim(Rank.ASSIGNED, 0, owner)
     is_imported = bool(resolved.upstream.destination_peer)  # then it has no compiled chain with its address
     shown = Claim(Rank.ASSIGNED if is_imported else Rank.ONCE_ASSIGNED, 0, owner)
     for instance in upstream.instances:
         assert instance.service is not None
         service = instance.service
-        if service.kind == _TERMINATING:
-            yield _tagged(service, f"{_SERVERS_TAG}:{chain.service_name}"), shown
-        else:
-            yield _tagged(service, _SERVERS_TAG), shown
+        tag = f"{_SERVERS_TAG}:{chain.service_name}" if service.kind == _TERMINATING else _SERVERS_TAG
+        for address in virtual_forms(_tagged(service, tag), dual_stack=dual_stack):
+            yield address, shown
+        if service.kind != _TERMINATING:
             yield _tagged(service, _KUBERNETES_TAG), Claim(Rank.TAGGED, service.create_index, owner)
     if not is_imported:
         yield from _direct_claims(upstream)

@@ -21,11 +21,13 @@ from txconsul.cli.commands.mesh.envoy_addresses import (
 )
 from txconsul.cli.commands.mesh.envoy_environment import envoy_environment
 from txconsul.cli.commands.mesh.gateway_registration import GATEWAY_FLAGS, GATEWAYS, gateway_id, ingress_ready_address
+from txconsul.cli.commands.mesh.own_agent import OwnAgent
 from txconsul.cli.commands.mesh.sidecar_registration import SIDECAR_FLAGS, proxy_id
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, INT, STRING, Flag
+from txconsul.language.ip_addresses import LOOPBACK_IPV6
 from txconsul.net.os_errors import system_error
 from txconsul.xds.bootstrap.admin_pages import PROMETHEUS, READY
 from txconsul.xds.bootstrap.document import bootstrap
@@ -33,6 +35,7 @@ from txconsul.xds.bootstrap.options import BootstrapOptions, Prometheus, SocketA
 from txconsul.xds.errors import BadSetting
 from txconsul.xds.proxy_config import settings
 
+_ADMIN_PORT = 19000
 _KINDS = ("connect-proxy", *GATEWAYS.values())
 #: Without one of these options, hot restart is disabled, so that several Envoys can run on one machine.
 _HOT_RESTART_OPTIONS = frozenset(
@@ -53,7 +56,12 @@ _HOT_RESTART_OPTIONS = frozenset(
     Flag("envoy-ready-bind-address", STRING, "`address` where any proxy answers /ready."),
     Flag("envoy-ready-bind-port", INT, "Port of the same."),
     Flag("envoy-binary", STRING, "Path of the program; by default envoy from the PATH."),
-    Flag("admin-bind", STRING, "Address and port of Envoy's admin interface.", default="localhost:19000"),
+    Flag(
+        "admin-bind",
+        STRING,
+        "Address and port of Envoy's admin interface. Default localhost:19000; [::1]:19000 if the agent's bind_addr is "
+        "IPv6, or with CONSUL_DUAL_STACK=true.",
+    ),
     Flag(
         "admin-access-log-path",
         STRING,
@@ -116,13 +124,19 @@ def _read_options(call: Call) -> BootstrapOptions:
     flags = call.flags
     if flags["node-name"] and not (flags["proxy-id"] or call.environment.get("CONNECT_PROXY_ID")):
         raise Failed("'-node-name' requires '-proxy-id'")
-    admin, prometheus = parse_address("-admin-bind", flags["admin-bind"]), prometheus_options(call)
+    admin = parse_address("-admin-bind", flags["admin-bind"]) if flags["admin-bind"] else None
+    prometheus = prometheus_options(call)
     id = gateway_id(call, proxy_id(call))
     if not id:
         raise Failed("No proxy ID specified. One of -sidecar-for, -proxy-id and -gateway is required")
     _debug(call, f"Reading the registration: proxy={id}")
     registration = _read_registration(call, id)
-    agent, authority = agent_connection(call)
+    own_agent = OwnAgent(call)
+    agent, authority = agent_connection(call, own_agent)
+    if admin is None:
+        admin = resolve(
+            "-admin-bind", LOOPBACK_IPV6 if own_agent.is_dual_stack(registration) else "localhost", _ADMIN_PORT
+        )
     _debug(call, f"Found the gRPC interface: host={agent.host} port={agent.port or ''} tls={bool(authority)}")
 
     proxy = registration.get("Proxy") or {}

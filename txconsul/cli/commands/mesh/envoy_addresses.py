@@ -8,8 +8,10 @@ from collections.abc import Mapping
 
 from txconsul.cli.command_call import Call, Failed, failing
 from txconsul.cli.commands.mesh.envoy_environment import envoy_environment
+from txconsul.cli.commands.mesh.own_agent import OwnAgent, wants_dual_stack
 from txconsul.language.go.flags import INT, STRING, Flag
 from txconsul.language.host_port import PORT_MAX, split_address
+from txconsul.language.ip_addresses import LOOPBACK_IPV6
 from txconsul.language.pem import certificate_blocks
 from txconsul.net.os_errors import system_error
 from txconsul.xds.bootstrap.admin_pages import PAGES
@@ -56,7 +58,7 @@ def warn(call: Call, text: str) -> None:
 # ---- the agent ----
 
 
-def agent_connection(call: Call) -> tuple[SocketAddress, str]:
+def agent_connection(call: Call, agent: OwnAgent) -> tuple[SocketAddress, str]:
     """The address of the agent's gRPC interface, and the certificates that verify it; empty without TLS."""
     flags, environment = call.flags, call.environment
     address = flags["grpc-addr"] or environment.get("CONSUL_GRPC_ADDR", "")
@@ -66,7 +68,7 @@ def agent_connection(call: Call) -> tuple[SocketAddress, str]:
         flags["grpc-ca-path"] or environment.get("CONSUL_GRPC_CAPATH", ""),
     )
     if not address:
-        return _ask_agent(call, authority)
+        return _ask_agent(call, agent, authority)
     scheme, _, rest = address.rpartition("://")
     if scheme.lower() == "https":
         authority = authority or _http_authority(call, "-grpc-addr has https")
@@ -76,11 +78,9 @@ def agent_connection(call: Call) -> tuple[SocketAddress, str]:
     return parse_address("-grpc-addr", rest if scheme.lower() in ("http", "https") else address), authority
 
 
-def _ask_agent(call: Call, authority: str) -> tuple[SocketAddress, str]:
+def _ask_agent(call: Call, agent: OwnAgent, authority: str) -> tuple[SocketAddress, str]:
     """Find the agent's gRPC port. If the token may not read it, it is the default one."""
-    error_prefix = "Error asking the agent where it listens for Envoys"
-    response = call.client().call("GET", "/v1/agent/self", allowed=(200, 403), error_prefix=error_prefix)
-    ports = _DEFAULT_PORTS if response.status == 403 else (response.fields().get("xDS") or {}).get("Ports") or {}
+    ports = _DEFAULT_PORTS if agent.description is None else (agent.description.get("xDS") or {}).get("Ports") or {}
     plain, tls = int(ports.get("Plaintext", -1)), int(ports.get("TLS", -1))
     if authority and tls <= 0:
         raise Failed("The agent has no TLS for Envoys: its configuration needs ports.grpc_tls and tls.grpc.cert_file")
@@ -90,6 +90,10 @@ def _ask_agent(call: Call, authority: str) -> tuple[SocketAddress, str]:
         authority = authority or _http_authority(call, "The agent listens for Envoys only with TLS")
     settings = call.settings()
     host = "" if settings.unix else split_address(settings.address, 0)[0]
+    if host in ("", "localhost"):
+        addresses = agent.setting("GRPCTLSAddrs" if authority else "GRPCAddrs")
+        if all("[" in address for address in addresses) if addresses else wants_dual_stack(call):
+            host = LOOPBACK_IPV6
     return resolve("-http-addr", host or "localhost", tls if authority else plain), authority
 
 

@@ -9,11 +9,12 @@ from collections.abc import Mapping
 
 from txconsul.cli.command_call import Failed
 from txconsul.cli.commands.mesh.redirection_rules import (
-    NFT_REMOVAL,
+    NFT_DUAL_TABLE,
     NFT_TABLE,
     Redirection,
     iptables_removal,
     iptables_script,
+    nft_removal,
     nft_script,
 )
 from txconsul.net.os_errors import system_error
@@ -21,6 +22,8 @@ from txconsul.net.os_errors import system_error
 IPTABLES, NFTABLES = "iptables", "nftables"
 #: The program of each firewall, the preferred one first.
 _PROGRAMS = {IPTABLES: "iptables", NFTABLES: "nft"}
+#: The programs of iptables, with their versions of IP.
+_VERSIONS = {IPTABLES: 4, "ip6tables": 6}
 #: How long iptables waits for the lock that another process holds, in seconds.
 _WAIT = ("--wait", "30")
 #: The scope of a global address in /proc/net/if_inet6.
@@ -46,28 +49,38 @@ class Firewall:
             raise Failed(f"-firewall must be {IPTABLES} or {NFTABLES}, not {name!r}")
         if namespace and not os.path.exists(namespace):
             raise Failed(f"-netns {namespace}: there is no such file. It must be a path such as /var/run/netns/web")
-        self._installed = [firewall for firewall, program in _PROGRAMS.items() if self._find(program)]
-        if not name and not self._installed:
+        installed = [firewall for firewall, program in _PROGRAMS.items() if self._find(program)]
+        if not name and not installed:
             raise Failed("neither iptables nor nft is in the PATH")
-        self.name = name or self._installed[0]
+        self.name = name or installed[0]
 
-    def script(self, redirection: Redirection, present: str = "") -> str:
-        """The rules as input for the firewall's program. @param present: the rules of iptables."""
-        return iptables_script(redirection, present) if self.name == IPTABLES else nft_script(redirection)
+    def script(self, redirection: Redirection) -> str:
+        """The rules as input for the firewall's programs."""
+        places = self._places(redirection)
+        scripts = [_script(place, redirection, "") for place in places]
+        return scripts[0] + "".join(
+            [f"# {place}\n{script}" for place, script in zip(places[1:], scripts[1:], strict=True)]
+        )
 
     def apply(self, redirection: Redirection) -> None:
         """
-        Replace the rules of an earlier run, also those in the other firewall.
+        Replace the rules of an earlier run, also those in the other firewall and for the other family.
 
         @raise Failed: a program is missing or fails.
         """
-        if self.name == IPTABLES:
-            self._load(IPTABLES, self.script(redirection, self._list(IPTABLES)))
-        else:
-            self._load(NFTABLES, self.script(redirection))
-        for other in self._installed:
-            if other != self.name and (removal := self._removal(other)):
+        places = self._places(redirection)
+        listings = {place: self._list(place) if place in _VERSIONS else "" for place in places}
+        for place, present in listings.items():
+            self._load(place, _script(place, redirection, present))
+        for other in (*_VERSIONS, NFT_TABLE, NFT_DUAL_TABLE):
+            if other not in places and (removal := self._removal(other)):
                 self._load(other, removal)
+
+    def _places(self, redirection: Redirection) -> list[str]:
+        """Where the rules go: programs of iptables, or a table of nftables."""
+        if self.name == IPTABLES:
+            return [*_VERSIONS] if redirection.dual_stack else [IPTABLES]
+        return [NFT_DUAL_TABLE if redirection.dual_stack else NFT_TABLE]
 
     def has_ipv6(self) -> bool:
         """Whether the namespace has a global IPv6 address."""
@@ -77,21 +90,21 @@ class Firewall:
             return False
         return any(line.split()[3:4] == [_GLOBAL_SCOPE] for line in addresses.splitlines())
 
-    def _removal(self, firewall: str) -> str:
+    def _removal(self, place: str) -> str:
         """The script that removes an earlier run's rules; empty if there are none."""
         try:
-            present = self._list(firewall)
-        except Failed:  # the table does not exist, or the kernel lacks this firewall
+            present = self._list(place)
+        except Failed:  # the table or the program does not exist, or the kernel lacks this firewall
             return ""
-        return iptables_removal(present) if firewall == IPTABLES else NFT_REMOVAL
+        return iptables_removal(present) if place in _VERSIONS else nft_removal(place)
 
-    def _list(self, firewall: str) -> str:
-        if firewall == IPTABLES:
-            return self._run("iptables", *_WAIT, "-t", "nat", "-S")
-        return self._run("nft", "list", "table", *NFT_TABLE.split())
+    def _list(self, place: str) -> str:
+        if place in _VERSIONS:
+            return self._run(place, *_WAIT, "-t", "nat", "-S")
+        return self._run("nft", "list", "table", *place.split())
 
-    def _load(self, firewall: str, script: str) -> None:
-        command = ("iptables-restore", *_WAIT, "--noflush") if firewall == IPTABLES else ("nft", "-f", "-")
+    def _load(self, place: str, script: str) -> None:
+        command = (f"{place}-restore", *_WAIT, "--noflush") if place in _VERSIONS else ("nft", "-f", "-")
         self._run(*command, script=script)
 
     def _find(self, program: str) -> str | None:
@@ -121,3 +134,8 @@ class Firewall:
             capabilities = "CAP_NET_ADMIN and CAP_SYS_ADMIN" if self._namespace else "CAP_NET_ADMIN"
             message += f"\nThis command needs root, or {capabilities}."
         raise Failed(message)
+
+
+def _script(place: str, redirection: Redirection, present: str) -> str:
+    """@param present: the rules of iptables."""
+    return iptables_script(redirection, present, _VERSIONS[place]) if place in _VERSIONS else nft_script(redirection)

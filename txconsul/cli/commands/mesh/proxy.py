@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.commands.mesh.own_agent import wants_dual_stack
 from txconsul.cli.commands.mesh.sidecar_registration import SIDECAR_FLAGS, proxy_id
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
+from txconsul.connect.proxy_listeners import bound_hosts, loopback_host
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.flags import BOOL, LIST, STRING, Flag
 from txconsul.language.host_port import split_address
@@ -76,7 +80,14 @@ def _settings_of_flags(call: Call) -> BuiltinProxySettings:
 
     if not call.flags["service"]:
         raise InvalidRequest("One of -sidecar-for, -proxy-id and -service says what the proxy is to do")
-    upstreams = tuple(map(read_upstream, call.flags["upstream"]))
+    default = loopback_host(wants_dual_stack(call))
+    upstreams = tuple(
+        [
+            replace(upstream, address=host)
+            for upstream in (read_upstream(text, default) for text in call.flags["upstream"])
+            for host in bound_hosts(upstream.address)
+        ]
+    )
     return BuiltinProxySettings(call.flags["service"], _public_listener(call), upstreams)
 
 

@@ -6,22 +6,23 @@ import re
 import socket
 import sys
 from collections.abc import Callable, Iterator
-from ipaddress import IPv4Address, IPv4Network
+from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from typing import Any, NamedTuple, TypeVar
 
 from txconsul.cli.api_client import APIClient
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.mesh.firewall import Firewall
-from txconsul.cli.commands.mesh.redirection_rules import Redirection, Span
+from txconsul.cli.commands.mesh.own_agent import OwnAgent, wants_dual_stack
+from txconsul.cli.commands.mesh.redirection_rules import IPNetwork, Redirection, Span
 from txconsul.cli.http_flags import CLIENT_FLAGS, TENANCY_FLAGS
 from txconsul.codec.apipath import api_path
+from txconsul.connect.proxy_listeners import OUTBOUND_PORT
 from txconsul.language.go.flags import BOOL, INT, LIST, STRING, Flag
 from txconsul.language.go.quote import quote
 from txconsul.language.host_port import PORT_MAX
 
 T = TypeVar("T")
 
-_OUTBOUND_PORT = 15001
 _UID_MAX = 2**32 - 2
 _SPAN = re.compile(r"([0-9]{1,10})(?:[-:]([0-9]{1,10}))?")
 #: The settings of a proxy with addresses that are reached without a certificate.
@@ -42,12 +43,12 @@ class _ProxyPorts(NamedTuple):
     Flag("proxy-id", STRING, "ID of the proxy's registration, which has its ports."),
     Flag("node-name", STRING, "Find -proxy-id on this node of the catalog, where there are no client agents."),
     Flag("proxy-inbound-port", INT, "Port of the proxy's public listener, instead of -proxy-id."),
-    Flag("proxy-outbound-port", INT, "Port of its outbound listener, instead of -proxy-id.", default=_OUTBOUND_PORT),
-    Flag("consul-dns-ip", STRING, "Send all DNS queries to this IPv4 `address`."),
-    Flag("consul-dns-port", INT, "Send only the queries for port 53 of -consul-dns-ip, or of 127.0.0.1, to this port."),
+    Flag("proxy-outbound-port", INT, "Port of its outbound listener, instead of -proxy-id.", default=OUTBOUND_PORT),
+    Flag("consul-dns-ip", STRING, "Send all DNS queries to this IP `address`."),
+    Flag("consul-dns-port", INT, "Send only the queries for port 53 of -consul-dns-ip, or of loopback, to this port."),
     Flag("exclude-inbound-port", LIST, "Inbound `port`, or range such as 80:90, that is not redirected." + _REPEATED),
     Flag("exclude-outbound-port", LIST, "Outbound `port`, or range, that is not redirected." + _REPEATED),
-    Flag("exclude-outbound-cidr", LIST, "IPv4 `network` to which connections are not redirected." + _REPEATED),
+    Flag("exclude-outbound-cidr", LIST, "IP `network` to which connections are not redirected." + _REPEATED),
     Flag("exclude-uid", LIST, "Another `user` whose connections are not redirected." + _REPEATED),
     Flag("netns", STRING, "`path` of the network namespace that gets the rules, such as /var/run/netns/web."),
     Flag("firewall", STRING, "iptables or nftables. By default iptables if it is installed, otherwise nftables."),
@@ -61,7 +62,8 @@ def run(call: Call) -> None:
 
       Adds firewall rules that send all inbound and outbound TCP connections of a
       network namespace through a transparent proxy. They replace those of an
-      earlier run. This needs root, and iptables or nft. IPv6 is not redirected.
+      earlier run. This needs root, and iptables or nft. IPv6 is redirected too
+      if the agent's bind_addr is IPv6, or with CONSUL_DUAL_STACK=true.
 
           $ txconsul connect redirect-traffic -proxy-uid 99 -proxy-id web-proxy
           $ txconsul connect redirect-traffic -proxy-uid 99 \\
@@ -78,7 +80,7 @@ def run(call: Call) -> None:
             call.print(firewall.script(redirection).rstrip())
             return
         firewall.apply(redirection)
-    if firewall.has_ipv6():
+    if not redirection.dual_stack and firewall.has_ipv6():
         call.print_error("Warning: the network namespace has an IPv6 address. Connections by IPv6 bypass the proxy")
     call.print("    Successfully applied traffic redirection rules")
 
@@ -96,27 +98,36 @@ def _redirection(call: Call) -> Redirection:
     def each(flag: str, parse: Callable[[str], T]) -> list[T]:
         return [one(flag, parse, text) for text in flags[flag]]
 
-    ports = _proxy_ports(call)
+    ports, registration = _proxy_ports(call)
+    dns_address = one("consul-dns-ip", _address) if flags["consul-dns-ip"] else None
     exposed = [Span(port, port) for port in ports.exposed]
     networks = [network for several in each("exclude-outbound-cidr", _networks) for network in several]
     return Redirection(
         proxy_uid=one("proxy-uid", _uids),
         inbound_port=ports.inbound,
         outbound_port=ports.outbound,
-        dns_address=one("consul-dns-ip", _address) if flags["consul-dns-ip"] else None,
+        dns_address=dns_address,
         dns_port=_port("-consul-dns-port", flags["consul-dns-port"]) if flags["consul-dns-port"] else 0,
         excluded_inbound_ports=tuple(dict.fromkeys([*exposed, *each("exclude-inbound-port", _ports)])),
         excluded_outbound_ports=tuple(each("exclude-outbound-port", _ports)),
         excluded_networks=tuple(networks),
         excluded_uids=tuple(each("exclude-uid", _uids)),
+        dual_stack=isinstance(dns_address, IPv6Address) or _is_dual_stack(call, registration),
     )
+
+
+def _is_dual_stack(call: Call, registration: dict[str, Any]) -> bool:
+    """Without C{-proxy-id}, the command needs no agent, so it only asks one that the user has named."""
+    if registration or call.flags["http-addr"] or call.environment.get("CONSUL_HTTP_ADDR"):
+        return OwnAgent(call).is_dual_stack(registration)
+    return wants_dual_stack(call)
 
 
 # ---- the proxy's ports ----
 
 
-def _proxy_ports(call: Call) -> _ProxyPorts:
-    """From the flags, or from the registration."""
+def _proxy_ports(call: Call) -> tuple[_ProxyPorts, dict[str, Any]]:
+    """From the flags, or from the registration. Also return that; empty if there is none."""
     flags = call.flags
     id, node = flags["proxy-id"], flags["node-name"]
     inbound, outbound = flags["proxy-inbound-port"], flags["proxy-outbound-port"]
@@ -126,9 +137,9 @@ def _proxy_ports(call: Call) -> _ProxyPorts:
         if node:
             raise Failed("-node-name needs -proxy-id")
         return _ProxyPorts(
-            _port("-proxy-inbound-port", inbound), _port("-proxy-outbound-port", outbound or _OUTBOUND_PORT)
-        )
-    if inbound or outbound != _OUTBOUND_PORT:
+            _port("-proxy-inbound-port", inbound), _port("-proxy-outbound-port", outbound or OUTBOUND_PORT)
+        ), {}
+    if inbound or outbound != OUTBOUND_PORT:
         raise Failed(
             "-proxy-inbound-port or -proxy-outbound-port cannot be provided together with -proxy-id: "
             "the registration has these ports"
@@ -147,14 +158,14 @@ def _proxy_ports(call: Call) -> _ProxyPorts:
     if expose.get("Checks") and not node:  # only agents have such checks
         exposed += _exposed_check_ports(client, proxy.get("DestinationServiceName", ""))
     bind_port = config.get("bind_port")
-    outbound = (proxy.get("TransparentProxy") or {}).get("OutboundListenerPort") or _OUTBOUND_PORT
+    outbound = (proxy.get("TransparentProxy") or {}).get("OutboundListenerPort") or OUTBOUND_PORT
     return _ProxyPorts(
         _port(f"the port of {id}", service.get("Port", 0))
         if bind_port in (None, "", "0", 0)
         else _port("bind_port", bind_port),
         _port("OutboundListenerPort", outbound),
         tuple(exposed),
-    )
+    ), service
 
 
 def _at_agent(client: APIClient, id: str) -> dict[str, Any]:
@@ -228,22 +239,30 @@ def _uids(text: str) -> Span:
     return Span(uid, uid)
 
 
-def _address(text: str) -> IPv4Address:
+def _address(text: str) -> IPv4Address | IPv6Address:
     try:
-        return IPv4Address(text)
+        return ip_address(_without_zone(text))
     except ValueError:
-        raise ValueError(f"{text!r} is not an IPv4 address") from None
+        raise ValueError(f"{text!r} is not an IP address") from None
 
 
-def _networks(text: str) -> list[IPv4Network]:
+def _without_zone(text: str) -> str:
+    """The zone of an IPv6 address may be any text, which must not reach a script. @raise ValueError: there is one."""
+    if "%" in text:
+        raise ValueError(text)
+    return text
+
+
+def _networks(text: str) -> list[IPNetwork]:
     """Networks, addresses or host names, with commas between them. A name stands for its present addresses."""
-    networks: list[IPv4Network] = []
+    networks: list[IPNetwork] = []
     for part in text.split(","):
         try:
             if re.fullmatch(r"[A-Za-z][\w.-]*", part):
-                networks += map(IPv4Network, socket.gethostbyname_ex(part)[2])
+                found = socket.getaddrinfo(part, None, type=socket.SOCK_STREAM)
+                networks += dict.fromkeys(ip_network(_without_zone(str(result[4][0]))) for result in found)
             else:
-                networks.append(IPv4Network(part, strict=False))
+                networks.append(ip_network(_without_zone(part), strict=False))
         except (ValueError, OSError):
-            raise ValueError(f"{part!r} is not an IPv4 network, or the name of a host with such an address") from None
+            raise ValueError(f"{part!r} is not an IP network, or the name of a host with an address") from None
     return networks

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
-from ipaddress import ip_address, ip_network
+from ipaddress import ip_address
 
+from txconsul.cli.api_client import ApiError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.commands.troubleshoot.checks import STATISTICS, check_certificates, check_statistics, check_upstream
 from txconsul.cli.commands.troubleshoot.envoy_config import EnvoyConfig, Message, address_ranges, route_names
@@ -13,14 +15,14 @@ from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.language.go.flags import STRING, Flag
 from txconsul.language.host_port import split_address
 from txconsul.net.http.agent_settings import ClientSettings
+from txconsul.records.mesh.virtual_ip import virtual_number
 
-_VIRTUAL_ADDRESSES = ip_network("240.0.0.0/4")
 _FLAGS = (
     Flag(
         "envoy-admin-endpoint",
         STRING,
-        "`address` and port of Envoy's admin interface, or unix:// and a path. Default localhost:19000, or what "
-        "ENVOY_ADMIN_ENDPOINT says.",
+        "`address` and port of Envoy's admin interface, or unix:// and a path. Default localhost:19000, then "
+        "[::1]:19000, or what ENVOY_ADMIN_ENDPOINT says.",
     ),
     # Consul accepts these, but no agent is asked.
     *(flag._replace(usage="Without effect.", hidden=True) for flag in (*CLIENT_FLAGS, *SERVER_FLAGS)),
@@ -29,7 +31,23 @@ _FLAGS = (
 
 def _admin_reader(call: Call, error_prefix: str) -> Callable[..., Message]:
     """Return a function that reads a page of the admin interface. No token is sent."""
-    address = call.flags["envoy-admin-endpoint"] or call.environment.get("ENVOY_ADMIN_ENDPOINT") or "localhost:19000"
+    address = call.flags["envoy-admin-endpoint"] or call.environment.get("ENVOY_ADMIN_ENDPOINT")
+    if address:
+        return _reader_at(call, address, error_prefix)
+    first, second = (_reader_at(call, default, error_prefix) for default in ("localhost:19000", "[::1]:19000"))
+
+    def read(path: str, **params: str) -> Message:
+        try:
+            return first(path, **params)
+        except ApiError as error:
+            with suppress(ApiError):  # on some machines, localhost has no IPv6 address
+                return second(path, **params)
+            raise error from None
+
+    return read
+
+
+def _reader_at(call: Call, address: str, error_prefix: str) -> Callable[..., Message]:
     is_socket = address.startswith("unix://")
     if not is_socket:
         with failing("Invalid Envoy Admin endpoint", ValueError):
@@ -52,7 +70,7 @@ def upstreams(call: Call) -> None:
     rows = []
     for chain in config.transparent_chains():
         addresses = [address for address, _ in address_ranges(chain)]
-        is_virtual = any(ip_address(address) in _VIRTUAL_ADDRESSES for address in addresses)
+        is_virtual = any(virtual_number(address) is not None for address in addresses)
         rows.append((", ".join(addresses), str(is_virtual).lower(), ", ".join(config.cluster_names([chain]))))
     call.print_lines(
         [
