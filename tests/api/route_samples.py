@@ -316,6 +316,7 @@ SAMPLES = [
     *_reads("acl/policy/name/none", "acl/role/name/none", "acl/auth-method/none", status=404),
     Sample("POST", "acl/templated-policy/preview/builtin/service", {"Name": "web"}),
     Sample("GET", "internal/rpc/methods", scope=Scope.DATACENTER),
+    Sample("POST", "txconsul/acl/token-use", {"AccessorIDs": []}, scope=Scope.AGENT),
     Sample("POST", "internal/acl/authorize", [{"Resource": "key", "Segment": "shop/a", "Access": "write"}]),
     Sample("POST", "txconsul/acl/authorize-any", [{"Resource": "key", "Access": "write", "Segment": "shop/"}]),
     Sample("POST", "txconsul/acl/explain", {"Token": {"Policies": [{"ID": "00000000-0000-0000-0000-000000000001"}]}}),

@@ -4,7 +4,7 @@ The settings and helpers of a server that the ACL methods use.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import NoReturn, Protocol, runtime_checkable
 
@@ -14,6 +14,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.acl.oidc import ACLOIDCAuthURLParams, ACLOIDCCallbackParams, PendingLogin
 from txconsul.records.acl.requests import ACLReplicationStatus, ACLTokenResponse
+from txconsul.records.acl.token_use import ServerTokenUse, TokenUseResponse
 from txconsul.records.base import Record
 
 
@@ -100,6 +101,16 @@ class PrimaryTokenCache(Protocol):
         """Make all servers of this datacenter request a cached token again."""
 
 
+class TokenUseSource(Protocol):
+    """When tokens were last used; L{txconsul.agent.requests.token_usage.TokenUsage} implements it."""
+
+    def seen_here(self, accessors: Sequence[str]) -> ServerTokenUse:
+        """What this server knows."""
+
+    async def collect(self, accessors: Sequence[str], secret: str) -> TokenUseResponse:
+        """What all servers know. @param secret: the caller's token."""
+
+
 class _NoMethods:
     """The default for a server without types of auth methods: it refuses every method."""
 
@@ -141,6 +152,7 @@ class ACLContext:
     oidc_writes: DeferredLock = field(default_factory=DeferredLock)
     replication: Callable[[], ACLReplicationStatus] = ACLReplicationStatus
     primary_tokens: PrimaryTokenCache | None = None
+    usage: TokenUseSource | None = None
 
     @property
     def has_tokens(self) -> bool:

@@ -15,6 +15,7 @@ from typing import Any, ClassVar, NamedTuple, Protocol
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
+from txconsul.acl.token_uses import TokenUses
 from txconsul.door.agent_context import AgentContext, AgentIntrospection, require_part
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenResolver, TokenUnresolved
 from txconsul.door.read_responses import ReadResponse, T, View
@@ -95,6 +96,7 @@ class DoorContext:
     @ivar forwarder: forwards requests to other servers; None if there are none.
     @ivar other_datacenters: returns the names of the other datacenters, the nearest first.
     @ivar token_resolver: finds the permissions of a token; None while ACLs are disabled.
+    @ivar token_uses: when this server last saw each token; None in a client agent, and while ACLs are disabled.
     @ivar acl_default_allow: whether C{acl.default_policy} is C{allow}. For intentions it counts also while ACLs are
         disabled.
     @ivar agent: the other parts of the agent. They use the door, so this is replaced when they are made.
@@ -124,6 +126,7 @@ class DoorContext:
     forwarder: RequestForwarder | None = None
     other_datacenters: Callable[[], list[str]] = list
     token_resolver: TokenResolver | None = None
+    token_uses: TokenUses | None = None
     acl_default_allow: bool = True
     agent: AgentContext = field(default_factory=AgentContext)
 
@@ -153,6 +156,8 @@ class DoorContext:
         @raise PermissionDenied: there is no such token.
         """
         authorizer = ALLOW_ALL if self.token_resolver is None else self.token_resolver.authorizer(token)
+        if self.token_uses is not None:
+            self.token_uses.add(authorizer.accessor, self.clock.seconds())
         return _ONLY_INTENTIONS_DENY if authorizer is ALLOW_ALL and not self.acl_default_allow else authorizer
 
     def renewed(self, authorizer: Authorizer) -> Authorizer:

@@ -372,5 +372,7 @@ class RateLimiter:
     def _report(
         self, limit: RateLimit, name: str, method: str, context: Context, accessor: str | None
     ) -> TxconsulError:
+        if accessor and self._agent.token_uses is not None:  # a refused token is in use too
+            self._agent.token_uses.add(accessor, self._agent.clock.seconds())
         self._limited.report(accessor or ANONYMOUS, name, limit.enforced, method, context)
         return limit.error(method, name)

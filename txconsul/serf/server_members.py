@@ -40,6 +40,8 @@ PROBLEM_REPORTS = "pr"
 OIDC_LOGIN = "oi"
 #: The feature of servers that can show the IPv6 form of virtual addresses in the catalog.
 VIRTUAL_IPV6 = "vs"
+#: The feature of servers that know when tokens were last used, and of client agents that report the uses.
+TOKEN_USE = "tu"
 #: The feature of servers that have L{PRIMARY_TAG} whenever they have the setting.
 ANNOUNCES_PRIMARY = "pd"
 #: The feature of servers that keep one voter in each redundancy zone when they lead.

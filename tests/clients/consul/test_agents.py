@@ -69,6 +69,8 @@ _OURS = frozenset(
     {
         "ACL.AuthorizeAny",
         "ACL.CachedToken",
+        "ACL.ServerTokenUse",
+        "ACL.TokenUse",
         "ACL.OIDCAuthURL",
         "ACL.OIDCCallback",
         "ACL.OIDCMethodList",
@@ -108,6 +110,7 @@ _OURS = frozenset(
         "Operator.RemoveAgent",
         "Operator.ReplicationState",
         "Operator.ReportProblems",
+        "Operator.ReportTokenUse",
         "Operator.RotateAuthority",
         "Operator.RotateGossipKeys",
         "Operator.ServerTimeline",

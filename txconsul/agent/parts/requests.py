@@ -6,6 +6,7 @@ docs/internals/tour.md shows how a read passes them.
 
 from __future__ import annotations
 
+from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -58,6 +59,8 @@ class RequestParts:
         self.delegate.setServiceParent(basic.parent)
         self.door, self.context = self.delegate.rate_limiters.own, self.delegate.context
         cluster.pools.listen(self.delegate.on_event)
+        if self.server is None and isinstance(resolver := self.context.token_resolver, RemoteTokenResolver):
+            resolver.on_unseen_use = partial(self._report_first_use, resolver, basic, cluster)
         basic.metrics.gauges(self.delegate.gauges)
         if (path := last_seen_file(configuration)) is not None:
             LastSeen(path, environment.now_utc, clock, basic.stores.worker).setServiceParent(basic.parent)
@@ -90,6 +93,17 @@ class RequestParts:
         """A server has refused a proxy's query. Its token must not have the old permissions after a restart."""
         if isinstance(tokens := self.context.token_resolver, RemoteTokenResolver):
             await tokens.update_stored(token)
+
+    def _report_first_use(
+        self, resolver: RemoteTokenResolver, basic: BasicParts, cluster: ClusterParts, accessor: str
+    ) -> None:
+        """Most agents never have to report the use of a token, and do not load this code."""
+        from txconsul.agent.requests.token_use_sender import TokenUseSender
+
+        sender = TokenUseSender(cluster.pools, cluster.routing, lambda: basic.tokens.agent)
+        sender.setServiceParent(self.delegate)
+        resolver.on_unseen_use = sender.add
+        sender.add(accessor)
 
     def _watch_servers(self, basic: BasicParts, cluster: ClusterParts) -> ServerContact:
         """Renew tokens and cached responses, and repeat held requests, when the servers are back."""

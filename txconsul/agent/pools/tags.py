@@ -26,6 +26,7 @@ from txconsul.serf.server_members import (
     PROBLEM_REPORTS,
     READ_REPLICAS,
     REDUNDANCY_ZONES,
+    TOKEN_USE,
     UNCHECKED_ENTRIES,
     VIRTUAL_IPV6,
     build_of,
@@ -49,11 +50,12 @@ FEATURES: tuple[str, ...] = (
     ANNOUNCES_PRIMARY,
     REDUNDANCY_ZONES,
     CACHED_TOKENS,
+    TOKEN_USE,
     OIDC_LOGIN,
     PROBLEM_REPORTS,
 )
 #: The same for client agents.
-CLIENT_FEATURES: tuple[str, ...] = (LIMITS_AND_LOCALITY, NEWER_ENTRIES, PROBLEM_REPORTS)
+CLIENT_FEATURES: tuple[str, ...] = (LIMITS_AND_LOCALITY, TOKEN_USE, NEWER_ENTRIES, PROBLEM_REPORTS)
 #: Says that a server issues certificates to client agents. Only transports with mutual TLS need it.
 AUTO_ENCRYPT_TAG = "auto_encrypt"
 #: From this version on, node ids must be unique.

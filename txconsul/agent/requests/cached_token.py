@@ -41,6 +41,7 @@ class CachedToken(NamedTuple):
     @ivar policy_version: how often the replicated policies and roles had changed before.
     @ivar permissions: for L{StoredTokens}, if the agent has that.
     @ivar is_stored: it is from there, and no server has confirmed it.
+    @ivar seen_until: the servers need no report of a use before this.
     """
 
     authorizer: TokenAuthorizer
@@ -51,3 +52,4 @@ class CachedToken(NamedTuple):
     original: OriginalToken | None
     permissions: TokenPermissions | None = None
     is_stored: bool = False
+    seen_until: float = 0.0

@@ -22,6 +22,7 @@ from twisted.python.failure import Failure
 
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.authorizer_cache import TOKEN_BYTES, AuthorizerCache
+from txconsul.acl.token_uses import SEEN_SECONDS
 from txconsul.agent.configuration.sections.cluster import ACL
 from txconsul.agent.requests.cached_token import CachedToken, OriginalToken
 from txconsul.agent.requests.link_cache import SECONDS_MIN, LinkCache, policy_ids_of, role_ids_of, sorted_by_id
@@ -155,6 +156,8 @@ class RemoteTokenResolver:
         )
         self._decisions = AuthorizerCache(self._cache)
         self._recovery = ""
+        #: In a client agent: called with the accessor ID of a token that is used, and that no server has seen lately.
+        self.on_unseen_use: Callable[[str], object] | None = None
         self._disabled_until = 0.0
         self._shared = shared
         self._stored = stored
@@ -200,6 +203,8 @@ class RemoteTokenResolver:
         if cached is not None and now < cached.until and cached.policy_version == self._policy_version:
             self._hits.count += 1
             self._cache.hits += 1
+            if now > cached.seen_until:
+                self._report_use(token, cached, now)
             return cached.authorizer
         self._misses.add()
         if cached is not None and cached.is_stored and not self._has_stored(token):  # too old, or of another cluster
@@ -226,8 +231,15 @@ class RemoteTokenResolver:
         is_async = self._settings.down_policy == "async-cache"
         if cached is not None and is_async and cached.authorizer.accessor != UNKNOWN_ACCESSOR:
             waiter.addErrback(lambda _: None)
-            return (self._cache.get(token) or cached).authorizer
+            if (present := self._cache.get(token)) is not None and now > present.seen_until:
+                self._report_use(token, present, now)
+            return (present or cached).authorizer
         raise TokenUnresolved(waiter)
+
+    def _report_use(self, token: str, cached: CachedToken, now: float) -> None:
+        if self.on_unseen_use is not None and cached.authorizer.accessor != UNKNOWN_ACCESSOR:
+            self._put(token, cached._replace(seen_until=now + SEEN_SECONDS))
+            self.on_unseen_use(cached.authorizer.accessor)
 
     def accessor_of(self, token: str) -> str | None:
         """See L{txconsul.door.authorizer.TokenResolver}. A cached token counts also after C{token_ttl}."""
@@ -472,6 +484,7 @@ class RemoteTokenResolver:
             self._policy_version,
             None if self._store is None else original,
             None if self._stored is None else permissions,
+            seen_until=original.read_at + SEEN_SECONDS,
         )
         self._put(presented, cached)
 

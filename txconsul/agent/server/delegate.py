@@ -22,6 +22,7 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.requests.shared_tokens import SharedTokens
+from txconsul.agent.requests.token_usage import TokenUsage
 from txconsul.agent.server.acl_bootstrap_reset import BootstrapReset
 from txconsul.agent.server.bootstrap_expect import BootstrapExpect, MissingBootstrap
 from txconsul.agent.server.cluster_peering_port import PeerPort, call_peer
@@ -137,6 +138,9 @@ class ServerDelegate(ReportingMultiService):
                 tls.peering_curves,
             ),
         )
+        if configuration.acl.enabled:
+            usage = self.server.context.acl.usage = TokenUsage(self.server.context, routing, environment.wall_ns)
+            pools.listen(usage.on_event)
         self.departing = ServerLeave(stores.node_id, self.server.consensus, network.clock)
         self.server.context.identity = lambda: ServerIdentity(id=stores.node_id, is_leaving=self.departing.has_started)
         self.rate_limiters = RateLimiters(

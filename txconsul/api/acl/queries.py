@@ -27,7 +27,7 @@ from txconsul.api.route_definition import (
 )
 from txconsul.codec import json
 from txconsul.door.method_registry import Method
-from txconsul.endpoints.acl import explanation, queries
+from txconsul.endpoints.acl import explanation, queries, token_use
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
@@ -40,6 +40,7 @@ from txconsul.records.acl.requests import (
     ACLTemplatedPolicyRequest,
     RemoteACLAuthorizationRequest,
 )
+from txconsul.records.acl.token_use import TokenUseRequest
 from txconsul.records.query import QueryOptions
 
 #: The most authorizations in one request.
@@ -116,7 +117,14 @@ def _explain_request(api: API, call: RouteCall, request: Request) -> ExplainRequ
     return ExplainRequest(datacenter=datacenter(api, call.target), options=options, rules=body.rules, token=body.token)
 
 
+def _token_use_request(api: API, call: RouteCall, request: Request) -> TokenUseRequest:
+    body = read_body(TokenUseRequest, request.body, "Failed to decode request body")
+    body.validate()
+    return TokenUseRequest(datacenter=datacenter(api, call.target), accessor_ids=body.accessor_ids)
+
+
 ROUTES = [
+    Route(b"/v1/txconsul/acl/token-use", {"POST": calls(token_use.token_use, _token_use_request)}),
     Route(b"/v1/acl/replication", {"GET": Action(_serve_replication_status, of_datacenter)}),
     Route(
         b"/v1/acl/templated-policies",

@@ -51,14 +51,31 @@ def _accessor_id(call: Call, client: APIClient, missing: str, error_prefix: str 
     return TOKEN.full_id(client, id, error_prefix)
 
 
-@command(FORMAT, META, *HTTP_FLAGS)
+@command(
+    Flag("last-used", BOOL, "Show when each token was last used; the default on a terminal."),
+    Flag("unused", DURATION, "List only the tokens that are certainly unused for this long."),
+    FORMAT,
+    META,
+    *HTTP_FLAGS,
+)
 def list_(call: Call) -> None:
     """
     Usage: txconsul acl token list [options]
 
       Lists all tokens. It shows their secrets only to a token with acl:write.
+
+          $ txconsul acl token list -unused=720h
     """
-    show_all(call, TOKEN.list_all(call.client()), token_lines, between="\n")
+    from txconsul.cli.commands.acl.token_use import used_token_lines, with_last_use, with_last_use_if_possible
+
+    if call.flags["unused"] < 0:
+        raise Failed("-unused must not be negative")
+    tokens = TOKEN.list_all(call.client())
+    if call.flags["unused"] or call.flags["last-used"]:
+        tokens = with_last_use(call, tokens, call.flags["unused"])
+    elif call.writes_to_terminal and not call.wants_json():
+        tokens = with_last_use_if_possible(call, tokens)
+    show_all(call, tokens, used_token_lines, between="\n")
 
 
 @command(

@@ -2,6 +2,7 @@
 import { html } from "../../vendor/preact-htm.js";
 import { Action } from "../../action.js";
 import { url, write } from "../../data/api.js";
+import { useLive } from "../../data/live.js";
 import { logInWith } from "../../frame/login.js";
 import { Facts, Heading } from "../../parts.js";
 import { homeDatacenter } from "../../options.js";
@@ -14,6 +15,7 @@ import { grantsOf } from "./fields.js";
 import { GrantTags, Identities, Links } from "./grants.js";
 import { ACL_WRITE, AccessList, Stored, nameOfToken, searchIn, useStored } from "./lists.js";
 import { Secret } from "./secret.js";
+import { LastUse, UseGaps, isUnused, useTokenUse } from "./token_use.js";
 
 const MANAGEMENT_POLICY = "00000000-0000-0000-0000-000000000001";
 const ANONYMOUS_TOKEN = "00000000-0000-0000-0000-000000000002";
@@ -45,18 +47,32 @@ const SEARCH = {
   Policy: (token) => grantsOf({ ...token, Roles: null }),
 };
 
-const row = (token) => html`<div><strong>${nameOfToken(token)}</strong>
+const row = (token, known) => html`<div><strong>${nameOfToken(token)}</strong>
     ${isYours(token) && html` <span class="tag yours">yours</span>`}
     <div class="soft dotted"><code>${token.AccessorID.slice(0, 8)}</code><span>${token.Local ? "local" : "global"}</span>
+      <span><${LastUse} known=${known} token=${token} /></span>
       ${token.AuthMethod && html`<span>login by ${token.AuthMethod}</span>`}
       ${expires(token) && html`<span class="expiry">expires <${Until} time=${token.ExpirationTime} /></span>`}</div></div>
   <${GrantTags} holder=${token} />`;
 
-export const Tokens = ({ dc }) => html`<${AccessList} dc=${dc} title="Tokens" kind="tokens" create="New token"
-  noun="token" idOf=${(token) => token.AccessorID} row=${row} choices=${CHOICES} search=${SEARCH} />`;
+const UNUSED = [
+  ["", "Used or not"],
+  ["1", "Unused for a day"],
+  ["7", "Unused for a week"],
+  ["30", "Unused for 30 days"],
+];
+
+export function Tokens({ dc }) {
+  const known = useTokenUse(dc, useLive(url`/v1/acl/tokens?dc=${dc}`).data);
+  const unused = { name: "unused", label: "Use", options: UNUSED, test: (token, days) => isUnused(known, token, days) };
+  return html`<${AccessList} dc=${dc} title="Tokens" kind="tokens" create="New token" noun="token"
+    idOf=${(token) => token.AccessorID} row=${(token) => row(token, known)} choices=${[...CHOICES, unused]}
+    search=${SEARCH} /><${UseGaps} known=${known} />`;
+}
 
 function TokenFacts({ dc, token }) {
   const { AccessorID, SecretID, ExpirationTime, AuthMethod } = token;
+  const known = useTokenUse(dc, [token]);
   const expiry = () =>
     html`<${Until} time=${ExpirationTime} /> <span class="soft">${dateAndTime(dateOf(ExpirationTime))}</span>`;
   return html`<${Facts} facts=${[
@@ -66,6 +82,7 @@ function TokenFacts({ dc, token }) {
     ["Valid", token.Local ? `only in ${dc}` : "in all datacenters"],
     ["Expires", expires(token) ? expiry() : "never"],
     ["Created", html`<${Ago} time=${token.CreateTime} />`],
+    ["Last use", html`<${LastUse} known=${known} token=${token} /><${UseGaps} known=${known} />`],
     ["Auth method", AuthMethod && html`<a href=${address(dc, "acls", "auth-methods", AuthMethod)}>${AuthMethod}</a>`],
   ]} />`;
 }

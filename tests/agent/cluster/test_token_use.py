@@ -1,0 +1,87 @@
+"""The last use of tokens in whole clusters."""
+
+from __future__ import annotations
+
+import json
+
+from tests.agent.cluster.connected import Connected
+from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
+from tests.agent.secure.federation import SecuredDatacentersTestCase
+from tests.cli.invoking import invoke
+from txconsul.acl import token_uses
+from txconsul.agent.pools import tags
+
+#: With this C{max_query_time}, a use counts for 130 s.
+SHORT = {"max_query_time": "10s"}
+
+
+def use_of(agent, token, secret=ROOT):
+    response = ask(agent, "POST", "txconsul/acl/token-use", {"AccessorIDs": [token["AccessorID"]]}, secret).json()
+    return response["Tokens"][0] | {"Gaps": response["Gaps"]}
+
+
+class TokenUseTests(LoggingTestCase):
+    def test_cachedAtClient(self):
+        """A use that no server sees is reported. A failed agent makes used tokens uncertain, but not new ones."""
+        cluster = self.start(1, 1, acl=acl(token_ttl="1h"), **SHORT)
+        server, client, used, new = cluster["server1"], cluster["client1"], self.token(""), self.token("")
+        ask(client, "GET", "agent/members", secret=used["SecretID"])
+        self.assertNotIn("UnusedSince", use_of(client, used))
+        cluster.advance(140)
+        first = use_of(client, used)
+        self.assertIn("UnusedSince", first)
+        ask(client, "GET", "agent/members", secret=used["SecretID"])
+        cluster.advance(2)
+        self.assertGreater(use_of(client, used)["LastUsed"], first["LastUsed"])
+        self.assertNotIn("UnusedSince", use_of(client, used))
+        client.kill()
+        cluster.advance(140)
+        self.assertEqual(use_of(server, used)["Gaps"], ["client agents of dc1 have failed"])
+        self.assertNotIn("UnusedSince", use_of(server, used))
+        self.assertIn("UnusedSince", use_of(server, new))
+
+    def test_lostServer(self):
+        """Nothing is certain while a server is silent, or about the time before its restart."""
+        cluster = self.start(3, acl=acl(), **SHORT)
+        token, follower = self.token(""), next(server for server in cluster.servers if not server.leads)
+        ask(follower, "GET", "kv/a?stale", secret=token["SecretID"])
+        self.assertIn("LastUsed", use_of(cluster.leader(), token))
+        follower.kill(silent=True)
+        use = use_of(cluster.leader(), token)
+        self.assertEqual((use["Exact"], use["Gaps"]), (False, [f"server {follower.name} of dc1 (it does not respond)"]))
+        follower.start()
+        cluster.advance(20)
+        use = use_of(cluster.leader(), token)
+        self.assertEqual((use["Exact"], use["Gaps"], "UnusedSince" in use), (False, [], False))
+
+    def test_olderClient(self):
+        self.patch(tags, "CLIENT_FEATURES", ())
+        use = use_of(self.start(1, 1, acl=acl())["server1"], self.token(""))
+        self.assertEqual(use["Gaps"], ["client agents of dc1 run Consul or an older release"])
+
+    def test_boundedMemory(self):
+        self.patch(token_uses, "GENERATION_MAX", 10)
+        uses = token_uses.TokenUses(0)
+        for number in range(1, 36):
+            uses.add(str(number), number)
+        self.assertEqual((len(uses), uses.since, uses.last("20"), uses.last("21")), (15, 20, None, 21))
+
+
+class SecuredTokenUseTests(SecuredDatacentersTestCase):
+    def test_unused(self):
+        """The command finds the unused token, and not the one that a client agent of another datacenter uses."""
+        cluster = self.federate(2, 1, 1)
+        self.wait_for_links("dc1", "dc2")
+        used, idle = (self.do("dc2", "PUT", "acl/token", {}).json() for _ in range(2))
+        cluster.advance(5)
+        self.ask("dc2", "GET", "agent/members", token=used["SecretID"])
+        options = {
+            "agent": Connected(cluster["client1"]),
+            "environment": {"CONSUL_HTTP_TOKEN": cluster.management_token},
+        }
+        listed = json.loads(invoke("acl", "token", "list", "-unused=3s", "-format=json", **options).out)
+        ids = {token["AccessorID"] for token in listed}
+        self.assertEqual((idle["AccessorID"] in ids, used["AccessorID"] in ids), (True, False))
+        self.assertIn(b"Last Used:        never", invoke("acl", "token", "list", "-last-used", **options).out)
+        self.assertNotIn(b"Last Used", invoke("acl", "token", "list", **options).out)
+        self.assertEqual(self.ask("dc1", "POST", "txconsul/acl/token-use", {}, used["SecretID"]).status, 403)
