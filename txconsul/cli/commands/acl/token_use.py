@@ -7,10 +7,11 @@ from datetime import datetime
 
 from txconsul.cli.command_call import Call, Failed
 from txconsul.cli.commands.acl.format import go_time, token_head, token_lines
-from txconsul.cli.commands.acl.object_requests import Item, call_api
+from txconsul.cli.commands.acl.object_requests import Item
 
 #: As many as the agent takes in one request.
 _PAGE = 500
+_PATH = "/v1/txconsul/acl/token-use"
 
 
 def with_last_use(call: Call, tokens: list[Item], unused_ns: int) -> list[Item]:
@@ -23,7 +24,9 @@ def with_last_use(call: Call, tokens: list[Item], unused_ns: int) -> list[Item]:
     for start in range(0, len(tokens), _PAGE):
         page = tokens[start : start + _PAGE]
         body = {"AccessorIDs": [token["AccessorID"] for token in page]}
-        reply = call_api(client, "POST", "/v1/txconsul/acl/token-use", "Failed to retrieve the use of tokens", body)
+        reply = client.call("POST", _PATH, body=body, error_prefix="Failed to retrieve the use of tokens").fields()
+        if "Now" not in reply:
+            raise Failed("Failed to retrieve the use of tokens: the agent's response has no time")
         gaps |= dict.fromkeys(reply["Gaps"] or ())
         uses = {use.pop("AccessorID"): use for use in reply["Tokens"] or ()}
         limit = _seconds(reply["Now"]) - unused_ns / 1e9
