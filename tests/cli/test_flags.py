@@ -190,7 +190,7 @@ class FlagTests(SynchronousTestCase):
         self.effects.append((settings._replace(params=()), request.method, request.target, body))
         if request.target.startswith(LAST_REQUESTS) or len(self.effects) > REQUESTS_MAX:
             raise Finished
-        if request.method == "GET" or "/preview/" in request.target:
+        if request.method == "GET" or "/preview/" in request.target or "/token-use" in request.target:
             target = re.sub(r"(dc|ns|partition)=other&?|(?<=index=)\d+", "", request.target)
             if target not in self.responses:
                 self.responses[target] = self.ask(request.method, target, body)
