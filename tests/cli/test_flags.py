@@ -199,7 +199,7 @@ class FlagTests(SynchronousTestCase):
         if request.target.startswith(("/v1/operator/agent/", "/v1/operator/authority/")):
             return answer(json.dumps(AUTHORITY))
         if request.target.startswith("/v1/operator/feature/"):
-            gate = json.loads(self.ask("GET", "/v1/operator/feature/consul-ai", b"").body)
+            gate = json.loads(self.ask("GET", "/v1/operator/feature/consul-ai?stale", b"").body)
             return answer(json.dumps({"Applied": True, "Feature": gate}))
         has_fields = re.match(
             "/v1/(invitation|(acl|peering|session|event|operator/raft|txconsul/datacenter)/)", request.target
