@@ -156,13 +156,14 @@ class LockOutTests(LimitTestCase):
         self.write(NOTHING)
         self.assertEqual(self.served(cluster["server1"], "GET", "config/rate-limit/global", reader), 16)
 
-    def test_browserLogin(self):
-        """A few logins with OIDC get as far as their auth method."""
+    def test_login(self):
+        """A few logins of any kind get as far as their auth method."""
         server = self.start(acl=acl())["server1"]
         self.write(NOTHING)
         body = {"AuthMethod": "sso", "RedirectURI": "http://localhost:8550/oidc/callback"}
-        statuses = [ask(server, "POST", "acl/oidc/auth-url", body, "").status for _ in range(12)]
-        self.assertEqual([status == 429 for status in statuses], [False] * 10 + [True] * 2)
+        logins = [("acl/oidc/auth-url", body), ("acl/login", {"AuthMethod": "sso", "BearerToken": "x"})]
+        statuses = [ask(server, "POST", *login, "").status for login in logins * 6]
+        self.assertEqual([status in (429, 503) for status in statuses], [False] * 10 + [True] * 2)
 
     def test_permissions(self):
         server = self.start(acl=acl())["server1"]

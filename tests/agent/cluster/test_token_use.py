@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import json
 
+from twisted.internet.protocol import DatagramProtocol
+
 from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from tests.agent.secure.federation import SecuredDatacentersTestCase
 from tests.cli.invoking import invoke
+from tests.dns.asking import question
 from txconsul.acl import token_uses
 from txconsul.agent.pools import tags
 
@@ -39,6 +42,24 @@ class TokenUseTests(LoggingTestCase):
         self.assertEqual(use_of(server, used)["Gaps"], ["client agents of dc1 have failed"])
         self.assertNotIn("UnusedSince", use_of(server, used))
         self.assertIn("UnusedSince", use_of(server, new))
+
+    def test_withoutNewRequestToServer(self):
+        """A token is not called unused while caches, DNS or a stream of a client agent serve it."""
+        cluster = self.start(1, 1, acl=acl(token_ttl="1h"), dns_config={"use_cache": True}, **SHORT)
+        client, rules = cluster["client1"], 'service_prefix "" { policy = "read" } node_prefix "" { policy = "read" }'
+        udp = DatagramProtocol()
+        udp.datagramReceived = lambda data, address: None
+        self.addCleanup(cluster.result(cluster.client.datagrams("udp:0", udp)).stopListening)
+        paths = ["health/service/consul?cached", "catalog/services?cached", "health/service/consul?index=999&wait=5s"]
+        tokens = {path: self.token(rules) for path in [*paths, "dns", "unused"]}
+        ask(client, "PUT", "agent/token/dns", {"Token": tokens["dns"]["SecretID"]})
+        for _ in range(6):
+            cluster.advance(60)
+            udp.transport.write(question("consul.service.consul", "A"), (client.address, 8600))
+            for path in paths:
+                self.assertEqual(ask(client, "GET", path, secret=tokens[path]["SecretID"]).status, 200)
+        unused = [name for name, token in tokens.items() if "UnusedSince" in use_of(client, token)]
+        self.assertEqual(unused, ["unused"])
 
     def test_lostServer(self):
         """Nothing is certain while a server is silent, or about the time before its restart."""

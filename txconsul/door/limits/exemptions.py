@@ -25,10 +25,10 @@ from txconsul.records.query import Context, Relayed
 
 #: Requests a second of a token that may only read as an operator. The doctor needs a few.
 READER_RATE = 2.0
-#: Requests a second of all logins with OIDC together. An operator may have no token yet.
+#: Requests a second of all logins together. An operator may have no token yet.
 LOGIN_RATE = 1.0
 
-_BROWSER_LOGIN = frozenset({"ACL.OIDCAuthURL", "ACL.OIDCCallback"})
+_LOGINS = frozenset({"ACL.Login", "ACL.OIDCAuthURL", "ACL.OIDCCallback"})
 _ENTRY_WRITES = frozenset({"ConfigEntry.Apply", "ConfigEntry.Delete", "ConfigEntry.Validate"})
 _ENTRY_READS = frozenset({"ConfigEntry.Get", "ConfigEntry.List"})
 #: What an agent or the UI asks about the caller's own token.
@@ -85,7 +85,7 @@ class LimitExemptions:
 
     def is_exempt(self, method: str, request: object, context: Context, may_wait: bool) -> bool | Deferred[None]:
         """See L{txconsul.door.rate_limits.ExemptRequests}."""
-        if method in _BROWSER_LOGIN:
+        if method in _LOGINS:
             return self._logins.take(self._agent.clock.seconds())
         if (method in _ONLY_FROM_SERVERS or _is_replication(method, request)) and self._is_from_server(context):
             return True
