@@ -15,9 +15,11 @@ from tests.agent.cluster.memory_mesh import MeshTestCase
 from tests.agent.secure.invited import InvitedTestCase
 from tests.xds.snapshots import found
 from txconsul.agent.doctor.examiner import SHARED_SECONDS
+from txconsul.agent.mesh import service_queries
 from txconsul.agent.pools import tags
+from txconsul.records.config_entry.requests import ConfigEntryQuery
 from txconsul.serf.server_members import NEWER_ENTRIES
-from txconsul.xds.envoy_protobuf import CLUSTER
+from txconsul.xds.envoy_protobuf import CLUSTER, LISTENER
 
 SDS = {"ClusterName": "sds", "CertResource": "site"}
 FEDERATED = {"ports": {"grpc": 8502}, "primary_datacenter": "dc1"}
@@ -157,6 +159,31 @@ class NewerEntryTests(MeshTestCase):
             self.cluster.advance(SHARED_SECONDS + 5)
             causes = [one["Cause"] for one in self.ask("GET", "txconsul/diagnosis").json()["Findings"] or ()]
             self.assertEqual(sum("Consul 2, which the proxies of client1" in cause for cause in causes), count)
+
+    def test_olderAgentCloses(self):
+        """A running gateway of an older agent has no listener while a newer field restricts access."""
+        self.start()
+        older = lambda knows_gateway_settings, **fields: ConfigEntryQuery(**fields)  # noqa: E731
+        self.patch(service_queries, "ConfigEntryQuery", older)
+        self.gateway("api-gateway")
+        self.write("service-defaults", "db", Protocol="http")
+        plain = {"api-gateway": entry("api-gateway"), "http-route": entry("http-route", "Parents", PARENTS)}
+        for one in plain.values():
+            self.ask("PUT", "config", one)
+        envoy, _ = self.connect("api-gateway")
+        for kind, path, value, listeners in (
+            ("api-gateway", "TLS", {"Enabled": True}, 0),
+            ("api-gateway", "Listeners.TLS.SDS", SDS, 0),
+            ("api-gateway", "Defaults", {"MaxConnections": 1}, 1),
+            ("http-route", "Rules.Matches.Headers.Invert", True, 0),
+            ("http-route", "Rules.Services.TLS", {"SDS": SDS}, 0),
+        ):
+            for one, count in ((with_value(plain[kind], path, value), listeners), (plain[kind], 1)):
+                self.ask("PUT", "config", one)
+                self.cluster.advance(3)
+                self.assertEqual(len(envoy.has[LISTENER]), count, path)
+                [listener] = self.ask("GET", "config/bound-api-gateway/api-gateway").json()["Listeners"]
+                self.assertTrue(listener["Routes"])
 
     def test_lowestLimit(self):
         """Routes share the cluster of a service. Each limit is the lowest, and a check replaces the default whole."""

@@ -64,9 +64,11 @@ def intentions_for(queries: Queries, name: str, *, required: bool = False) -> Se
 
 def config_entry(queries: Queries, type_: type[Entry], name: str, *, required: bool = False) -> Entry | None:
     """A config entry; an empty one if it does not exist."""
-    send = queries.blocking(
-        config_entries.get, ConfigEntryQuery(datacenter=queries.datacenter, kind=type_.KIND, name=name)
+    is_bound = type_.KIND == config_entries.ONLY_CONTROLLERS
+    request = ConfigEntryQuery(
+        datacenter=queries.datacenter, kind=type_.KIND, name=name, knows_gateway_settings=is_bound
     )
+    send = queries.blocking(config_entries.get, request)
 
     async def query(index: int) -> ReadResponse[Entry]:
         response: ReadResponse = await send(index)

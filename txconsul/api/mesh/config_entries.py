@@ -125,7 +125,13 @@ def _render_deletion(api: API, call: RouteCall, result: ConfigEntryDeleteRespons
 
 def _query_request(api: API, target: RequestTarget, rest: bytes) -> ConfigEntryQuery:
     kind, _, name = decode_path(rest).partition("/")
-    return ConfigEntryQuery(options=options_of(api, target), datacenter=datacenter(api, target), kind=kind, name=name)
+    return ConfigEntryQuery(
+        options=options_of(api, target),
+        datacenter=datacenter(api, target),
+        kind=kind,
+        name=name,
+        knows_gateway_settings=kind == config_entries.ONLY_CONTROLLERS,
+    )
 
 
 def _serve_get(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:

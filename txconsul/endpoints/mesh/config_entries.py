@@ -21,11 +21,12 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import NoCommit, Rows, Rule, read, server, write
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.endpoints.mesh.envoy_customizations import of_entry, require_for_changes
-from txconsul.endpoints.mesh.required_release import require_upgraded_servers
+from txconsul.endpoints.mesh.required_release import for_older_agent, gateway_entries, require_upgraded_servers
 from txconsul.endpoints.mesh.unused_fields import log_unused_fields
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
+from txconsul.records.config_entry.api_gateway import BoundAPIGatewayConfigEntry
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.certificates import InlineCertificateConfigEntry
 from txconsul.records.config_entry.exported_services import (
@@ -222,17 +223,30 @@ def _may_read(authorizer: Authorizer, entry: ConfigEntry) -> bool:
     return True
 
 
+def _older_agent_keys(store: Store, request: ConfigEntryQuery) -> list[Key]:
+    if request.kind != ONLY_CONTROLLERS or request.knows_gateway_settings:
+        return []
+    bound = store.config_entries.get(request.kind, request.name)
+    return (
+        [config_entry(*one) for one in gateway_entries(bound)] if isinstance(bound, BoundAPIGatewayConfigEntry) else []
+    )
+
+
 @read(
     "ConfigEntry.Get",
     ConfigEntryQuery,
     lambda request: (config_entry(request.kind, request.name),),
+    watch_state=_older_agent_keys,
     absent=lambda entry: entry is None,
     cached_as=CachedType("config-entry"),
 )
 def get(store: Store, request: ConfigEntryQuery, authorizer: Authorizer) -> tuple[int, ConfigEntry | None]:
     """One config entry by kind and name; None if there is none."""
     _require_read(record_of(request.kind), request.name, authorizer)
-    return store.config_entries.index, store.config_entries.get(request.kind, request.name)
+    entry = store.config_entries.get(request.kind, request.name)
+    if isinstance(entry, BoundAPIGatewayConfigEntry) and not request.knows_gateway_settings:
+        entry = for_older_agent(store, entry)
+    return store.config_entries.index, entry
 
 
 @read(

@@ -6,7 +6,9 @@ Source: Consul's types ConfigEntryRequest, ConfigEntryQuery and ConfigEntryListA
 
 from __future__ import annotations
 
-from txconsul.records.base import Record
+from typing import Annotated
+
+from txconsul.records.base import OMIT_WIRE, Record
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.query import ReadRequest, WriteRequest
@@ -32,9 +34,15 @@ class ConfigEntryDeleteResponse(Record, frozen=True):
 
 
 class ConfigEntryQuery(ReadRequest, frozen=True):
-    """Read the entry with a kind and name, all of a kind, or all."""
+    """
+    Read the entry with a kind and name, all of a kind, or all.
+
+    @ivar knows_gateway_settings: the agent applies the TLS settings and C{Invert} that API gateways have since
+        Consul 2. It only matters for a C{bound-api-gateway}.
+    """
 
     kind: str = ""
+    knows_gateway_settings: Annotated[bool, OMIT_WIRE] = False
     name: str = ""
 
 
