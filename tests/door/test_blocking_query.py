@@ -63,6 +63,7 @@ from txconsul.records.mesh.intentions import (
     IntentionQueryRequest,
 )
 from txconsul.records.mesh.service_config import ServiceConfigRequest
+from txconsul.records.operator.feature_gates import FeatureGateQueryRequest
 from txconsul.records.peering import PeeringQuery, TrustBundleListByServiceRequest
 from txconsul.records.query import QueryOptions
 from txconsul.records.txn import TxnReadRequest
@@ -96,6 +97,7 @@ REQUESTS: dict[type[Record], list[Any]] = {
     PartitionSpecificRequest: [PartitionSpecificRequest()],
     KeyRequest: [KeyRequest(key=key) for key in (b"a", b"a/", b"b")],
     ServiceDumpBody: [ServiceDumpBody(), ServiceDumpBody(service_kind="connect-proxy", use_service_kind=True)],
+    FeatureGateQueryRequest: [FeatureGateQueryRequest()],
     OperatorUsageRequest: [OperatorUsageRequest()],
     KeyListRequest: [KeyListRequest(prefix=prefix) for prefix in (b"", b"a/")],
     KeyPageRequest: [KeyPageRequest(limit=1), KeyPageRequest(prefix=b"a/", limit=9, values=True)],
