@@ -15,7 +15,17 @@ from txconsul.endpoints.operator.diagnosis_rules.wording import (
     plain_error,
 )
 from txconsul.language.duration import SECOND
-from txconsul.records.operator.doctor import AGENT, CRITICAL, MESH, SERVERS, WARNING, AgentReport, Examination, Finding
+from txconsul.records.operator.doctor import (
+    AGENT,
+    CRITICAL,
+    MESH,
+    NEWER_SETTINGS,
+    SERVERS,
+    WARNING,
+    AgentReport,
+    Examination,
+    Finding,
+)
 
 #: A healthy disk syncs in a few milliseconds, a busy hard disk in some ten.
 SLOW_SYNC = SECOND // 10
@@ -214,7 +224,12 @@ def _check_ignored_settings(examination: Examination) -> Iterator[Finding]:
             problem="ignored-mesh-setting",
             title=f"Some proxies do not get {feature}",
             cause=f"Config entries ask for {feature}, which the proxies of {join_names(agents)} do not get: "
-            "these agents run Consul, or an older release.",
+            "these agents run Consul, or an older release."
+            + (
+                " An API gateway there with TLS, SDS or Invert keeps its ports closed."
+                if feature == NEWER_SETTINGS
+                else ""
+            ),
             action="Replace these agents with this release of txconsul, or remove the setting.",
             severity=WARNING,
             area=MESH,
