@@ -15,6 +15,7 @@ from twisted.python.failure import Failure
 
 from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest
+from txconsul.language.host_port import join_address
 from txconsul.language.ip_addresses import ANY_IPV4
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.connection_limit import ConnectionLimit, connections_allowed
@@ -196,7 +197,9 @@ class BuiltinProxy(MultiService):
                 self._failing.add(port)
                 self._alarm.set(self._agent.network.clock.seconds() + RETRY_SECONDS)
             else:
-                self._log.info("Listening for {name} on {host}:{port}", name=name, host=name.address, port=name.port)
+                self._log.info(
+                    "Listening for {name} on {address}", name=name, address=join_address(name.address, name.port)
+                )
 
     def _needed_listeners(self) -> dict[_Port, InboundForwarder | OutboundForwarder]:
         """The needed listeners; none until there is a certificate."""
