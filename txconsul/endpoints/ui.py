@@ -188,11 +188,18 @@ def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -
     return index, (yield from summaries.rows(behind))
 
 
+def _with_intention_policy(request: ServiceSpecificRequest, server: ServerContext) -> ServiceSpecificRequest:
+    """The server that responds decides what holds without an intention."""
+    policy = server.agent.intention_policy
+    return request if request.intention_policy == policy else replace(request, intention_policy=policy)
+
+
 def _readable_neighbours(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
 ) -> Steps[ServiceNeighbours]:
     authorizer.require("read", "service", request.service_name)
-    neighbours = yield from service_neighbours(store, request.service_name, request.service_kind, authorizer.default)
+    allow = request.intention_policy == "allow" if request.intention_policy else authorizer.default
+    neighbours = yield from service_neighbours(store, request.service_name, request.service_kind, allow)
     if authorizer.reads_all:
         return neighbours
     upstreams = yield from long_reads.filter_readable(authorizer, [*(neighbours.upstreams or ())], acl_filters.instance)
@@ -207,7 +214,13 @@ def topologies(neighbours: ServiceNeighbours) -> Steps[list[ServiceTopology]]:
     return [(yield from service_topology(neighbours))]
 
 
-@read("UI.Topology", ServiceSpecificRequest, _topology_keys, view_index=_catalog_and_entry_index)
+@read(
+    "UI.Topology",
+    ServiceSpecificRequest,
+    _topology_keys,
+    view_index=_catalog_and_entry_index,
+    redirect=_with_intention_policy,
+)
 def topology(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
 ) -> long_reads.Rows[list[ServiceTopology]]:
@@ -217,7 +230,7 @@ def topology(
     return index, (yield from topologies(readable))
 
 
-@read("Internal.ServiceTopology", ServiceSpecificRequest, _topology_keys)
+@read("Internal.ServiceTopology", ServiceSpecificRequest, _topology_keys, redirect=_with_intention_policy)
 def neighbours(
     store: Store, request: ServiceSpecificRequest, authorizer: Authorizer
 ) -> long_reads.Rows[ServiceNeighbours]:

@@ -21,7 +21,7 @@ from txconsul.rpc_api.bodies import RequestForm
 
 _service_body = copier(
     wire.ServiceSpecificBody,
-    FieldsOf(ServiceSpecificRequest, without="must_be_passing exclude_critical"),
+    FieldsOf(ServiceSpecificRequest, without="must_be_passing exclude_critical intention_policy"),
     given="health_filter_type service_tags tag_filter",
 )
 _service_request = copier(

@@ -145,6 +145,19 @@ class RequestTests(LoggingTestCase):
             response = ask(server, "GET", "connect/intentions/check?source=a&destination=b")
             self.assertEqual(response.json(), {"Allowed": policy == "allow"})
 
+    def test_topology(self):
+        """It shows what proxies do, at a server and through a client agent."""
+        sidecar = {"Proxy": {"Upstreams": [{"DestinationName": "db", "LocalBindPort": 7000}]}}
+        for policy, access in (("allow", "deny"), ("deny", "allow")):
+            cluster = self.start(default_intention_policy=policy, acl=acl(default_policy=access))
+            for name, proxy in (("db", {}), ("web", sidecar)):
+                service = {"Name": name, "Port": 80, "Connect": {"SidecarService": proxy}}
+                ask(cluster["server1"], "PUT", "agent/service/register", service)
+            cluster.advance(3)
+            for agent in cluster.agents.values():
+                [web] = ask(agent, "GET", "internal/ui/service-topology/db?kind=").json()["Downstreams"]
+                self.assertEqual(web["Intention"]["Allowed"], policy == "allow")
+
     def test_transactionKeys(self):
         """Keys are validated as in their own route."""
         server = self.start()["server1"]

@@ -86,6 +86,7 @@ class ServiceSpecificRequest(DCSpecificRequest, frozen=True):
     @ivar ingress: the ingress gateways for the service; its API gateways if C{service_kind} is C{api-gateway}.
     @ivar merge_central_config: whether to merge config entries into proxies and gateways.
     @ivar service_kind: of the service, if it matters.
+    @ivar intention_policy: for the topology. Not sent: the server sets it from its C{default_intention_policy}.
     """
 
     service_name: str = ""
@@ -97,6 +98,7 @@ class ServiceSpecificRequest(DCSpecificRequest, frozen=True):
     ingress: bool = False
     merge_central_config: bool = False
     service_kind: str = ""
+    intention_policy: str = ""
 
 
 class ChecksInStateRequest(DCSpecificRequest, frozen=True):
