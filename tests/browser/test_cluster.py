@@ -133,6 +133,13 @@ class ClusterTests(BrowserTestCase):
         self.log_in()
         self.sees("<b>west", "standby")
 
+    def test_featureGates(self) -> None:
+        """The gates are listed, and one that is enabled without effect is a finding."""
+        self.api("PUT", "/v1/operator/feature/localized-dns", {"Enabled": True})
+        self.open("dc1/overview/server-status")
+        self.log_in()
+        self.sees("Feature gates", "always enabled", "not set", "The feature gate localized-dns has no effect")
+
     def test_members(self) -> None:
         """A client agent shows both pools. A failed member is forced to leave, but only with the permission."""
         host = self.own_address()[0]

@@ -124,7 +124,6 @@ def deleted_replication_token(test):
     return test.leader, {"SECRET_ID": ROOT, "at": secondary}
 
 
-#: Each makes a fault. It returns the agent to ask, and what an operator fills in; "at" is where the commands run.
 def limit_of_zero(test):
     test.start(1)
     entry = {"Kind": "rate-limit", "Name": "global", "Config": {"Priority": True, "ReadRate": 0, "WriteRate": 0}}
@@ -132,7 +131,15 @@ def limit_of_zero(test):
     return test.client, {}
 
 
+def enabled_gate(test):
+    test.start(1)
+    test.do(test.leader, "PUT", "operator/feature/localized-dns", {"Enabled": True})
+    return test.client, {}
+
+
+#: Each makes a fault. It returns the agent to ask, and what an operator fills in; "at" is where the commands run.
 FAULTS = {
+    enabled_gate: "unimplemented-feature",
     limit_of_zero: "rate-limited",
     failed_server: "server-down",
     removed_server: "removed-server",

@@ -31,6 +31,7 @@ from txconsul.endpoints.catalog.external_checks import checks_not_run
 from txconsul.endpoints.operator.diagnosis_rules.agents import SLOW_SYNC
 from txconsul.endpoints.operator.diagnosis_rules.datacenters import replication_of_jobs
 from txconsul.endpoints.operator.diagnosis_rules.links import PINGS_MIN
+from txconsul.endpoints.operator.feature_gates import unimplemented_gates
 from txconsul.errors import NO_SPACE
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
@@ -329,6 +330,7 @@ class Reporter:
             syncs=len(syncs),
             sync_time=int(sorted(syncs)[len(syncs) // 2] * SECOND) if syncs else 0,
             disk_full=consensus.obstacle == NO_SPACE,
+            unimplemented_gates=unimplemented_gates(server.store),
             refusing_limits=tuple(server.refusing_limits()),
         )
 

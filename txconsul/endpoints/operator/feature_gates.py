@@ -81,6 +81,12 @@ def gate_state(store: Store, name: str) -> FeatureGate:
     )
 
 
+def unimplemented_gates(store: Store) -> tuple[str, ...]:
+    """The names of the gates that are enabled without effect."""
+    gates = [gate_state(store, name) for name in stored_gates(store)]
+    return tuple([gate.name for gate in gates if gate.desired_enabled and not gate.effective_enabled])
+
+
 @read(
     "Operator.FeatureGateGet",
     FeatureGateQueryRequest,

@@ -191,6 +191,7 @@ class AgentReport(Record, frozen=True):
     @ivar primaries: those of the servers in the WAN pool, if they are not all the same.
     @ivar unadmitted: at a secured leader: some alive members without a record, that the token may read.
     @ivar flapping: some checks of the catalog, of C{flapping_count} that the token may read.
+    @ivar unimplemented_gates: the feature gates that are enabled without effect.
     @ivar not_run: at the leader: the checks of external nodes that nothing runs, if the token may read any.
     @ivar probes: empty if it makes none: it is Consul, or an older txconsul.
     @ivar unfinished: the writes to its disk that hang.
@@ -244,6 +245,7 @@ class AgentReport(Record, frozen=True):
     flapping: Annotated[tuple[FlappingCheck, ...], OMIT_JSON, OMIT_WIRE] = ()
     flapping_count: Annotated[int, OMIT_JSON, OMIT_WIRE] = 0
     refusing_limits: Annotated[tuple[RefusingLimit, ...], OMIT_JSON, OMIT_WIRE] = ()
+    unimplemented_gates: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
     not_run: Annotated[ChecksNotRun | None, OMIT_JSON, OMIT_WIRE] = None
 
 

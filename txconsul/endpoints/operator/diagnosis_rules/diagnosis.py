@@ -20,6 +20,7 @@ from txconsul.endpoints.operator.diagnosis_rules.datacenters import (
     unchecked_secondaries,
 )
 from txconsul.endpoints.operator.diagnosis_rules.external_checks import check_external_checks
+from txconsul.endpoints.operator.diagnosis_rules.feature_gates import check_feature_gates
 from txconsul.endpoints.operator.diagnosis_rules.flapping import check_flapping
 from txconsul.endpoints.operator.diagnosis_rules.grouping import group_by_cause
 from txconsul.endpoints.operator.diagnosis_rules.jobs import check_jobs, summarize_jobs
@@ -73,6 +74,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_flapping(examination),
         *check_request_limits(examination),
         *check_external_checks(examination),
+        *check_feature_gates(examination),
         *check_probes(examination, summary),
     ]
     findings = with_member_findings(findings, examination, datacenter)

@@ -13,6 +13,7 @@ const WITHOUT_START = [
   "ignored-mesh-setting",
   "server-without-zone",
   "two-voters",
+  "unimplemented-feature",
   "wan-without-tls",
 ];
 const NAMES_MAX = 8; // of the nodes or datacenters of a finding

@@ -8,6 +8,7 @@ import { address } from "../../router.js";
 import { Ago, dateOf, duration } from "../../time.js";
 import { AddAgent } from "./add_agent.js";
 import { Current, Sign, Table, Tile, Tiles, onlyAtHome } from "./cluster_parts.js";
+import { FeatureGates } from "./feature_gates.js";
 import { Findings } from "./findings.js";
 import { ForceLeave } from "./force_leave.js";
 import { Condition, ServersTile, roleOf, signOf } from "./server_state.js";
@@ -102,7 +103,8 @@ function State({ dc, diagnosis }) {
           <section><${Table} columns=${columns} kind="servers">${servers.map(row)}<//></section>`
       : html`<${Empty} title="The servers are not known">No server has reported them.<//>`
   }
-    ${findings.length > 0 && html`<section><h2>Findings</h2><${Findings} dc=${dc} findings=${findings} /></section>`}`;
+    ${findings.length > 0 && html`<section><h2>Findings</h2><${Findings} dc=${dc} findings=${findings} /></section>`}
+    <${FeatureGates} dc=${dc} summary=${diagnosis?.Summary} />`;
 }
 
 export function Servers({ dc }) {
