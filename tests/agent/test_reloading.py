@@ -128,7 +128,7 @@ class DeclaredTests(Files):
 
     #: Read from the new configuration, though a reload does not change what follows from them elsewhere.
     BESIDES = frozenset(("alt_domain", "datacenter", "domain", "node_name", "server", "translate_wan_addrs"))
-    BESIDES |= {"is_secured"}
+    BESIDES |= {"is_dual_stack", "is_secured"}
     #: Computed from settings that a reload changes.
     COMPUTED = frozenset(("acl.tokens", "telemetry.allowed_prefixes", "telemetry.blocked_prefixes"))
     COMPUTED |= {"cache.grows_with_catalog"}
