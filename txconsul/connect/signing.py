@@ -180,18 +180,14 @@ def new_request(
 
 def new_intermediate_request(id: AuthorityID, key: PrivateKey, name: str) -> str:
     """
-    Create the signing request for another datacenter's CA, as PEM.
+    Create the signing request for another datacenter's CA, as PEM. It has no basic constraints: the signer adds them,
+    and newer versions of Vault refuse a request for a CA certificate.
 
     @param name: see L{authority_name}.
     """
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(str(id))])
-    builder = (
-        x509.CertificateSigningRequestBuilder(subject)
-        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-        .add_extension(names, critical=False)
-    )
-    return sign(builder, key)
+    return sign(x509.CertificateSigningRequestBuilder(subject).add_extension(names, critical=False), key)
 
 
 # ---- helpers ----

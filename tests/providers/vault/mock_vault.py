@@ -159,6 +159,8 @@ class MockVault:
                 pem = signing.cross_sign(read_certificate(document["certificate"]), *signer, serial, now)
             case ["root", "sign-intermediate"]:
                 request = read_request(document["csr"])
+                if any(isinstance(one.value, x509.BasicConstraints) and one.value.ca for one in request.extensions):
+                    raise Refusal(400, "refusing to accept CSR with Basic Constraints extension setting isCA=true")
                 pem = signing.intermediate(request, _names(document), *signer, serial, now, seconds)
             case ["sign", role]:
                 if role not in engine.roles:
