@@ -32,6 +32,10 @@ _DEFAULTS = {
 _FIXED = {
     "allowed_prefixes": (),
     "blocked_prefixes": (),
+    "certificate_critical_days": 0,
+    "certificate_enabled": False,
+    "certificate_info_days": 0,
+    "certificate_warning_days": 0,
     "enable_host_metrics": False,
     "filter_default": True,
     "prometheus_retention_time": 0.0,
