@@ -7,6 +7,7 @@ from math import inf
 from typing import NoReturn
 
 from twisted.internet.defer import Deferred, DeferredList, fail, maybeDeferred
+from twisted.python.failure import Failure
 
 from txconsul.acl.token_uses import SEEN_SECONDS
 from txconsul.agent.requests.routing import Routing
@@ -96,7 +97,7 @@ async def collect(
             if has_replied and len(reply.ages) == len(ids):
                 known.add(other.datacenter, reply)
             else:
-                reason = "its reply is malformed" if has_replied else reply.getErrorMessage()
+                reason = reply.getErrorMessage() if isinstance(reply, Failure) else "its reply is malformed"
                 known.server_gaps.append(f"server {other.short_name} of {other.datacenter} ({reason})")
     now, margin = wall_ns(), server.max_query_time + 2 * SEEN_SECONDS
 
