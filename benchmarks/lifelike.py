@@ -80,10 +80,10 @@ def set_instance(node: int, name: str) -> list[Operation]:
     return [{"Service": {"Verb": "set", "Node": f"host{node}", "Service": service}}, set_check(node, name)]
 
 
-def dns_query(name: str) -> bytes:
-    """A query for the A records of a name."""
+def dns_query(name: str, type: int = 1) -> bytes:
+    """A query for the records of a name; by default, for those of the type A."""
     labels = b"".join(b"%c%b" % (len(label), label) for label in name.encode().split(b"."))
-    return struct.pack("!6H", 1, 0, 1, 0, 0, 0) + labels + struct.pack("!B2H", 0, 1, 1)
+    return struct.pack("!6H", 1, 0, 1, 0, 0, 0) + labels + struct.pack("!B2H", 0, type, 1)
 
 
 def repeat_until_measurable(run: Workload) -> Load:

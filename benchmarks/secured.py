@@ -119,9 +119,13 @@ class Datacenter:
     @ivar management: the secret of a token with all permissions.
     """
 
-    def __init__(self, directory: Path, program: str = "") -> None:
-        """@param program: see L{program_command}."""
+    def __init__(self, directory: Path, program: str = "", first_address: int = 1) -> None:
+        """
+        @param program: see L{program_command}.
+        @param first_address: the number of the first agent's L{address}.
+        """
         self.directory = directory
+        self._first_address = first_address
         self._program = program
         self.management = str(uuid.uuid4())
         self.servers: list[SecuredAgent] = []
@@ -176,7 +180,7 @@ class Datacenter:
         @param datacenter: another one than C{dc1} needs its own C{retry_join}.
         @param changes: settings that replace the default ones.
         """
-        host = address(len(self.agents) + 1)
+        host = address(self._first_address + len(self.agents))
         kind, group = ("server", self.servers) if server else ("client", self.clients)
         name = f"{kind}{len(group) + 1}"
         self.run_command("tls", "cert", "create", f"-{kind}", f"-dc={datacenter}", f"-additional-ipaddress={host}")
@@ -190,7 +194,7 @@ class Datacenter:
             "bind_addr": host,
             "client_addr": host,
             "data_dir": str(self.directory / name),
-            "retry_join": [address(number) for number in range(1, servers + 1)],
+            "retry_join": [address(self._first_address + number) for number in range(servers)],
             "retry_interval": "1s",
             "disable_update_check": True,
             "ports": {"http": -1, "https": HTTPS_PORT, "grpc_tls": GRPC_TLS_PORT},
@@ -217,14 +221,14 @@ class Datacenter:
 
 
 @contextmanager
-def empty_datacenter(program: str = "", logs: Path | None = None) -> Iterator[Datacenter]:
+def empty_datacenter(program: str = "", logs: Path | None = None, first_address: int = 1) -> Iterator[Datacenter]:
     """
     A datacenter without agents, in a temporary directory. Agents that are added are killed at the end.
 
     @param logs: a directory that gets the logs at the end.
     """
     with tempfile.TemporaryDirectory(prefix="txconsul-bench-") as directory:
-        datacenter = Datacenter(Path(directory), program)
+        datacenter = Datacenter(Path(directory), program, first_address)
         try:
             yield datacenter
         except OSError:

@@ -43,7 +43,7 @@ class Stream:
     @ivar awaited: a text that it waits for in a response; empty when that has arrived.
     """
 
-    def __init__(self, host: str, id: str) -> None:
+    def __init__(self, host: str, id: str, token: str = "") -> None:
         self.awaited = b""
         self.socket = socket.create_connection((host, GRPC_PORT))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -52,6 +52,7 @@ class Stream:
         self._http = H2Connection()
         self._http.initiate_connection()
         start = {":method": "POST", ":scheme": "http", ":authority": host, ":path": PATH}
+        start |= {"x-consul-token": token} if token else {}
         self._http.send_headers(1, [*start.items(), ("te", "trailers"), ("content-type", "application/grpc")])
         for url in (CLUSTER, LISTENER):
             self._send(url, node={"id": id, "cluster": id})

@@ -1,0 +1,119 @@
+"""
+CPU time of every route that Consul also has, of each form of DNS name, and of everyday sequences of requests.
+
+    python -m benchmarks.routes [--beside consul] [--only REGEXP] [--rounds 3] [--keys 30000] [--services 2000]
+
+Requests go over eight connections to a client agent, with TLS between the agents and ACLs. The figure is the CPU time
+of that agent, of its server and of a second datacenter's server. With --beside, both clusters run at once and take
+turns, so that a change of the machine's speed concerns both. The exit status is 1 if a request failed.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import re
+import signal
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack
+from statistics import geometric_mean, median
+
+from benchmarks.agents import raise_file_limit
+from benchmarks.load import Load
+from benchmarks.report import print_header, print_row
+from benchmarks.routes_cluster import CONNECTIONS, Cluster
+from benchmarks.routes_workloads import Workload, workloads
+from benchmarks.secured import RequestFailed, empty_datacenter
+
+#: A round has fewer operations than its workload allows if they would take longer than this.
+ROUND_SECONDS = 0.5
+#: Work that follows the last response is counted for this long.
+TRAILING_SECONDS = 0.03
+
+
+async def run_round(cluster: Cluster, workload: Workload, numbers: range) -> Load:
+    """Run one operation for each number."""
+    async with workload.prepare(cluster, numbers) as run:
+        await asyncio.sleep(TRAILING_SECONDS)
+        before, started = cluster.cpu_seconds(), time.monotonic()
+        await run()
+        rate = len(numbers) / (time.monotonic() - started)
+        await asyncio.sleep(TRAILING_SECONDS)
+        used = [now - earlier for now, earlier in zip(cluster.cpu_seconds(), before, strict=True)]
+    return Load(len(numbers), 0, used, rate)
+
+
+async def measure(clusters: Sequence[Cluster], workload: Workload, first: int, rounds: int) -> list[list[Load]]:
+    """
+    Run a short round that is not counted, and then the others. All clusters get the same operations.
+
+    @param first: the number of the first operation.
+    @return: the rounds of each cluster.
+    """
+    numbers = range(first, first + min(CONNECTIONS, workload.most))
+    rate = min([(await run_round(cluster, workload, numbers)).rate for cluster in clusters])
+    count = min(workload.most, max(CONNECTIONS, int(rate * ROUND_SECONDS)))
+    results: list[list[Load]] = [[] for _ in clusters]
+    for number in range(rounds):
+        numbers = range(numbers.stop, numbers.stop + count)
+        for cluster, loads in list(zip(clusters, results, strict=True))[:: -1 if number % 2 else 1]:
+            loads.append(await run_round(cluster, workload, numbers))
+    return results
+
+
+def format_spread(values: Sequence[float]) -> list[str]:
+    """The cells for the median of ratios, and for their range."""
+    return [f"{median(values):.2f}", f"{min(values):.2f} to {max(values):.2f}"]
+
+
+async def measure_all(clusters: Sequence[Cluster], chosen: Sequence[Workload], rounds: int) -> int:
+    """Fill the clusters, and print the table. @return: the number of workloads that failed."""
+    for cluster in clusters:
+        await cluster.fill()
+    compared = ("the other program", "ratio", "range") if len(clusters) > 1 else ()
+    print_header("work", "CPU µs", *compared, "server + far server + client agent")
+    all_ratios, failed = [], 0
+    for position, workload in enumerate(chosen):
+        try:
+            ours, *others = await measure(clusters, workload, position * 10_007, rounds)
+        except RequestFailed as error:
+            print(f"{workload.name}: {error}", file=sys.stderr)
+            failed += 1
+            continue
+        middle = sorted(ours, key=lambda load: load.cpu_us)[rounds // 2]
+        cells = []
+        for theirs in others:
+            all_ratios.append([other.cpu_us / own.cpu_us for own, other in zip(ours, theirs, strict=True)])
+            cells = [f"{median(load.cpu_us for load in theirs):,.0f}", *format_spread(all_ratios[-1])]
+        print_row(f"`{workload.name}`", f"{middle.cpu_us:,.0f}", *cells, middle.format_shares())
+    if all_ratios:
+        means = [geometric_mean(ratios) for ratios in zip(*all_ratios, strict=True)]
+        print_row(f"**geometric mean of {len(all_ratios)}**", "", "", *format_spread(means), "")
+    return failed
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--beside", metavar="PROGRAM", default="", help="compare with this program, such as Consul")
+    parser.add_argument("--only", metavar="REGEXP", default="", help="only the workloads whose names match")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--keys", type=int, default=30_000)
+    parser.add_argument("--services", type=int, default=2000, help="each has five instances with a check")
+    parser.add_argument("--copies", type=int, default=1000, help="of the samples' data, each with other names")
+    options = parser.parse_args()
+    if not (chosen := [workload for workload in workloads() if re.search(options.only, workload.name)]):
+        parser.error(f"no workload's name matches {options.only}")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    raise_file_limit()
+    with ExitStack() as stack:
+        clusters = []
+        for program in ("", options.beside) if options.beside else ("",):
+            datacenter = stack.enter_context(empty_datacenter(program, first_address=1 + 10 * len(clusters)))
+            clusters.append(Cluster(datacenter, options.keys, options.services, options.copies))
+        return int(asyncio.run(measure_all(clusters, chosen, options.rounds)) > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

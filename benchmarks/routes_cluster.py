@@ -1,0 +1,187 @@
+"""The filled cluster of L{benchmarks.routes}, and the connections to it."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import closing
+from typing import Any
+
+from benchmarks.agents import HTTP_PORT
+from benchmarks.lifelike import BATCH, set_instance, set_key, set_node
+from benchmarks.secured import HTTPS_PORT, Connection, Datacenter, RequestFailed, SecuredAgent, wait_for
+from benchmarks.xds_streams import GRPC_PORT
+from tests.api.route_samples import AGENT_DATA, DATA, RULES, Request, path, signing_variables
+
+CONNECTIONS = 8
+#: The instances of each service that fills the catalog.
+INSTANCES = 5
+#: An agent has few services of its own.
+LOCAL_COPIES = 20
+#: The names of the samples. Each copy of their data has others.
+_NAMES = re.compile(r"""(?<![\w$-])(web|db|edge|one|two|three|four|hidden|shop|brief|new|old)(?!\w)""")
+_RULES = RULES.replace('"shop/"', '"shop"').replace('node "hidden"', 'node_prefix "hidden"')
+_RULES += 'key_prefix "app/" { policy = "write" }\nservice_prefix "svc" { policy = "read" }\n'
+_RULES += 'query_prefix "near-" { policy = "read" }'
+
+#: Is called with a connection, and with a number that chooses the names.
+Operation = Callable[["Client", int], Awaitable[object]]
+
+
+class Client:
+    """
+    An HTTP connection. It does little for each request, because it shares the cores with the agents.
+
+    @ivar index: the C{X-Consul-Index} of the last response.
+    """
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, token: str) -> None:
+        self._reader, self._writer, self._token = reader, writer, token
+        self.index = 0
+
+    def send(self, method: str, target: str, body: object = b"", token: str = "") -> None:
+        """Send a request. A body that is neither text nor bytes is sent as JSON."""
+        data = body if isinstance(body, bytes) else (body if isinstance(body, str) else json.dumps(body)).encode()
+        self._line = f"{method} {path(target)}"
+        head = f"{self._line} HTTP/1.1\r\nHost: agent\r\nX-Consul-Token: {token or self._token}\r\n"
+        head += "\r\n" if method == "GET" else f"Content-Length: {len(data)}\r\n\r\n"
+        self._writer.write(head.encode() + data)
+
+    async def receive(self) -> bytes:
+        """Return the body of the next response. @raise RequestFailed: its status is not 200."""
+        try:
+            head = (await self._reader.readuntil(b"\r\n\r\n")).lower()
+            body = await self._read_body(head)
+        except asyncio.IncompleteReadError:
+            raise RequestFailed(f"{self._line}: the connection was closed") from None
+        if head[9:12] != b"200":
+            raise RequestFailed(f"{self._line}: {head[9:12].decode()} {body[:200]!r}")
+        self.index = int(found[1]) if (found := re.search(rb"x-consul-index: (\d+)", head)) else 0
+        return body
+
+    async def _read_body(self, head: bytes) -> bytes:
+        if length := re.search(rb"content-length: (\d+)", head):
+            return await self._reader.readexactly(int(length[1]))
+        chunks = []
+        while size := int(await self._reader.readline(), 16):
+            chunks.append((await self._reader.readexactly(size + 2))[:-2])
+        await self._reader.readline()
+        return b"".join(chunks)
+
+    async def request(self, method: str, target: str, body: object = b"", token: str = "") -> bytes:
+        """See L{send} and L{receive}."""
+        self.send(method, target, body, token)
+        return await self.receive()
+
+    async def json(self, method: str, target: str, body: object = b"") -> Any:
+        """Send a request, and decode the response."""
+        return json.loads(await self.request(method, target, body) or "null")
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._writer.close()
+
+
+async def run_all(clients: Sequence[Client], operation: Operation, numbers: Iterable[int]) -> None:
+    """Run an operation for each number. Each connection has one at a time. The first error is raised at the end."""
+    remaining = iter(numbers)
+
+    async def run(client: Client) -> None:
+        for number in remaining:
+            await operation(client, number)
+
+    for result in await asyncio.gather(*map(run, clients), return_exceptions=True):
+        if result is not None:
+            raise result
+
+
+class Cluster:
+    """
+    A server and a client agent in C{dc1}, and a server in C{dc2}, with TLS, encrypted gossip and ACLs.
+
+    @ivar token: the secret of the token that measured requests have.
+    @ivar copies: how often the data of the samples exists, with other names.
+    """
+
+    def __init__(self, datacenter: Datacenter, keys: int, services: int, copies: int) -> None:
+        self.keys, self.services, self.copies = keys, services, copies
+        self.nodes = max(INSTANCES, services // 2)
+        self.management = root = datacenter.management
+        tokens = {"initial_management": root, "agent": root, "replication": root}
+        acl = {"enabled": True, "default_policy": "deny", "enable_token_replication": True}
+        settings: dict[str, Any] = {
+            "ports": {"http": HTTP_PORT, "https": HTTPS_PORT, "grpc": GRPC_PORT, "grpc_tls": GRPC_PORT + 1},
+            "limits": {"http_max_conns_per_client": 8000},
+            "log_level": "warn",
+            "primary_datacenter": "dc1",
+            "telemetry": {"prometheus_retention_time": "60s"},
+        }
+        server = {"server": True, "retry_join": [], "acl": {**acl, "tokens": tokens}, **settings}
+        server["connect"] = {"ca_config": {"csr_max_per_second": 0}}
+        self.server = datacenter.add_agent(1, **server)
+        self.client = datacenter.add_agent(1, server=False, agent_token=root, **settings)
+        self.far_server = datacenter.add_agent(1, datacenter="dc2", retry_join_wan=[self.server.host], **server)
+        self.agents = datacenter.agents
+        with closing(Connection(self.client.host, None, root)) as api:
+            wait_for(lambda: api.put("kv/app/0", b"x"), "the first write", 120)
+            api.put("acl/policy", {"Name": "application", "Rules": _RULES})
+            self.token: str = api.put("acl/token", {"Policies": [{"Name": "application"}]})["SecretID"]
+            api.put("agent/token/dns", {"Token": self.token})
+            wait_for(lambda: api.put("kv/app/0?dc=dc2", b"x", self.token), "a write in dc2", 120)
+        self._variables = {**signing_variables(), "$LIMITED": self.token}
+
+    def cpu_seconds(self) -> list[float]:
+        """The CPU time of each agent since its start."""
+        return [agent.cpu_seconds() for agent in self.agents]
+
+    async def connect(self, agent: SecuredAgent, token: str, count: int = CONNECTIONS) -> list[Client]:
+        """Open connections."""
+        return [
+            Client(*await asyncio.open_connection(agent.host, HTTP_PORT, limit=1 << 20), token) for _ in range(count)
+        ]
+
+    async def prepare(self, agent: SecuredAgent, operation: Operation, numbers: Iterable[int]) -> None:
+        """Run operations that are not measured, with the management token."""
+        clients = await self.connect(agent, self.management)
+        try:
+            await run_all(clients, operation, numbers)
+        finally:
+            for client in clients:
+                client.close()
+
+    def varied(self, request: Request, number: int, id: str = "") -> tuple[str, str, bytes]:
+        """A request of the samples, with the names of one copy of their data, and the values of its variables."""
+        method, target, body = request
+        copy = number % (LOCAL_COPIES if "web-local" in str(request) else self.copies)
+
+        def vary(text: str) -> str:
+            text = _NAMES.sub(rf"\g<1>{copy}", text)
+            for name, value in {**self._variables, "$ID": id, "$N": str(number)}.items():
+                text = text.replace(name, value)
+            return text
+
+        return method, vary(target), vary(body if isinstance(body, str) else json.dumps(body) if body else "").encode()
+
+    async def fill(self) -> None:
+        """Write the keys, the services, and the copies of the samples' data."""
+        keys = [set_key(number) for number in range(self.keys)]
+        nodes = [set_node(number) for number in range(self.nodes)]
+        numbers = range(self.services * INSTANCES)
+        instances = [each for n in numbers for each in set_instance(n % self.nodes, f"svc{n // INSTANCES}")]
+        for operations in (keys, nodes, instances):
+            await self._apply(self.server, operations)
+        await self._apply(self.far_server, keys[: self.copies])
+        for agent, data, copies in ((self.server, DATA, self.copies), (self.client, AGENT_DATA, LOCAL_COPIES)):
+            for request in data:
+                is_single = not _NAMES.search(str(request)) or "exported-services" in str(request)
+                is_single |= request[1].startswith("acl/")
+                await self._write_copies(agent, request, 1 if is_single else copies)
+
+    async def _apply(self, server: SecuredAgent, operations: Sequence[object]) -> None:
+        starts = range(0, len(operations), BATCH)
+        await self.prepare(server, lambda api, at: api.request("PUT", "txn", operations[at : at + BATCH]), starts)
+
+    async def _write_copies(self, agent: SecuredAgent, request: Request, copies: int) -> None:
+        await self.prepare(agent, lambda api, number: api.request(*self.varied(request, number)), range(copies))
