@@ -72,6 +72,8 @@ async def measure_all(clusters: Sequence[Cluster], chosen: Sequence[Workload], r
     """Fill the clusters, and print the table. @return: the number of workloads that failed."""
     for cluster in clusters:
         await cluster.fill()
+    for cluster in clusters:
+        await cluster.settle(6)
     compared = ("the other program", "ratio", "range") if len(clusters) > 1 else ()
     print_header("work", "CPU µs", *compared, "server + far server + client agent")
     all_ratios, failed = [], 0
@@ -82,6 +84,8 @@ async def measure_all(clusters: Sequence[Cluster], chosen: Sequence[Workload], r
             print(f"{workload.name}: {error}", file=sys.stderr)
             failed += 1
             continue
+        for cluster in clusters:
+            await cluster.settle(0.1)
         middle = sorted(ours, key=lambda load: load.cpu_us)[rounds // 2]
         cells = []
         for theirs in others:

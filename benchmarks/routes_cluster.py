@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import closing
 from typing import Any
 
-from benchmarks.agents import HTTP_PORT
+from benchmarks.agents import DEADLINE_SECONDS, HTTP_PORT
 from benchmarks.lifelike import BATCH, set_instance, set_key, set_node
 from benchmarks.secured import HTTPS_PORT, Connection, Datacenter, RequestFailed, SecuredAgent, wait_for
 from benchmarks.xds_streams import GRPC_PORT
@@ -20,6 +20,10 @@ CONNECTIONS = 8
 INSTANCES = 5
 #: An agent has few services of its own.
 LOCAL_COPIES = 20
+#: A server stores at most 640 coordinates every five seconds, and discards others.
+COORDINATES = 500
+#: All agents together use less than this share of a core while they are idle.
+IDLE_SHARE = 0.04
 #: The names of the samples. Each copy of their data has others.
 _NAMES = re.compile(r"""(?<![\w$-])(web|db|edge|one|two|three|four|hidden|shop|brief|new|old)(?!\w)""")
 _RULES = RULES.replace('"shop/"', '"shop"').replace('node "hidden"', 'node_prefix "hidden"')
@@ -154,7 +158,8 @@ class Cluster:
     def varied(self, request: Request, number: int, id: str = "") -> tuple[str, str, bytes]:
         """A request of the samples, with the names of one copy of their data, and the values of its variables."""
         method, target, body = request
-        copy = number % (LOCAL_COPIES if "web-local" in str(request) else self.copies)
+        copies = LOCAL_COPIES if "web-local" in str(request) else self.copies
+        copy = number % (min(copies, COORDINATES) if target.startswith("coordinate/") else copies)
 
         def vary(text: str) -> str:
             text = _NAMES.sub(rf"\g<1>{copy}", text)
@@ -178,6 +183,15 @@ class Cluster:
                 is_single = not _NAMES.search(str(request)) or "exported-services" in str(request)
                 is_single |= request[1].startswith("acl/")
                 await self._write_copies(agent, request, 1 if is_single else copies)
+
+    async def settle(self, seconds: float) -> None:
+        """Wait until the agents have been idle for so long: work in the background, such as replication, has ended."""
+        for _ in range(int(5 * DEADLINE_SECONDS / seconds)):
+            before = sum(self.cpu_seconds())
+            await asyncio.sleep(seconds)
+            if sum(self.cpu_seconds()) - before < IDLE_SHARE * seconds:
+                return
+        raise TimeoutError("the agents are still busy")
 
     async def _apply(self, server: SecuredAgent, operations: Sequence[object]) -> None:
         starts = range(0, len(operations), BATCH)
