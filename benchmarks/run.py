@@ -38,6 +38,7 @@ class Benchmark(NamedTuple):
     @ivar quick_arguments: tiny sizes, to see that it works.
     @ivar seconds: roughly how long it takes for one program on two idle cores.
     @ivar compares: whether it also runs with C{--program} for Consul.
+    @ivar takes_turns: whether it compares by itself, with C{--beside}.
     """
 
     name: str
@@ -45,9 +46,11 @@ class Benchmark(NamedTuple):
     quick_arguments: str
     seconds: int
     compares: bool = False
+    takes_turns: bool = False
 
 
 BENCHMARKS = (
+    Benchmark("routes", "", "--rounds 1 --keys 100 --services 20 --copies 20 --only kv/|DNS", 900, takes_turns=True),
     Benchmark("lifelike", "", "--seconds 1 --keys 100 --services 20 --only kv-client,dns-client", 150, compares=True),
     Benchmark(
         "lifelike-large",
@@ -171,7 +174,7 @@ def run_benchmark(benchmark: Benchmark, consul: str, directory: Path, quick: boo
     """Run a benchmark for txconsul and for Consul, and store and print its tables. @return: whether it succeeded."""
     module = benchmark.name.partition("-")[0]
     words = [f"benchmarks.{module}", *(benchmark.quick_arguments if quick else benchmark.arguments).split()]
-    runs = {benchmark.name: words}
+    runs = {benchmark.name: [*words, "--beside", consul] if consul and benchmark.takes_turns else words}
     if consul and benchmark.compares:
         runs[f"{benchmark.name}-consul"] = [*words, "--program", consul]
     outputs, succeeded = [], True
