@@ -50,12 +50,12 @@ class BadJSON(BadRequest):
 
 
 class PlainMap(dict[str, Any]):
-    """A map of short strings and lists of them. It is encoded without looking at each value first."""
+    """A map that is encoded without looking at each value first. Values are strings, or results of L{to_plain}."""
 
 
 def encode(value: object) -> bytes:
     """Encode a record, lists and maps of records, or plain values. Other iterables are lists."""
-    plain = _encode_untyped(value)
+    plain = to_plain(value)
     try:
         return _encoder.encode(plain)
     except (UnicodeEncodeError, UnicodeDecodeError):  # text that is not UTF-8: Go writes U+FFFD
@@ -202,13 +202,16 @@ def _encode_map(values: dict[object, object]) -> dict[object, object]:
 _writers = _Writers({PlainMap: _identity})
 
 
-def _encode_untyped(value: object) -> object:
+def to_plain(value: object) -> object:
+    """Convert a value to what the encoder takes, for a L{PlainMap}."""
     return _writers[type(value)](value)
 
 
 #: Below this, whole numbers and floats have the same digits; above it, the shortest digits of a float differ from those
 #: of the whole number.
 _WHOLE_END = 2.0**53
+#: From here up to that, the encoder writes other numbers as Go does.
+_SAME_MIN = 1e-4
 #: Go writes numbers in this range without an exponent.
 _POINT_MIN, _POINT_END = 1e-6, 1e21
 
@@ -219,6 +222,8 @@ def _encode_float(value: float | None) -> object:
         return None
     if value.is_integer() and abs(value) < _WHOLE_END and (value or copysign(1.0, value) > 0):
         return int(value)
+    if _SAME_MIN <= abs(value) < _WHOLE_END:
+        return value
     digits = Decimal(repr(value))
     if not value or _POINT_MIN <= abs(value) < _POINT_END:
         text = format(digits, "f")

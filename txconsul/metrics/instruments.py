@@ -23,6 +23,7 @@ LABELS_MAX = 1000
 OTHER = "(other)"
 #: The quantiles that Consul reports to Prometheus.
 QUANTILES = (0.5, 0.9, 0.99)
+NO_QUANTILES = (math.nan,) * len(QUANTILES)
 #: Newest values from which quantiles are calculated: enough for the 99th percentile.
 RECENT = 128
 
@@ -73,8 +74,12 @@ class Counter:
         self.total += self.count
         self.count = 0
 
+    def refresh(self) -> None:
+        """Update the attributes, if the events are counted elsewhere."""
+
     def aggregate(self) -> Aggregate | None:
         """The values of this interval so far; None if there are none."""
+        self.refresh()
         count = self.count
         return Aggregate(count, count, 1.0, 1.0, 1.0, 0.0) if count else None
 
@@ -89,10 +94,9 @@ class ExternalCounter(Counter):
         super().__init__(identity)
         self._read = read
 
-    def aggregate(self) -> Aggregate | None:
-        """See L{Counter.aggregate}."""
+    def refresh(self) -> None:
+        """See L{Counter.refresh}."""
         self.count = self._read() - self.total
-        return super().aggregate()
 
     def end_interval(self) -> None:
         """See L{Counter.end_interval}."""
@@ -151,8 +155,12 @@ class Sample:
         self.total_sum += self.sum
         self._reset()
 
+    def refresh(self) -> None:
+        """Update the attributes, if the values are added elsewhere."""
+
     def aggregate(self) -> Aggregate | None:
         """The values of this interval so far; None if there are none."""
+        self.refresh()
         count, total = self.count, self.sum
         if not count:
             return None
@@ -163,7 +171,7 @@ class Sample:
 
     def quantiles(self) -> tuple[float, ...]:
         """The values of L{QUANTILES}; NaN if there are none."""
-        return (math.nan,) * len(QUANTILES)
+        return NO_QUANTILES
 
     def newest(self) -> list[float]:
         """The newest values of this interval, as far as they are kept."""
@@ -201,9 +209,9 @@ class RecentSample(Sample):
 
     def quantiles(self) -> tuple[float, ...]:
         """See L{Sample.quantiles}."""
-        values = sorted(self._recent[: min(self._at, RECENT)])
-        if not values:
-            return super().quantiles()
+        if not self._at:
+            return NO_QUANTILES
+        values = sorted(self._recent[: self._at])
         return tuple([values[max(0, math.ceil(share * len(values)) - 1)] for share in QUANTILES])
 
     def newest(self) -> list[float]:
@@ -221,14 +229,13 @@ class CombinedSample(Sample):
         super().__init__(identity)
         self._parts = parts
 
-    def aggregate(self) -> Aggregate | None:
-        """See L{Sample.aggregate}."""
+    def refresh(self) -> None:
+        """See L{Sample.refresh}."""
         parts = self._parts
         self.count = sum([part.count for part in parts])
         self.sum = sum([part.sum for part in parts])
         self.squares = sum([part.squares for part in parts])
         self.least, self.most = min([part.least for part in parts]), max([part.most for part in parts])
-        return super().aggregate()
 
     def quantiles(self) -> tuple[float, ...]:
         """See L{Sample.quantiles}: those of the part with the most values."""

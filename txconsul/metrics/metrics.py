@@ -13,6 +13,7 @@ Source: Consul's documentation of C{/v1/agent/metrics} and of C{telemetry}; go-m
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 from typing import Any, NamedTuple, TypeVar
@@ -20,6 +21,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 from zope.interface import implementer
 
+from txconsul.codec.json import PlainMap, to_plain
 from txconsul.deprecation import FormerName
 from txconsul.interfaces import IMetricSink
 from txconsul.metrics.instruments import (
@@ -236,19 +238,14 @@ class Metrics:
                 rows = counters if isinstance(instrument, Counter) else samples
                 rows.append(_row(self._prefix + identity.name, identity.labels, aggregate))
         gauges: list[dict[str, object]] = [
-            {"Name": self._gauge_prefix + gauge.name, "Value": gauge.value, "Labels": dict(gauge.labels)}
+            {"Name": self._gauge_prefix + gauge.name, "Value": to_plain(gauge.value), "Labels": dict(gauge.labels)}
             for gauge in self._read_gauges()
             if not math.isnan(gauge.value)
         ]
         for rows in (counters, samples, gauges):
             rows.sort(key=_sort_key)
-        return {
-            "Timestamp": datetime.fromtimestamp(round(self._started_at), UTC).strftime("%Y-%m-%d %H:%M:%S +0000 UTC"),
-            "Gauges": gauges,
-            "Points": [],
-            "Counters": counters,
-            "Samples": samples,
-        }
+        started = datetime.fromtimestamp(round(self._started_at), UTC).strftime("%Y-%m-%d %H:%M:%S +0000 UTC")
+        return PlainMap(Timestamp=started, Gauges=gauges, Points=[], Counters=counters, Samples=samples)
 
     def _read_gauges(self) -> Iterator[Gauge]:
         """The gauges that are reported. One without a value is NaN."""
@@ -284,33 +281,39 @@ class Metrics:
         rows = []
         for name, value, labels in self._read_gauges():
             rows.append(Exposed("gauge", self._gauge_prefix + name, labels, value, help=help_of(name) or ""))
-        for identity, (instrument, _) in self._instruments.items():
-            instrument.aggregate()  # updates instruments that read their value elsewhere
-            name = self._prefix + identity.name
-            if not self.rules(name):
-                continue
-            help, labels, count = help_of(identity.name) or "", identity.labels, instrument.total + instrument.count
-            if isinstance(instrument, Sample):
-                total = instrument.total_sum + instrument.sum
-                rows.append(Exposed("summary", name, labels, total, count, instrument.quantiles(), help))
-            else:
-                rows.append(Exposed("counter", name, labels, count, help=help))
+        by_name: defaultdict[str, list[Counter | Sample]] = defaultdict(list)
+        for identity, entry in self._instruments.items():
+            by_name[identity.name].append(entry.instrument)
+        for name, instruments in by_name.items():
+            if self.reports(name):
+                rows += _exposed(self._prefix + name, help_of(name) or "", instruments)
         return rows
 
     exposed = FormerName("prometheus_metrics")
     reported = FormerName("statsd_metrics")
 
 
+def _exposed(name: str, help: str, instruments: list[Counter | Sample]) -> Iterator[Exposed]:
+    for instrument in instruments:
+        instrument.refresh()
+        labels, count = instrument.identity.labels, instrument.total + instrument.count
+        if isinstance(instrument, Sample):
+            total = instrument.total_sum + instrument.sum
+            yield Exposed("summary", name, labels, total, count, instrument.quantiles(), help)
+        else:
+            yield Exposed("counter", name, labels, count, 0, (), help)
+
+
 def _row(name: str, labels: Labels, aggregate: Aggregate) -> dict[str, object]:
     return {
         "Name": name,
         "Count": aggregate.count,
-        "Rate": aggregate.sum / INTERVAL_SECONDS,
-        "Sum": aggregate.sum,
-        "Min": aggregate.least,
-        "Max": aggregate.most,
-        "Mean": aggregate.mean,
-        "Stddev": aggregate.deviation,
+        "Rate": to_plain(aggregate.sum / INTERVAL_SECONDS),
+        "Sum": to_plain(aggregate.sum),
+        "Min": to_plain(aggregate.least),
+        "Max": to_plain(aggregate.most),
+        "Mean": to_plain(aggregate.mean),
+        "Stddev": to_plain(aggregate.deviation),
         "Labels": dict(labels),
     }
 

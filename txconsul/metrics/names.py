@@ -6,7 +6,8 @@ C{python -m txconsul.metrics.names} prints that table. Add a row here for each n
 
 from __future__ import annotations
 
-from fnmatch import fnmatchcase
+import re
+from functools import cache
 from typing import NamedTuple
 
 
@@ -337,13 +338,21 @@ METRICS: dict[str, Described] = {
     name: Described(kind, labels, help)
     for name, kind, labels, help in ([part.strip() for part in line.split("|")] for line in _TABLE.strip().splitlines())
 }
+_PATTERNS = [name for name in METRICS if "*" in name]
 
 
 def row_of(name: str) -> str | None:
     """The row of L{METRICS} that describes a metric; None if it is unknown."""
     if name in METRICS:
         return name
-    return next((pattern for pattern in METRICS if "*" in pattern and fnmatchcase(name, pattern)), None)
+    match = _any_pattern().fullmatch(name)
+    return None if match is None else _PATTERNS[(match.lastindex or 0) - 1]
+
+
+@cache
+def _any_pattern() -> re.Pattern[str]:
+    """An expression with one group for each row that has C{*}."""
+    return re.compile("|".join(f"({re.escape(name)})" for name in _PATTERNS).replace(r"\*", ".*"), re.DOTALL)
 
 
 def help_of(name: str) -> str | None:

@@ -7,18 +7,18 @@ Source: Consul's documentation of C{/v1/agent/metrics}; Prometheus' documentatio
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Iterable
-from types import SimpleNamespace
-from typing import Any
 
-from txconsul.metrics.instruments import QUANTILES
+from txconsul.metrics.instruments import NO_QUANTILES, QUANTILES, Labels
 from txconsul.metrics.metrics import Exposed
 
 CONTENT_TYPE = b"Content-Type: text/plain; version=0.0.4; charset=utf-8\r\n"
 
-#: The comment lines before a counter.
-_TOTAL = re.compile(rb"^(# (?:HELP|TYPE) )(\S+)_total ", re.MULTILINE)
-_NOT_IN_NAMES = re.compile(r"[^a-zA-Z0-9_:]")
+_NOT_IN_NAMES = re.compile(r"^[0-9]|[^a-zA-Z0-9_:]")
+_NOT_FINITE = {"inf": "+Inf", "-inf": "-Inf", "nan": "NaN"}
+_NO_VALUES = ("NaN",) * len(QUANTILES)
+_QUANTILE_LABELS = tuple(f'quantile="{quantile}"' for quantile in QUANTILES)
 
 
 def is_requested(format: str, accept: str) -> bool:
@@ -40,38 +40,61 @@ def is_requested(format: str, accept: str) -> bool:
 
 
 def render(exposed: Iterable[Exposed]) -> bytes:
-    """
-    Render the result of C{Agent.ExposedMetrics} as text.
-
-    The library appends C{_total} to the names of counters. Dashboards for Consul expect them without, also in the
-    comment lines, which are corrected afterwards.
-    """
-    # Imported here, because it is slow to load and only needed for Prometheus.
-    from prometheus_client.exposition import generate_latest
-    from prometheus_client.metrics_core import Metric
-    from prometheus_client.utils import floatToGoString
-
-    families: dict[str, Metric] = {}
+    """Render the result of C{Agent.ExposedMetrics} as text. As in Consul, counters have no suffix C{_total}."""
+    by_name: defaultdict[str, list[Exposed]] = defaultdict(list)
     for metric in exposed:
-        name = _NOT_IN_NAMES.sub("_", metric.name)
-        labels = {_NOT_IN_NAMES.sub("_", label): value for label, value in metric.labels}
-        family = families.get(name)
-        if family is None:
-            family = families[name] = Metric(name, metric.help or name, metric.kind)
-        if family.type != metric.kind:
+        by_name[metric.name].append(metric)
+    families: defaultdict[str, list[Exposed]] = defaultdict(list)
+    for name, metrics in by_name.items():
+        families[_NOT_IN_NAMES.sub("_", name)] += metrics
+    lines: list[str] = []
+    for name in sorted(families):
+        _add_family(lines, name, families[name])
+    return "".join(lines).encode("utf-8", "replace")
+
+
+def _add_family(lines: list[str], name: str, metrics: list[Exposed]) -> None:
+    """Add the lines of all metrics with one name."""
+    kind, help = metrics[0].kind, (metrics[0].help or name).replace("\\", r"\\").replace("\n", r"\n")
+    lines.append(f"# HELP {name} {help}\n# TYPE {name} {kind}\n")
+    for metric in metrics:
+        if metric.kind != kind:
             continue  # a gauge and a counter whose names differ only in punctuation
-        if metric.kind != "summary":
-            family.add_sample(name, labels, metric.value)
+        pairs = _format_labels(metric.labels)
+        labels = f"{{{pairs[:-1]}}}" if pairs else ""
+        if kind != "summary":
+            lines.append(f"{name}{labels} {_format_number(metric.value)}\n")
             continue
-        for quantile, value in zip(QUANTILES, metric.quantiles, strict=True):
-            family.add_sample(name, labels | {"quantile": floatToGoString(quantile)}, value)
-        family.add_sample(f"{name}_sum", labels, metric.value)
-        family.add_sample(f"{name}_count", labels, metric.count)
-    collector: Any = SimpleNamespace(collect=lambda: [family for _, family in sorted(families.items())])
-    text: bytes = generate_latest(collector)
-    counters = {name.encode() for name, family in families.items() if family.type == "counter"}
+        values = _NO_VALUES if metric.quantiles is NO_QUANTILES else map(_format_number, metric.quantiles)
+        for label, value in zip(_QUANTILE_LABELS, values, strict=True):
+            lines.append(f"{name}{{{pairs}{label}}} {value}\n")
+        lines.append(f"{name}_sum{labels} {_format_number(metric.value)}\n")
+        lines.append(f"{name}_count{labels} {_format_number(metric.count)}\n")
 
-    def without_total_suffix(line: re.Match[bytes]) -> bytes:
-        return line[1] + line[2] + b" " if line[2] in counters else line[0]
 
-    return _TOTAL.sub(without_total_suffix, text)
+def _format_labels(labels: Labels) -> str:
+    """The labels in the order of their names, each with a comma after it."""
+    text = ""
+    for name, value in sorted(labels) if len(labels) > 1 else labels:
+        if not (name.isidentifier() and name.isascii()):
+            name = _NOT_IN_NAMES.sub("_", name).replace(":", "_")
+        if not value.isalnum():
+            value = value.replace("\\", r"\\").replace("\n", r"\n").replace('"', r"\"")
+        text += f'{name}="{value}",'
+    return text
+
+
+def _format_number(value: float) -> str:
+    """
+    Format a number. As in Go, large ones have an exponent.
+
+    >>> [_format_number(value) for value in (3, 0.25, 12345600, -1e999, float("nan"))]
+    ['3.0', '0.25', '1.23456e+07', '-Inf', 'NaN']
+    """
+    if type(value) is int and value < 1_000_000:
+        return f"{value}.0"
+    text = repr(float(value))
+    if 1e6 <= value < 1e16:
+        digits = f"{text[0]}.{text[1:].replace('.', '')}".rstrip("0.")
+        return f"{digits}e+{text.index('.') - 1:02d}"
+    return _NOT_FINITE.get(text, text)
