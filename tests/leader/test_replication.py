@@ -169,6 +169,33 @@ class ReplicatorTests(SynchronousTestCase):
             self.wait(0.06)
             self.same()
 
+    def test_oneAfterAnother(self) -> None:
+        """A client that waits for the replication of each write is never slowed down."""
+        self.write(HTTP)
+        self.follow(ReplicatedConfigEntries(self.here.context))
+        for number in range(20):
+            self.write(HTTP | {"Meta": {"number": str(number)}})
+            self.wait(0.06)
+            self.same()
+
+    def test_quickChanges(self) -> None:
+        """Changes in quick succession share rounds, and so do writes that change nothing here. None waits a second."""
+        exported = {"Kind": "exported-services", "Name": "default"}
+        for entry_for in (
+            lambda number: HTTP | {"Name": f"web{number % 20}", "Meta": {"number": str(number)}},
+            lambda number: exported | {"Meta": {"number": str(number)}},
+        ):
+            self.setUp()
+            self.follow(ReplicatedConfigEntries(self.here.context))
+            self.asked = 0
+            for number in range(200):
+                self.write(entry_for(number))
+                self.here.clock.advance(0.01)
+            self.assertLess(self.asked, 12)
+            self.write(HTTP)
+            self.wait(0.98)
+            self.assertIn(("service-defaults", "web"), self.entries(self.here))
+
     def test_ownKinds(self) -> None:
         """Exported services are only in the primary datacenter."""
         exported = {

@@ -43,6 +43,9 @@ from txconsul.steps import Steps
 #: The longest pause between two rounds. Each round compares all records, so the pause grows with their number.
 PAUSE_SECONDS = 1.0
 PAUSE_SECONDS_PER_RECORD = 50e-6
+#: While the primary is written quickly, up to so much is added, so that many changes share one round.
+BUSY_PAUSE_SECONDS = 0.5
+BUSY_PAUSE_SECONDS_PER_CHANGE = 0.02
 #: The pauses after errors: short, so that the copies are equal soon after an outage.
 RETRY = Backoff(1.0, 4.0)
 #: How long a query waits for a change. It sees none if it was sent again to a restored cluster, with lower indexes.
@@ -296,6 +299,7 @@ class Replicator(Replication, Generic[Item]):
         self._type = replicated_type
         self._report = report
         self._records = 0
+        self._busy_pause = 0.0
         server.metrics.gauges(self._gauges)
 
     def _gauges(self) -> Iterator[Gauge]:
@@ -310,7 +314,23 @@ class Replicator(Replication, Generic[Item]):
         self._report(self.index, error)
 
     def pause(self) -> float:
-        return min(PAUSE_SECONDS, COMMAND_SECONDS + self._records * PAUSE_SECONDS_PER_RECORD)
+        return min(PAUSE_SECONDS, COMMAND_SECONDS + self._records * PAUSE_SECONDS_PER_RECORD + self._busy_pause)
+
+    def _adjust_pause(self, changes: int, waited: float) -> None:
+        """
+        Lengthen the pause after a round with several changes, and after each early one without any: the primary's
+        local tokens end the query, for example. A plain limit of rounds would slow down a client that writes through
+        this datacenter, since each of its writes waits for a round.
+
+        @param waited: the seconds that the query took.
+        """
+        if changes:
+            seconds = (changes - 1) * BUSY_PAUSE_SECONDS_PER_CHANGE
+        elif waited < BUSY_PAUSE_SECONDS:
+            seconds = max(2 * self._busy_pause, BUSY_PAUSE_SECONDS_PER_CHANGE)
+        else:
+            seconds = 0.0
+        self._busy_pause = min(seconds, BUSY_PAUSE_SECONDS)
 
     async def pending_deletions(self) -> PendingDeletions:
         response = await self._type.list_remote(QueryOptions())
@@ -320,6 +340,7 @@ class Replicator(Replication, Generic[Item]):
 
     async def copy(self, min_index: int) -> int:
         server, replicated_type = self._server, self._type
+        started_at = server.clock.seconds()
         try:
             version = await self.source.before_query(min_index)
             response = await replicated_type.list_remote(self._query_options(min_index))
@@ -330,6 +351,7 @@ class Replicator(Replication, Generic[Item]):
         self._records = len(response.value)
         unlisted, changed = await server.slices.run(self._differences(response.value))
         gone = await self._without_unreadable(unlisted) if response.hidden or is_anonymous(server) else unlisted
+        self._adjust_pause(len(gone) + len(changed), server.clock.seconds() - started_at)
         self.omission = _HIDDEN_ENTRIES if response.hidden or len(gone) < len(unlisted) else ""
         changes = await replicated_type.changes(gone, changed)
         await self._verify_response(version, min_index, response.index, bool(changes))
