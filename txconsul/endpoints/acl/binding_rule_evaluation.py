@@ -74,6 +74,8 @@ class _InvalidBinding(InvalidRequest):
 
 
 def _interpolate(template: str, variables: Mapping[str, str]) -> str:
+    if "${" not in template:
+        return template
     from txconsul.language.query_template import interpolate  # loaded by servers at their start
 
     return interpolate(template, {name: value.lower() for name, value in variables.items()})

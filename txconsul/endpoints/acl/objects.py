@@ -13,6 +13,8 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
+from msgspec.structs import astuple
+
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Method, Redirect, RowReply, Rows, Rule, read, write
@@ -154,8 +156,8 @@ AUTH_METHOD = ACLObject(
 
 
 def stub_of(stub: type[R], record: Record) -> R:
-    """Convert an ACL object to the shorter record that lists return."""
-    return stub(**{name: getattr(record, name) for name in stub.__struct_fields__})
+    """Convert an ACL object to the subclass that lists return, which hides some of its fields."""
+    return stub(*astuple(record))
 
 
 def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]]]:

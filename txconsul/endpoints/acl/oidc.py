@@ -13,7 +13,6 @@ from msgspec.structs import asdict
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rows, Rule, read, server
 from txconsul.endpoints.acl.login import find_method, store_token, token_for
-from txconsul.endpoints.acl.objects import stub_of
 from txconsul.endpoints.acl.oidc_metadata import key_of, mark_as_used, refuse_if_used
 from txconsul.endpoints.acl.redirects import require_acls, require_tokens
 from txconsul.records.acl.oidc import OIDC, ACLOIDCAuthURLRequest, ACLOIDCCallbackRequest, ACLOIDCToken, OIDCMethodStub
@@ -36,7 +35,11 @@ if TYPE_CHECKING:
 def list_methods(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> tuple[int, list[OIDCMethodStub]]:
     """List the auth methods that a login page offers."""
     index, methods = store.acl_logins.methods()
-    return index, [stub_of(OIDCMethodStub, method) for method in methods if method.type == OIDC]
+    return index, [
+        OIDCMethodStub(display_name=method.display_name, name=method.name, token_locality=method.token_locality)
+        for method in methods
+        if method.type == OIDC
+    ]
 
 
 @server("ACL.OIDCAuthURL", ACLOIDCAuthURLRequest, Rule.READ, redirect=require_tokens, checks_token=False, reply=str)

@@ -233,9 +233,8 @@ def list_tokens(
     """All tokens, or those that the request selects, sorted by accessor ID."""
     authorizer.require("read", "acl")
     index, stored = store.acl_tokens.list(request)
-    stubs = yield from long_reads.gather(
-        stub_of(ACLTokenListStub, _redact_secret(token, authorizer)) for token in stored
-    )
+    visible = stored if authorizer.may("write", "acl") else (replace(token, secret_id=HIDDEN) for token in stored)
+    stubs = yield from long_reads.gather(stub_of(ACLTokenListStub, token) for token in visible)
     return index, (yield from long_reads.sort_rows(stubs, lambda stub: digits(stub.accessor_id)))
 
 

@@ -89,12 +89,14 @@ def _find_record(find: Find, value: str, kind: str, field: str) -> ACLPolicy | A
 
 def merge_service_identities(identities: Iterable[ACLServiceIdentity]) -> tuple[ACLServiceIdentity, ...] | None:
     """Each service once, with the datacenters of all its entries."""
-    unique: dict[str, ACLServiceIdentity] = {}
+    datacenters: dict[str, set[str]] = {}
     for identity in identities:
-        earlier = unique.get(identity.service_name)
-        datacenters = {*(identity.datacenters or ()), *((earlier and earlier.datacenters) or ())}
-        unique[identity.service_name] = replace(identity, datacenters=tuple(sorted(datacenters)) or None)
-    return tuple(unique.values()) or None
+        datacenters.setdefault(identity.service_name, set()).update(identity.datacenters or ())
+    merged = [
+        ACLServiceIdentity(service_name=name, datacenters=tuple(sorted(names)) or None)
+        for name, names in datacenters.items()
+    ]
+    return tuple(merged) or None
 
 
 def _validate_node_identities(identities: Iterable[ACLNodeIdentity], holder: str) -> tuple[ACLNodeIdentity, ...] | None:
@@ -155,7 +157,7 @@ def normalize_token(token: ACLToken) -> ACLToken:
 
     @raise InvalidRequest: one is not valid.
     """
-    services, templated = token.service_identities or (), []
+    services, templated = dict.fromkeys(token.service_identities or ()), []
     for service in services:
         name = quote(service.service_name)
         if not service.service_name:

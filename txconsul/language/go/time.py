@@ -53,9 +53,9 @@ def format_time(data: bytes) -> str:
     '1970-01-01T00:00:01.5Z'
     """
     seconds, part = divmod(unpack_time(data), SECOND)
-    whole = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=seconds)
+    whole = datetime(1970, 1, 1) + timedelta(0, seconds)
     fraction = f".{part:09d}".rstrip("0") if part else ""
-    return f"{whole.strftime('%Y').zfill(4)}{whole.strftime('-%m-%dT%H:%M:%S')}{fraction}Z"
+    return f"{whole.isoformat()}{fraction}Z"
 
 
 def parse_time(text: str) -> bytes:

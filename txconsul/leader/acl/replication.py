@@ -50,6 +50,9 @@ from txconsul.state.store import Store
 BATCH = 512
 #: Compared in both roles and tokens.
 _SHARED_FIELDS = ("hash", "description", "service_identities", "node_identities", "templated_policies")
+_POLICY_FIELDS = attrgetter("hash", "name", "description", "datacenters")
+_ROLE_FIELDS = attrgetter("name", *_SHARED_FIELDS)
+_TOKEN_FIELDS = attrgetter("auth_method", *_SHARED_FIELDS)
 
 
 Item = TypeVar("Item", bound=acl.ACLPolicy | acl.ACLRole | acl.ACLToken)
@@ -81,16 +84,16 @@ class _Kind(Generic[Item]):
 
 def _same_policy(ours: acl.ACLPolicy, listed: acl.ACLPolicy) -> bool:
     """The list has no rules; if the other fields are equal, the hash stands for them."""
-    return _same_fields(ours, listed, "hash", "name", "description", "datacenters")
+    return _same_values(_POLICY_FIELDS(ours), _POLICY_FIELDS(listed))
 
 
 def _same_role(ours: acl.ACLRole, listed: acl.ACLRole) -> bool:
-    return _same_fields(ours, listed, "name", *_SHARED_FIELDS) and _has_links(ours.policies, listed.policies)
+    return _same_values(_ROLE_FIELDS(ours), _ROLE_FIELDS(listed)) and _has_links(ours.policies, listed.policies)
 
 
 def _same_token(ours: acl.ACLToken, listed: acl.ACLToken) -> bool:
     return (
-        _same_fields(ours, listed, "auth_method", *_SHARED_FIELDS)
+        _same_values(_TOKEN_FIELDS(ours), _TOKEN_FIELDS(listed))
         and (listed.secret_id == HIDDEN or same_secret(ours.secret_id, listed.secret_id))
         and (ours.expiration_time or NO_TIME) == (listed.expiration_time or NO_TIME)
         and _has_links(ours.policies, listed.policies)
@@ -98,13 +101,14 @@ def _same_token(ours: acl.ACLToken, listed: acl.ACLToken) -> bool:
     )
 
 
-def _same_fields(ours: Record, listed: Record, *names: str) -> bool:
-    return all((getattr(ours, name) or None) == (getattr(listed, name) or None) for name in names)
+def _same_values(ours: tuple[object, ...], listed: tuple[object, ...]) -> bool:
+    """An empty value equals None."""
+    return ours == listed or [value or None for value in ours] == [value or None for value in listed]
 
 
 def _has_links(ours: Sequence[acl.ACLLink] | None, listed: Sequence[acl.ACLLink] | None) -> bool:
     """Lists and reads leave out links to deleted objects. A restored snapshot may bring them back."""
-    return {link.id for link in listed or ()} <= {link.id for link in ours or ()}
+    return not listed or listed == ours or {link.id for link in listed} <= {link.id for link in ours or ()}
 
 
 async def _read_policies(server: ServerContext, ids: tuple[str, ...], options: QueryOptions) -> list[acl.ACLPolicy]:

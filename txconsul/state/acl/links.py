@@ -28,9 +28,15 @@ _IDENTITY = re.compile(r"[a-z0-9]([a-z0-9\-_]*[a-z0-9])?")
 
 def refresh_links(links: Links, rows: Rows) -> Links:
     """The links to policies or roles with their current names; the same object if nothing changed."""
-    linked_rows = [(link, rows.get(digits(link.id))) for link in links or ()]
-    if all(row is not None and row.name == link.name for link, row in linked_rows):
+    if not links:
         return links
+    for link in links:
+        row = rows.get(digits(link.id))
+        if row is None or row.name != link.name:
+            break
+    else:
+        return links
+    linked_rows = [(link, rows.get(digits(link.id))) for link in links]
     return tuple([ACLLink(id=link.id, name=row.name) for link, row in linked_rows if row is not None])
 
 

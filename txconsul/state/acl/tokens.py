@@ -83,7 +83,7 @@ class ACLTokens:
         active_filters = [(filter_name, value) for filter_name, value in filters.items() if value]
         if len(active_filters) > 1:
             raise InvalidRequest("can only filter by one of policy, role, serviceName, or methodName at a time")
-        tokens = [*acl.tokens.rows.values()]
+        tokens = [] if active_filters else [*acl.tokens.rows.values()]
         for filter_name, value in active_filters:
             by_id = filter_name in ("by_policy", "by_role")
             key = uuid_key(value, "failed acl token lookup: failed acl token lookup") if by_id else value.lower()

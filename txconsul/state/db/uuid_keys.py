@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from txconsul.errors import InvalidRequest
+from txconsul.language.uuids import UUID_TEXT
 
 _UUID_BYTES = 36
 _DASHES_MAX = 4
@@ -24,7 +25,7 @@ def uuid_key(id: str, trying: str = "") -> str:
     @param trying: the operation, for the error.
     @raise InvalidRequest: it is invalid; the text is Consul's.
     """
-    problem = _uuid_problem(id)
+    problem = "" if UUID_TEXT.fullmatch(id) else _uuid_problem(id)
     if problem:
         raise InvalidRequest(f"{trying}{': ' if trying else ''}index error: {problem}")
     return digits(id)
