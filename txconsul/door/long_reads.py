@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
 from itertools import islice
+from math import inf
 from operator import itemgetter
 from random import Random
 from typing import TYPE_CHECKING, TypeVar, overload
@@ -123,6 +124,22 @@ def filter_readable(authorizer: Authorizer, rows: Iterable[R], visible: _Visible
     return readable
 
 
+def note_unreadable(authorizer: Authorizer, rows: Iterable[R], visible: _Visible[R]) -> Steps[None]:
+    """
+    Set the authorizer's C{filtered} if the token may not read one of these rows of the catalog.
+
+    A response says that ACLs hide rows even if its C{?filter} would not select them. So a read that takes only the
+    candidates for its filter from an index calls this with all rows.
+    """
+    if authorizer.reads_catalog:
+        return
+    for batch in in_steps(rows):
+        if authorizer.filtered:
+            return
+        authorizer.filter_readable(batch, visible)
+        yield
+
+
 def filter_of(request: ReadRequest, record: type[Record]) -> Filter | None:
     """
     Compile the request's C{?filter} expression for rows of this class; None if there is none.
@@ -178,5 +195,11 @@ def by_distance(distance: Callable[[str], float] | None, rows: list[R], node: Ca
     """
     if distance is None:
         return rows
-    with_distances = yield from map_rows(lambda row: (distance(node(row)), row), rows)
-    return [row for _, row in (yield from sort_rows(with_distances, itemgetter(0)))]
+    distances: list[float] = []
+    for batch in in_steps(rows):
+        distances += map(distance, map(node, batch))
+        if len(batch) == STEP_ROWS:
+            yield
+    reachable = [position for position, rtt in enumerate(distances) if rtt != inf]
+    nearest = [rows[position] for position in (yield from sort_rows(reachable, distances.__getitem__))]
+    return nearest + [row for row, rtt in zip(rows, distances, strict=True) if rtt == inf]

@@ -289,7 +289,7 @@ class Read(Declaration[Query]):
         keys = self.watch(request)
         if self.watch_state is not None:
             keys = (*keys, *self.watch_state(store, request))
-        peer = store.tables.peer
+        peer = request.peer_name.lower() if self.of_peer else ""  # type: ignore[attr-defined]
         return [peer_key(peer, key) for key in keys] if peer else keys
 
 

@@ -42,6 +42,8 @@ class _Distances(dict[str, float]):
         self._source = source
 
     def __missing__(self, node: str) -> float:
+        if not self._coordinates.has(node):
+            return inf
         here, there = closest_segment(self._source, self._coordinates.positions(node))
         comparable = here is not None and there is not None and have_same_dimensions(here, there)
         self[node] = rtt = distance(here, there) if comparable else inf  # type: ignore[arg-type]

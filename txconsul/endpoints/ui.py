@@ -9,7 +9,7 @@ Source: Consul's internal UI endpoints.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -124,8 +124,33 @@ def _visible_part(authorizer: Authorizer, info: NodeInfo) -> Steps[NodeInfo]:
     return replace(info, services=tuple(services), checks=tuple(checks))
 
 
-def _readable_gateway_services(store: Store, authorizer: Authorizer) -> list[GatewayService]:
-    return authorizer.filter_readable(store.tables.gateways.all_rows(), acl_filters.gateway_service)
+def _is_wholly_visible(authorizer: Authorizer, info: NodeInfo) -> bool:
+    """Whether the token may read a node with all its services and checks."""
+    return (
+        acl_filters.node(authorizer, info)
+        and all(acl_filters.service_name(authorizer, row.service) for row in info.services or ())
+        and all(acl_filters.check(authorizer, row) for row in info.checks or ())
+    )
+
+
+def _readable_gateway_services(
+    store: Store, authorizer: Authorizer, needed: Container[str] | None = None
+) -> Steps[list[GatewayService]]:
+    """
+    The services behind gateways that the token may read.
+
+    @param needed: the gateways, in lower case; None for all. Others are only read to find out whether ACLs hide rows.
+    """
+    gateways = store.tables.gateways
+    readable: list[GatewayService] = []
+    for name in gateways.all_names():
+        if needed is None or name in needed:
+            readable += authorizer.filter_readable(gateways.rows(name), acl_filters.gateway_service)
+            yield
+        elif not (authorizer.filtered or authorizer.reads_catalog):
+            authorizer.filter_readable(gateways.rows(name), acl_filters.gateway_service)
+            yield
+    return readable
 
 
 @read(
@@ -140,6 +165,11 @@ def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> l
     row_filter = long_reads.filter_of(request, NodeInfo)
     yield from store.listings.nodes.build_in_steps()
     index, rows = store.catalog.everything_index(), store.listings.nodes.rows()
+    if row_filter is not None and (name := row_filter.required.get(("Node",))) is not None:
+        all_records = (row.record for row in rows if row.record is not None)
+        yield from long_reads.note_unreadable(authorizer, all_records, _is_wholly_visible)
+        key = name.lower()
+        rows = [row for row in rows if row.name == key]
     if not (authorizer.reads_every("node") and authorizer.reads_every("service")):
         records = [row.record for row in rows if row.record is not None]
         readable = yield from long_reads.filter_readable(authorizer, records, acl_filters.node)
@@ -180,11 +210,17 @@ def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -
         yield from store.listings.services.build_in_steps()
         return _catalog_and_entry_index(store), store.listings.services.rows()
     index = _catalog_and_entry_index(store)  # first: after a restore, the instances are those of the old state
-    instances = yield from store.listings.instances()
-    behind = _readable_gateway_services(store, authorizer)
+    catalog = store.catalog
+    if row_filter is not None and (name := row_filter.required.get(("Service", "Service"))) is not None:
+        yield from long_reads.note_unreadable(authorizer, catalog.all_service_rows(), acl_filters.placed_service)
+        yield from catalog.prepare_service(name)
+        _, instances = catalog.check_service_nodes(name)
+    else:
+        instances = yield from store.listings.instances()
     readable = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
     summaries = ServiceRows()
     yield from summaries.add_in_steps((yield from long_reads.apply_filter(row_filter, readable)))
+    behind = yield from _readable_gateway_services(store, authorizer, {name.lower() for name in summaries.by_name})
     return index, (yield from summaries.rows(behind))
 
 
@@ -247,14 +283,14 @@ def service_dump(store: Store, request: ServiceDumpBody, authorizer: Authorizer)
     row_filter = long_reads.filter_of(request, CheckServiceNode)
     index, entries_index = store.catalog.everything_index(), store.config_entries.index
     instances = yield from store.listings.instances()
-    behind = () if request.nodes_only or request.peer_name else tuple(_readable_gateway_services(store, authorizer))
     if request.use_service_kind:
         instances = [row for row in instances if row.service is not None and row.service.kind == request.service_kind]
     readable = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
     nodes = tuple((yield from long_reads.apply_filter(row_filter, readable)))
     if request.nodes_only or request.peer_name:
         return index, InstanceDump(nodes=nodes)
-    return max(index, entries_index), InstanceDump(nodes=nodes, gateways=behind or None)
+    behind = yield from _readable_gateway_services(store, authorizer)
+    return max(index, entries_index), InstanceDump(nodes=nodes, gateways=tuple(behind) or None)
 
 
 @read(

@@ -66,10 +66,12 @@ class Filter:
 
     @ivar matches: C{record -> bool}: whether the record passes. It may raise L{TooCostly}.
     @ivar size: about how many bytes it takes at most, if it is from L{filter_for}.
+    @ivar required: C{selector -> text}: each record that passes has these values, so an index can find the candidates.
     """
 
-    def __init__(self, matches: Test, patterns: _Patterns) -> None:
+    def __init__(self, matches: Test, patterns: _Patterns, required: Mapping[tuple[str, ...], str]) -> None:
         self.matches = matches
+        self.required = required
         self.size = 0
         self._patterns = patterns
 
@@ -238,7 +240,16 @@ def _parse_with_limits(expression: str) -> Expression:
 
 def _compile_filter(tree: Expression, record: type[Record]) -> Filter:
     patterns = _Patterns()
-    return Filter(_compile(tree, record, patterns), patterns)
+    return Filter(_compile(tree, record, patterns), patterns, dict(_required_values(tree)))
+
+
+def _required_values(tree: Expression) -> Iterator[tuple[tuple[str, ...], str]]:
+    """Yield selector and value of each C{==} that must be true for the whole expression to be true."""
+    if isinstance(tree, And):
+        for part in tree.parts:
+            yield from _required_values(part)
+    elif isinstance(tree, Match) and tree.operator is Operator.EQUAL and tree.value is not None:
+        yield tree.selector, tree.value
 
 
 def _compile(tree: Expression, record: type[Record], patterns: _Patterns) -> Test:

@@ -35,7 +35,7 @@ _WITHOUT_VALUES = frozenset({"indexes", "tombstones", "reaped", "peer", "journal
 #: Objects that only group other parts.
 _GROUPS = frozenset(
     {"acl", "upstream_names", *[f"upstream_names.{name}" for name in ("services", "destinations", "imported")]}
-    | {"upstream_names.decisions", "services_in_order", "checks_in_order", "usage"}
+    | {"upstream_names.decisions", "nodes_in_order", "services_in_order", "checks_in_order", "usage"}
 )
 _SERVICES, _CHECKS, _NAMES = table("services"), table("checks"), watches.service_names()
 _INTENTIONS = watches.config_entries("service-intentions")
@@ -81,6 +81,7 @@ _LOOKUPS: dict[str, Callable[..., _Keys]] = {
     "gateways_by_service": lambda pair: [watches.config_entries(pair[0])],
     "intentions_by_id": lambda id: [_INTENTIONS],
     "intentions_by_source": lambda name: [_INTENTIONS],
+    "nodes_in_order.all": lambda: [table("nodes")],
     "services_by_kind_and_name": lambda pair: _of_kind(*pair),
     "services_by_mesh_name": lambda name: [_NAMES, *_of_mesh(name)],
     "services_by_name": lambda name: [_NAMES, *_of_service(name)],

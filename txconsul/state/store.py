@@ -97,11 +97,13 @@ class Store:
         return store
 
     def of_peer_for_reading(self, name: str) -> Store:
-        """A peer's store, for reading. None is created for an unknown name, because requests can have any name."""
+        """A peer's store, for reading. All unknown names share an empty one, because requests can have any name."""
         key = name.lower()
         if not key or key in self.tables.imported:
             return self.of_peer(name)
-        return self.with_tables(Tables(self.tables, key))
+        if self._unknown_peer is None:
+            self._unknown_peer = self.with_tables(Tables(self.tables, key))
+        return self._unknown_peer
 
     def with_tables(self, tables: Tables) -> Store:
         """A store with the same watches and other tables, such as those of imported data."""
@@ -112,6 +114,7 @@ class Store:
 
     def _use_tables(self, tables: Tables, virtual_ips: VirtualIPs | None = None) -> None:
         self._peers: dict[str, Store] = {}
+        self._unknown_peer: Store | None = None
         self.tables = tables
         self.kv = KVStore(tables)
         self.prepared_queries = PreparedQueries(tables)

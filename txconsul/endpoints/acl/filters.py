@@ -9,6 +9,7 @@ from __future__ import annotations
 from txconsul.door.authorizer import Authorizer
 from txconsul.records.catalog.coordinates import Coordinate
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.records.kv.keys import DirEntry
 from txconsul.records.kv.sessions import Session
@@ -30,6 +31,11 @@ def service_name(authorizer: Authorizer, name: str) -> bool:
 def service_node(authorizer: Authorizer, row: ServiceNode) -> bool:
     """Whether the token may read an instance of a service and its node."""
     return authorizer.may("read", "node", row.node) and authorizer.may("read", "service", row.service_name)
+
+
+def placed_service(authorizer: Authorizer, row: tuple[Node, NodeService]) -> bool:
+    """Whether the token may read a node and a service on it."""
+    return authorizer.may("read", "node", row[0].node) and authorizer.may("read", "service", row[1].service)
 
 
 def check(authorizer: Authorizer, row: HealthCheck) -> bool:

@@ -163,12 +163,31 @@ def datacenters(server: ServerContext, request: DCSpecificRequest, authorizer: A
 def nodes(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[list[Node]]:
     """All nodes, or those with certain metadata."""
     row_filter = long_reads.filter_of(request, Node)
-    index, rows = store.catalog.nodes()
-    node_meta = request.node_meta_filters
-    if node_meta:
-        rows = [node for node in rows if _has_meta(node.meta, node_meta)]
+    index = store.catalog.nodes_index()
+    if request.node_meta_filters:
+        rows = store.catalog.nodes_with_meta(request.node_meta_filters)
+    elif (candidates := _candidate_nodes(store, row_filter, "Meta")) is not None:
+        rows = candidates
+        if not authorizer.reads_every("node"):
+            yield from long_reads.note_unreadable(authorizer, store.catalog.node_rows(), acl_filters.node)
+    else:
+        rows = store.catalog.nodes()[1]
     rows = yield from long_reads.filter_readable(authorizer, rows, acl_filters.node)
     return index, (yield from long_reads.filter_and_sort(store, request, row_filter, rows, node_name))
+
+
+def _candidate_nodes(store: Store, row_filter: Filter | None, meta_field: str) -> list[Node] | None:
+    """
+    The only nodes whose rows a filter can select, by their name or their metadata; None if it can select any.
+
+    @param meta_field: the selector of the node's metadata in these rows.
+    """
+    required = {} if row_filter is None else row_filter.required
+    if (name := required.get(("Node",))) is not None:
+        _, node = store.catalog.node(name)
+        return [] if node is None else [node]
+    meta = {selector[1]: value for selector, value in required.items() if selector[0] == meta_field}
+    return store.catalog.nodes_with_meta(meta) if meta else None
 
 
 def _has_meta(meta: dict[str, str] | None, node_meta: dict[str, str]) -> bool:
@@ -186,13 +205,15 @@ def _has_meta(meta: dict[str, str] | None, node_meta: dict[str, str]) -> bool:
 def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -> long_reads.Rows[dict[str, list[str]]]:
     """The names of all services, with the tags of all instances; with a filter, of the instances that it selects."""
     row_filter = long_reads.filter_of(request, ServiceNode)
-    yield from store.catalog.prepare_services()
-    index, (_, rows) = _services_index(store, request), store.catalog.services()
-    node_meta = request.node_meta_filters
     if row_filter is not None or not authorizer.reads_every("node"):
+        index = _services_index(store, request)
         return index, (yield from _filter_services(store, request, authorizer, row_filter))
-    if node_meta:
+    if node_meta := request.node_meta_filters:
         rows = _services_of_nodes(store, node_meta)
+    else:
+        yield from store.catalog.prepare_services()
+        _, rows = store.catalog.services()
+    index = _services_index(store, request)
     if authorizer.reads_every("service"):
         return index, rows
     names = yield from long_reads.filter_readable(authorizer, [*rows], acl_filters.service_name)
@@ -203,12 +224,17 @@ def _filter_services(
     store: Store, request: DCSpecificRequest, authorizer: Authorizer, row_filter: Filter | None
 ) -> Steps[dict[str, list[str]]]:
     """The services with instances that the token may read and the request selects, with the tags of those."""
-    instances = yield from long_reads.map_rows(with_node, store.catalog.all_service_rows())
-    node_meta = request.node_meta_filters
-    if node_meta:
-        instances = [instance for instance in instances if _has_meta(instance.node_meta, node_meta)]
+    catalog = store.catalog
+    if request.node_meta_filters:
+        rows = catalog.rows_on_nodes(catalog.nodes_with_meta(request.node_meta_filters))
+    elif (candidates := _candidate_instances(store, row_filter)) is not None:
+        rows = candidates
+        yield from long_reads.note_unreadable(authorizer, catalog.all_service_rows(), acl_filters.placed_service)
+    else:
+        rows = catalog.all_service_rows()
+    readable = yield from long_reads.filter_readable(authorizer, rows, acl_filters.placed_service)
+    instances = yield from long_reads.map_rows(with_node, readable)
     tags: dict[str, dict[str, None]] = {}
-    instances = yield from long_reads.filter_readable(authorizer, instances, acl_filters.service_node)
     for batch in long_reads.in_steps((yield from long_reads.apply_filter(row_filter, instances))):
         for instance in batch:
             tags.setdefault(instance.service_name, {}).update(dict.fromkeys(instance.service_tags or ()))
@@ -216,14 +242,19 @@ def _filter_services(
     return dict((yield from long_reads.map_rows(lambda name: (name, [*tags[name]]), sorted(tags))))
 
 
+def _candidate_instances(store: Store, row_filter: Filter | None) -> Iterable[Placed] | None:
+    """The only instances that a filter can select, by their service or their node; None if it can select any."""
+    if row_filter is not None and (name := row_filter.required.get(("ServiceName",))) is not None:
+        return store.catalog.service_rows(name)[1]
+    nodes = _candidate_nodes(store, row_filter, "NodeMeta")
+    return None if nodes is None else store.catalog.rows_on_nodes(nodes)
+
+
 def _services_of_nodes(store: Store, node_meta: dict[str, str]) -> dict[str, list[str]]:
     """The services on nodes with certain metadata, with the tags of those instances."""
     tags: dict[str, set[str]] = {}
-    for node in store.catalog.nodes()[1]:
-        if _has_meta(node.meta, node_meta):
-            _, node_and_services = store.catalog.node_services(node.node)
-            for service in (node_and_services[1] if node_and_services else {}).values():
-                tags.setdefault(service.service, set()).update(service.tags or ())
+    for _, service in store.catalog.rows_on_nodes(store.catalog.nodes_with_meta(node_meta)):
+        tags.setdefault(service.service, set()).update(service.tags or ())
     return {name: sorted(tags[name]) for name in sorted(tags)}
 
 
@@ -233,9 +264,8 @@ def _checks_on_nodes(
     """The checks of nodes with certain metadata, and their index."""
     if not node_meta:
         return index, checks
-    nodes_index, nodes = store.catalog.nodes()
-    names = {node.node.lower() for node in nodes if _has_meta(node.meta, node_meta)}
-    return max(index, nodes_index), [row for row in checks if row.node.lower() in names]
+    names = {node.node.lower() for node in store.catalog.nodes_with_meta(node_meta)}
+    return max(index, store.catalog.nodes_index()), [row for row in checks if row.node.lower() in names]
 
 
 @read(

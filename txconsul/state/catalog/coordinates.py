@@ -33,6 +33,10 @@ class Coordinates:
         keys = tables.coordinates_by_node.keys(node.lower())
         return self.index, [tables.coordinates.rows[key] for key in keys]
 
+    def has(self, node: str) -> bool:
+        """Whether a node, by its name in lower case, has a coordinate."""
+        return node in self._tables.coordinates_by_node
+
     def positions(self, node: str) -> dict[str, Position]:
         """
         A node's coordinates, by network segment.

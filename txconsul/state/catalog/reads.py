@@ -6,7 +6,7 @@ Source: Consul's documentation of the catalog and health HTTP APIs and of blocki
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 from txconsul.language.ip_addresses import canonical_address
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode, with_node
@@ -59,8 +59,17 @@ class Catalog:
 
     def nodes(self) -> tuple[int, list[Node]]:
         """@return: C{(index, nodes)}: all nodes."""
-        rows = self._tables.nodes.rows
-        return self.nodes_index(), [rows[key] for key in sorted(rows)]
+        return self.nodes_index(), [*self.node_rows()]
+
+    def node_rows(self) -> Range[Node]:
+        """All nodes. They are read lazily, but show the present state."""
+        return self._tables.nodes_in_order.all()
+
+    def nodes_with_meta(self, meta: Mapping[str, str]) -> list[Node]:
+        """The nodes that have all of this metadata, which must not be empty."""
+        by_meta, rows, required = self._tables.nodes_by_meta, self._tables.nodes.rows, meta.items()
+        candidates = [rows[key] for key in by_meta.keys(min(required, key=by_meta.count))]
+        return candidates if len(meta) == 1 else [node for node in candidates if required <= (node.meta or {}).items()]
 
     def node(self, name: str) -> tuple[int, Node | None]:
         """@return: C{(index, node)}."""
@@ -156,6 +165,14 @@ class Catalog:
     def all_service_rows(self) -> Iterable[Placed]:
         """The instances of all services, as rows for L{with_node}."""
         return self._with_nodes(self._tables.services_in_order.all())
+
+    def rows_on_nodes(self, nodes: list[Node]) -> Iterable[Placed]:
+        """The instances on these nodes, as rows for L{with_node}. They are read lazily, but show the present state."""
+        if len(nodes) <= FEW_ROWS:
+            ranges = [(node, self._tables.services_in_order.of_node(node.node.lower())) for node in nodes]
+            return ((node, service) for node, services in ranges for service in services)
+        names = {node.node for node in nodes}
+        return (row for row in self.all_service_rows() if row[0].node in names)
 
     def _with_nodes(self, services: Range[tuple[Pair, NodeService]]) -> Iterable[Placed]:
         nodes = self._tables.nodes.rows

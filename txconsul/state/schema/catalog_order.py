@@ -1,5 +1,5 @@
 """
-Services and checks in the order of the responses.
+Nodes, services and checks in the order of the responses.
 
 A node may have thousands of services, and a service ten thousand instances. Sorting them for each response, or looking
 each up, would delay other requests. A L{Range} of these shows the state at one moment.
@@ -12,12 +12,33 @@ from __future__ import annotations
 
 from typing import Any
 
+from txconsul.records.catalog.nodes import Node
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.state.db.sorted_rows import OrderedRows, Range
 from txconsul.state.db.table import FollowerOfMany
 
 Pair = tuple[str, str]
+
+
+class NodesFollower:
+    """Follows the table of nodes."""
+
+    __slots__ = ("_by_name",)
+
+    def __init__(self) -> None:
+        self._by_name: OrderedRows[Node] = OrderedRows()
+
+    def move(self, key: str, before: Node | None, after: Node | None) -> None:
+        """A node changed."""
+        if after is None:
+            self._by_name.discard(key)
+        else:
+            self._by_name.put(key, after)
+
+    def all(self) -> Range[Node]:
+        """All nodes, in the order of their names in lower case."""
+        return self._by_name.between("", None)
 
 
 class ServicesFollower(FollowerOfMany[Pair, NodeService]):

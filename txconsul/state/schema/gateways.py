@@ -158,12 +158,10 @@ class Gateways:
                 return list(self._rows(entry, kind))
         return []
 
-    def all_rows(self) -> list[GatewayService]:
-        """The services of all gateways."""
-        if not self._tables.gateways_by_service:
-            return []
-        names = [name for kind, name in self._tables.config_entries.rows if kind in (INGRESS, TERMINATING)]
-        return [row for name in sorted(names) for row in self.rows(name)]
+    def all_names(self) -> list[str]:
+        """The sorted names, in lower case, of all ingress and terminating gateways that have an entry."""
+        by_kind = self._tables.config_entries_by_kind
+        return sorted([name for kind in (INGRESS, TERMINATING) for _, name in by_kind.unsorted_keys(kind)])
 
     def _rows(self, entry: ConfigEntry, kind: str) -> Iterator[GatewayService]:
         """Yield a gateway's services with wildcards expanded. A service that is listed by name has its own settings."""

@@ -111,12 +111,16 @@ class Tables:
         self.nodes_by_id: Index[str, Node] = Index(lambda key, node: (node.id.lower(),) if node.id else ())
         self.nodes_by_address: Index[str, Node] = Index(lambda key, node: (canonical_address(node.address),))
         self.nodes_by_suffix: Index[str, Node] = Index(lambda key, node: _parent_domains(key))
+        #: By each C{(name, value)} of their metadata.
+        self.nodes_by_meta: Index[str, Node] = Index(lambda key, node: (*node.meta.items(),) if node.meta else ())
         self.nodes: Table[str, Node] = Table(
             "nodes",
             journal,
-            indexes=(self.nodes_by_id, self.nodes_by_address, self.nodes_by_suffix),
+            indexes=(self.nodes_by_id, self.nodes_by_address, self.nodes_by_suffix, self.nodes_by_meta),
             touches=self._node_watch_keys,
         )
+        self.nodes_in_order = catalog_order.NodesFollower()
+        self.nodes.follow(self.nodes_in_order)
         self.services_by_node: Index[Pair, NodeService] = Index(lambda key, service: (key[0],))
         self.services_by_name: Index[Pair, NodeService] = Index(lambda key, service: (service.service.lower(),))
         #: Proxies by their destination service, and services that support the mesh natively.
