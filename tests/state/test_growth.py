@@ -69,5 +69,5 @@ class GrowthTests(SynchronousTestCase):
         looked_for: list[Any] = []
         self.patch(OrderedRows, "discard", lambda rows, key: looked_for.append(key))
         it.deregister("n")
-        self.assertEqual(len(looked_for), 9)  # only the names that are gone, in the list of upstreams
+        self.assertEqual(len(looked_for), 10)  # the node, and the names that are gone in the list of upstreams
         self.assertEqual([key for key, _ in it.store.tables.services_in_order.all()], [("other", "s")])

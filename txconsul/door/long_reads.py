@@ -134,9 +134,8 @@ def note_unreadable(authorizer: Authorizer, rows: Iterable[R], visible: _Visible
     if authorizer.reads_catalog:
         return
     for batch in in_steps(rows):
-        if authorizer.filtered:
+        if len(authorizer.filter_readable(batch, visible)) < len(batch):
             return
-        authorizer.filter_readable(batch, visible)
         yield
 
 

@@ -24,6 +24,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
 from txconsul.records.consul_rpc_bodies import ServiceDumpBody
+from txconsul.records.filter import Filter
 from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.mesh.virtual_ip import ServiceName
@@ -133,22 +134,32 @@ def _is_wholly_visible(authorizer: Authorizer, info: NodeInfo) -> bool:
     )
 
 
+def _candidate_instances(
+    store: Store, authorizer: Authorizer, row_filter: Filter | None
+) -> Steps[list[CheckServiceNode]]:
+    """All instances, or those of one service if the filter requires its name."""
+    name = None if row_filter is None else row_filter.required.get(("Service", "Service"))
+    if name is None:
+        return (yield from store.listings.instances())
+    catalog = store.catalog
+    yield from long_reads.note_unreadable(authorizer, catalog.all_service_rows(), acl_filters.placed_service)
+    yield from catalog.prepare_service(name)
+    return catalog.check_service_nodes(name)[1]
+
+
 def _readable_gateway_services(
     store: Store, authorizer: Authorizer, needed: Container[str] | None = None
 ) -> Steps[list[GatewayService]]:
     """
     The services behind gateways that the token may read.
 
-    @param needed: the gateways, in lower case; None for all. Others are only read to find out whether ACLs hide rows.
+    @param needed: the gateways, in lower case; None for all. Others are left out, unless ACLs may hide their rows.
     """
     gateways = store.tables.gateways
     readable: list[GatewayService] = []
     for name in gateways.all_names():
-        if needed is None or name in needed:
+        if needed is None or name in needed or not authorizer.reads_catalog:
             readable += authorizer.filter_readable(gateways.rows(name), acl_filters.gateway_service)
-            yield
-        elif not (authorizer.filtered or authorizer.reads_catalog):
-            authorizer.filter_readable(gateways.rows(name), acl_filters.gateway_service)
             yield
     return readable
 
@@ -210,13 +221,7 @@ def services(store: Store, request: DCSpecificRequest, authorizer: Authorizer) -
         yield from store.listings.services.build_in_steps()
         return _catalog_and_entry_index(store), store.listings.services.rows()
     index = _catalog_and_entry_index(store)  # first: after a restore, the instances are those of the old state
-    catalog = store.catalog
-    if row_filter is not None and (name := row_filter.required.get(("Service", "Service"))) is not None:
-        yield from long_reads.note_unreadable(authorizer, catalog.all_service_rows(), acl_filters.placed_service)
-        yield from catalog.prepare_service(name)
-        _, instances = catalog.check_service_nodes(name)
-    else:
-        instances = yield from store.listings.instances()
+    instances = yield from _candidate_instances(store, authorizer, row_filter)
     readable = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
     summaries = ServiceRows()
     yield from summaries.add_in_steps((yield from long_reads.apply_filter(row_filter, readable)))
@@ -282,7 +287,7 @@ def service_dump(store: Store, request: ServiceDumpBody, authorizer: Authorizer)
     """The instances of all services, or of those of one kind, and the services behind gateways."""
     row_filter = long_reads.filter_of(request, CheckServiceNode)
     index, entries_index = store.catalog.everything_index(), store.config_entries.index
-    instances = yield from store.listings.instances()
+    instances = yield from _candidate_instances(store, authorizer, None if request.use_service_kind else row_filter)
     if request.use_service_kind:
         instances = [row for row in instances if row.service is not None and row.service.kind == request.service_kind]
     readable = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)

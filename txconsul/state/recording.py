@@ -82,6 +82,7 @@ _LOOKUPS: dict[str, Callable[..., _Keys]] = {
     "intentions_by_id": lambda id: [_INTENTIONS],
     "intentions_by_source": lambda name: [_INTENTIONS],
     "nodes_in_order.all": lambda: [table("nodes")],
+    "services_by_kind": _of_kind,
     "services_by_kind_and_name": lambda pair: _of_kind(*pair),
     "services_by_mesh_name": lambda name: [_NAMES, *_of_mesh(name)],
     "services_by_name": lambda name: [_NAMES, *_of_service(name)],

@@ -126,9 +126,7 @@ class Catalog:
 
     def instances_of_kind(self, kind: str) -> list[CheckServiceNode]:
         """All gateways of a kind, with their nodes and checks."""
-        by_kind = self._tables.services_by_kind_and_name
-        keys = [key for name in self._tables.names_of_kind(kind) for key in by_kind.keys((kind, name))]
-        return self._instances.all(sorted(keys))
+        return self._instances.all(self._tables.services_by_kind.keys(kind))
 
     def typical_names(self) -> list[str]:
         """The names of all services except proxies and gateways."""

@@ -129,6 +129,8 @@ class Tables:
         self.services_by_upstream: Index[Pair, NodeService] = Index(lambda key, service: upstream_names(service))
         #: By C{(kind, name)}; services in the mesh also by C{("connect-enabled", name)}.
         self.services_by_kind_and_name: Index[Pair, NodeService] = Index(lambda key, service: kinds_and_names(service))
+        #: Proxies and gateways by their kind.
+        self.services_by_kind: Index[Pair, NodeService] = Index(lambda key, row: (row.kind,) if row.kind else ())
         #: By their own and their tagged addresses, as these are written.
         self.services_by_address: Index[Pair, NodeService] = Index(_service_addresses)
         self.services: Table[Pair, NodeService] = Table(
@@ -140,6 +142,7 @@ class Tables:
                 self.services_by_mesh_name,
                 self.services_by_upstream,
                 self.services_by_kind_and_name,
+                self.services_by_kind,
                 self.services_by_address,
             ),
             touches=self._service_watch_keys,
