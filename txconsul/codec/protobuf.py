@@ -264,7 +264,12 @@ def _writer_of(message_field: _FieldDescriptor, record_fields: Field) -> Convers
     if message.name == "Timestamp":
         return _timestamp_fields
     if shape.kind is Kind.RECORD:
-        return _writer(message, shape.of)
+        write = _writer(message, shape.of)
+        if shape.optional:
+            return write
+        zero = shape.of()  # most services are not in a mesh, and most checks have no definition
+        zero_fields = write(zero)
+        return lambda value: zero_fields if value == zero else write(value)
     if shape.kind is Kind.LIST:
         write = _writer(message, shape.of.of)
         return lambda values: [write(value) for value in values]
@@ -333,7 +338,14 @@ def _field_reader(message: _Descriptor | None, shape: Shape, indexes: bool) -> C
     if shape.kind is Kind.MAP and message.name != "Struct":
         read_value = _map_value_reader(message.fields_by_name["value"].message_type, shape.of, indexes)
         return lambda values: {key: read_value(values[key]) for key in sorted(values)}
-    return _GOOGLE_READERS.get(message.name) or _reader(message, shape.of, indexes)
+    if message.name in _GOOGLE_READERS:
+        return _GOOGLE_READERS[message.name]
+    read = _reader(message, shape.of, indexes)
+    if shape.optional:
+        return read
+    zero_message = build_message(GetMessageClass(message), **_writer(message, shape.of)(shape.of()))
+    zero = read(zero_message)
+    return lambda value: zero if value == zero_message else read(value)
 
 
 #: The conversions from Google's messages.
