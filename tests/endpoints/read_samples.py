@@ -73,7 +73,10 @@ FIELDS: dict[str, list[Fields]] = {
     "ACL.RoleList": _each("policy", "", IDS[0]),
     "ACL.RoleRead": [{"role_id": IDS[0]}, {"role_name": "a"}],
     "ACL.TokenBatchRead": [{"accessor_ids": IDS}],
-    "ACL.TokenList": _with({}, {"policy": IDS[0]}, {"role": IDS[0]}, {"auth_method": "a"}, {"service_name": "web"}),
+    "ACL.TokenList": _with(
+        *({}, {"policy": IDS[0]}, {"role": IDS[0]}, {"auth_method": "a"}, {"service_name": "web"}),
+        {"include_global": True},
+    ),
     "Catalog.GatewayServices": _GATEWAYS,
     "Catalog.ListNodes": _with({}, _META, _NEAR, _OF_PEER, _filter(f'Address == "{ADDRESSES[0]}"')),
     "Catalog.ListServices": _with({}, _META, _OF_PEER, _filter('NodeMeta.rack == "a"')),

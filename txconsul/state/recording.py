@@ -21,6 +21,7 @@ from txconsul.state.db.sorted_rows import after
 from txconsul.state.db.table import Index, Table
 from txconsul.state.db.watches import Key, peer_key, table
 from txconsul.state.schema import upstream_names
+from txconsul.state.schema.acl_tables import GLOBAL_TOKENS, LINKED_NAMES
 from txconsul.state.schema.gateways import TERMINATING, Gateways
 from txconsul.state.schema.service_tags import ServiceTags
 from txconsul.state.schema.tables import Pair, Tables
@@ -68,6 +69,8 @@ def _of_node_checks(node: str) -> _Keys:
 
 #: The path of an index, a method or a value in the tables -> a function from its argument to the keys that cover it.
 _LOOKUPS: dict[str, Callable[..., _Keys]] = {
+    "acl.global_tokens": lambda: [table("acl-tokens"), GLOBAL_TOKENS],
+    "acl.link_targets": lambda: [LINKED_NAMES],
     "api_gateways_by_service": lambda name: [watches.config_entries("bound-api-gateway")],
     "checks_by_node": _of_node_checks,
     "checks_by_service": lambda name: [watches.service_checks(name)],

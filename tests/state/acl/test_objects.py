@@ -32,7 +32,9 @@ from txconsul.records.acl.objects import (
     ACLTokenBatchDeleteRequest,
     ACLTokenBootstrapRequest,
 )
+from txconsul.records.acl.requests import ACLTokenListRequest
 from txconsul.records.command import IGNORABLE, Command
+from txconsul.state.acl.tokens import token_list_keys
 from txconsul.state.db.watches import table
 from txconsul.state.machine import StateMachine
 
@@ -102,6 +104,28 @@ class TokenTests(ACLTestCase):
         self.assertEqual((index, token.create_index, token.modify_index, token.description), (2, 1, 2, "other"))
         self.assertEqual(self.it.store.acl_tokens.with_secret("s1"), (2, token))
         self.assertEqual(self.it.store.acl_tokens.with_secret("S1"), (2, None))
+
+    def test_globalListWoken(self) -> None:
+        """A secondary datacenter's query is woken by exactly the commands that change its list."""
+        it, request = self.it, ACLTokenListRequest(include_global=True)
+        links = (ACLLink(id=uuid(1)),)
+        for number, change in enumerate(
+            [
+                lambda: it.token(1, policies=links, roles=links, options={"allow_missing_links": True}),
+                *(lambda: it.policy(1), lambda: it.policy(1, rules="# new"), lambda: it.policy(1, "renamed")),
+                *(lambda: it.role(1), lambda: it.role(1, description="new"), lambda: it.role(1, "renamed")),
+                *(lambda: it.policy(2), lambda: it.policy(2, "unlinked"), lambda: it.role(2)),
+                *(lambda: it.token(2, local=True), lambda: it.token(2), lambda: it.token(2, local=True)),
+                lambda: it.apply(Command.ACL_POLICY_DELETE, ACLPolicyBatchDeleteRequest(policy_ids=(uuid(2),))),
+                lambda: it.apply(Command.ACL_POLICY_DELETE, ACLPolicyBatchDeleteRequest(policy_ids=(uuid(1),))),
+                lambda: it.apply(Command.ACL_ROLE_DELETE, ACLRoleBatchDeleteRequest(role_ids=(uuid(1),))),
+                lambda: it.apply(Command.ACL_TOKEN_DELETE, ACLTokenBatchDeleteRequest(token_ids=(uuid(2),))),
+                lambda: it.apply(Command.ACL_TOKEN_DELETE, ACLTokenBatchDeleteRequest(token_ids=(uuid(1),))),
+            ]
+        ):
+            before, woken = [*it.store.acl_tokens.list(request)[1]], it.watch(*token_list_keys(request))
+            self.done(change())
+            self.assertEqual(bool(woken), [*it.store.acl_tokens.list(request)[1]] != before, number)
 
     def test_refused(self) -> None:
         """

@@ -31,6 +31,7 @@ from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.query import ReadRequest
 from txconsul.state.db.watches import Key, table
+from txconsul.state.schema.acl_tables import LINKED_NAMES
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
@@ -54,6 +55,7 @@ class ACLObject(NamedTuple):
     @ivar redirect: see L{txconsul.door.method_registry.Redirect}.
     @ivar by_name: the same as C{find} for requests by name.
     @ivar stub: what lists show of an object, where that is not all.
+    @ivar list_keys: the watch keys of a list, where they are narrower than those of the tables.
     @ivar batch: the request to read several.
     @ivar is_global: the primary datacenter has them for all.
     @ivar check_delete: raises if one must not be deleted.
@@ -72,6 +74,7 @@ class ACLObject(NamedTuple):
     redirect: Redirect[Any] = require_tokens
     by_name: Callable[[Store, str], tuple[int, Record | None]] | None = None
     stub: type[Record] | None = None
+    list_keys: tuple[Key, ...] = ()
     batch: type[ReadRequest] | None = None
     is_global: bool = False
     check_delete: Callable[[Any], object] = lambda record: None
@@ -118,6 +121,7 @@ ROLE = ACLObject(
     command=(Command.ACL_ROLE_DELETE, acl.ACLRoleBatchDeleteRequest),
     redirect=require_acls,
     by_name=lambda store, name: store.acl_policies.role_by_name(name),
+    list_keys=(table("acl-roles"), LINKED_NAMES),
     batch=acl_requests.ACLRoleBatchGetRequest,
     is_global=True,
 )
@@ -195,7 +199,7 @@ def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]
     # Consul writes an empty list of binding rules as a list, and all others as nil.
     reply = Rows(kind.plural, kind.stub or kind.record, kind is not BINDING_RULE)
 
-    @read(f"{method}List", list_request, watch, redirect=kind.redirect, reply=reply)
+    @read(f"{method}List", list_request, lambda request: kind.list_keys or keys, redirect=kind.redirect, reply=reply)
     def read_all(store: Store, request: ReadRequest, authorizer: Authorizer) -> long_reads.Rows[list[Record]]:
         """List the ACL objects of this kind that the request selects."""
         authorizer.require("read", "acl")

@@ -54,6 +54,7 @@ from txconsul.records.command import Command
 from txconsul.records.query import Context, WriteRequest
 from txconsul.records.secrets import same_secret
 from txconsul.state.acl.hashes import policy_hash, token_hash
+from txconsul.state.acl.tokens import token_list_keys
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import table
 
@@ -223,7 +224,7 @@ def _redirect_list(request: ACLTokenListRequest, server: ServerContext) -> ACLTo
 @read(
     "ACL.TokenList",
     ACLTokenListRequest,
-    lambda request: _TOKENS,
+    token_list_keys,
     redirect=_redirect_list,
     reply=Rows("Tokens", ACLTokenListStub, True),
 )

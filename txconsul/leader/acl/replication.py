@@ -170,7 +170,7 @@ _TOKENS = _Kind[acl.ACLToken](
         lambda rows: acl.ACLTokenBatchSetRequest(tokens=rows, allow_missing_links=True, from_replication=True),
     ),
     (Command.ACL_TOKEN_DELETE, lambda ids: acl.ACLTokenBatchDeleteRequest(token_ids=ids)),
-    lambda store: [token for token in store.tables.acl.tokens.rows.values() if not token.local],
+    lambda store: store.tables.acl.global_tokens(),
     _same_token,
 )
 

@@ -60,7 +60,8 @@ class ACLPolicies:
         """
         rows = self._acl.roles.rows
         keys = self._acl.roles_by_policy.keys(uuid_key(policy, "failed acl role lookup")) if policy else rows
-        roles, policies = sorted([rows[key] for key in keys], key=_name), self._acl.policies.rows.copy()
+        roles = sorted([rows[key] for key in keys], key=_name)
+        policies, _ = self._acl.link_targets()
         return self._roles_index(), (_with_names(role, policies) for role in roles)
 
     def role(self, id: str) -> tuple[int, ACLRole | None]:

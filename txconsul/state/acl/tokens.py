@@ -25,7 +25,8 @@ from txconsul.state.acl.hashes import token_hash
 from txconsul.state.acl.links import Rows, check_identities, refresh_links, resolve_links
 from txconsul.state.db.table import with_indexes
 from txconsul.state.db.uuid_keys import uuid_key
-from txconsul.state.schema.acl_tables import expires
+from txconsul.state.db.watches import Key, table
+from txconsul.state.schema.acl_tables import GLOBAL_TOKENS, LINKED_NAMES, expires
 from txconsul.state.schema.tables import Tables
 
 #: The entry of the index table with the index of the ACL bootstrap.
@@ -83,14 +84,16 @@ class ACLTokens:
         active_filters = [(filter_name, value) for filter_name, value in filters.items() if value]
         if len(active_filters) > 1:
             raise InvalidRequest("can only filter by one of policy, role, serviceName, or methodName at a time")
-        tokens = [] if active_filters else [*acl.tokens.rows.values()]
-        for filter_name, value in active_filters:
+        if active_filters:
+            ((filter_name, value),) = active_filters
             by_id = filter_name in ("by_policy", "by_role")
             key = uuid_key(value, "failed acl token lookup: failed acl token lookup") if by_id else value.lower()
             tokens = [acl.tokens.rows[secret] for secret in getattr(acl, f"tokens_{filter_name}").keys(key)]
+        else:
+            tokens = acl.global_tokens() if _lists_global_tokens(request) else [*acl.tokens.rows.values()]
         if request.include_global != request.include_local:
             tokens = [token for token in tokens if token.local == request.include_local]
-        policies, roles = acl.policies.rows.copy(), acl.roles.rows.copy()
+        policies, roles = acl.link_targets()
         return self.index, (_with_names(token, policies, roles) for token in tokens)
 
     def _find_by_accessor(self, accessor: str, trying: str) -> ACLToken | None:
@@ -194,6 +197,17 @@ class ACLTokens:
         if request.prohibit_unprivileged and not (known or known_roles or identities):
             raise InvalidRequest("Token has no privileges")
         return replace(token, policies=policies, roles=roles)
+
+
+def token_list_keys(request: ACLTokenListRequest) -> tuple[Key, ...]:
+    """The watch keys of a list of tokens."""
+    return GLOBAL_TOKENS if _lists_global_tokens(request) else table("acl-tokens"), LINKED_NAMES
+
+
+def _lists_global_tokens(request: ACLTokenListRequest) -> bool:
+    """Whether it asks for all global tokens and no others, as a secondary datacenter does."""
+    has_filter = request.policy or request.role or request.auth_method or request.service_name
+    return request.include_global and not request.include_local and not has_filter
 
 
 def _with_names(token: ACLToken, all_policies: Rows, all_roles: Rows) -> ACLToken:

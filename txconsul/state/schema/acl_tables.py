@@ -16,6 +16,11 @@ from txconsul.state.db.watches import Key, table
 #: The position of the instant in a time's 15 bytes. Sorting these bytes sorts the times.
 _INSTANT = slice(1, 13)
 
+#: Touched when a policy or role to which a token or role links is created, renamed or deleted.
+LINKED_NAMES: Key = ("acl", "linked-names")
+#: Touched by each change of a token that is not local.
+GLOBAL_TOKENS: Key = ("acl", "global-tokens")
+
 
 class Expiring:
     """Indexes the tokens that expire by their expiration time, local and global ones separately."""
@@ -58,19 +63,14 @@ def _expiry_key(secret: str, token: ACLToken) -> bytes:
 class ACLTables:
     """
     Policies, roles and binding rules are stored by the digits of their ids, tokens by their secrets, auth methods by
-    their names in lower case. Responses about a table have the table's index, so each table has one watch key.
+    their names in lower case. Responses about a table have the table's index. Lists of tokens and roles have narrower
+    watch keys too, since secondary datacenters wait for them, and each response is long.
     """
 
     def __init__(self, journal: Journal) -> None:
         self.policies_by_name: Index[str, ACLPolicy] = Index(lambda key, policy: (policy.name.lower(),))
-        self.policies: Table[str, ACLPolicy] = Table(
-            "acl-policies", journal, indexes=(self.policies_by_name,), touches=_watch_keys("acl-policies")
-        )
         self.roles_by_name: Index[str, ACLRole] = Index(lambda key, role: (role.name.lower(),))
         self.roles_by_policy: Index[str, ACLRole] = Index(lambda key, role: _link_ids(role.policies))
-        self.roles: Table[str, ACLRole] = Table(
-            "acl-roles", journal, indexes=(self.roles_by_name, self.roles_by_policy), touches=_watch_keys("acl-roles")
-        )
         self.tokens_by_accessor: Index[str, ACLToken] = Index(lambda key, token: (digits(token.accessor_id),))
         self.tokens_by_policy: Index[str, ACLToken] = Index(lambda key, token: _link_ids(token.policies))
         self.tokens_by_role: Index[str, ACLToken] = Index(lambda key, token: _link_ids(token.roles))
@@ -78,6 +78,18 @@ class ACLTables:
             lambda key, token: (token.auth_method.lower(),) if token.auth_method else ()
         )
         self.tokens_by_service: Index[str, ACLToken] = Index(_service_names)
+        self.policies: Table[str, ACLPolicy] = Table(
+            "acl-policies",
+            journal,
+            indexes=(self.policies_by_name,),
+            touches=_linked_watch_keys("acl-policies", self.tokens_by_policy, self.roles_by_policy),
+        )
+        self.roles: Table[str, ACLRole] = Table(
+            "acl-roles",
+            journal,
+            indexes=(self.roles_by_name, self.roles_by_policy),
+            touches=_linked_watch_keys("acl-roles", self.tokens_by_role),
+        )
         self.tokens: Table[str, ACLToken] = Table(
             "acl-tokens",
             journal,
@@ -88,7 +100,7 @@ class ACLTables:
                 self.tokens_by_auth_method,
                 self.tokens_by_service,
             ),
-            touches=_watch_keys("acl-tokens"),
+            touches=_token_watch_keys,
         )
         self.expiring = Expiring()
         self.tokens.follow(self.expiring)
@@ -109,10 +121,35 @@ class ACLTables:
         """Every table."""
         return (self.tokens, self.policies, self.roles, self.binding_rules, self.auth_methods)
 
+    def global_tokens(self) -> list[ACLToken]:
+        """The tokens that are not local; see L{GLOBAL_TOKENS}."""
+        return [token for token in self.tokens.rows.values() if not token.local]
+
+    def link_targets(self) -> tuple[dict[str, ACLPolicy], dict[str, ACLRole]]:
+        """Copies of the rows of policies and of roles, only to look up the names of links; see L{LINKED_NAMES}."""
+        return self.policies.rows.copy(), self.roles.rows.copy()
+
 
 def _watch_keys(name: str) -> Callable[[str, object, object], tuple[Key, ...]]:
     touched = (table(name),)
     return lambda key, before, after: touched
+
+
+def _linked_watch_keys(name: str, *links: Index[str, Any]) -> Callable[[str, Any, Any], Iterator[Key]]:
+    """For policies or roles. @param links: the indexes of those who link to them."""
+
+    def touches(key: str, before: ACLPolicy | ACLRole | None, after: ACLPolicy | ACLRole | None) -> Iterator[Key]:
+        yield table(name)
+        if (before is None or after is None or before.name != after.name) and any(key in index for index in links):
+            yield LINKED_NAMES
+
+    return touches
+
+
+def _token_watch_keys(secret: str, before: ACLToken | None, after: ACLToken | None) -> Iterator[Key]:
+    yield table("acl-tokens")
+    if (before is not None and not before.local) or (after is not None and not after.local):
+        yield GLOBAL_TOKENS
 
 
 def _link_ids(links: Iterable[ACLLink] | None) -> tuple[str, ...]:
