@@ -194,7 +194,8 @@ def _render_execution(api: API, call: RouteCall, result: ReadResponse) -> HTTPRe
     is_long = len(instances) > WHOLE_INSTANCES_MAX
     if uses_wan_addresses(api.settings, result.value.datacenter):
         instances = map(with_wan_address, instances)
-    nodes = map(partial(api.instances.render, _instance_json), instances)
+    are_shared = api.settings.is_server or result.cached is not None  # others were decoded for this response
+    nodes = map(partial(api.instances.render, _instance_json) if are_shared else _instance_json, instances)
     if is_long:
         return json_value(api.settings, replace(execution, nodes=nodes), call.pretty, head)
     before, name, after = json.encode(execution).partition(b'"Nodes":null')

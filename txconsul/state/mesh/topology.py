@@ -23,7 +23,7 @@ from txconsul.records.config_entry.base import HTTP_LIKE, as_kind
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
 from txconsul.records.ui import IntentionDecision, ServiceNeighbours, ServiceSummary, ServiceTopology, TopologySummary
 from txconsul.state.catalog.service_summaries import Summaries
-from txconsul.state.schema.names import mesh_name, upstream_names
+from txconsul.state.schema.names import mesh_name, reaches_all, upstream_names
 from txconsul.steps import Steps
 
 if TYPE_CHECKING:
@@ -68,9 +68,9 @@ def service_neighbours(store: Store, name: str, kind: str, default_allow: bool) 
         return decide(other, name)
 
     protocol = _gateway_protocol(tables, name, kind) if kind else tables.gateways.protocol(name)
-    if any(_reaches_all(service) for service in own):
+    if any(map(reaches_all, own)):
         yield from _add_allowed(upstreams, _possible_upstreams(tables), name, of_upstream)
-    yield from _add_allowed(downstreams, (yield from _possible_downstreams(tables)), name, of_downstream)
+    yield from _add_allowed(downstreams, _possible_downstreams(tables), name, of_downstream)
     return ServiceNeighbours(
         metrics_protocol=protocol,
         transparent_proxy=bool(own) and all(service.proxy.mode == "transparent" for service in own),
@@ -144,10 +144,6 @@ def _mesh_services(tables: Tables, name: str) -> list[NodeService]:
     return [tables.services.rows[key] for key in tables.services_by_mesh_name.keys(name.lower())]
 
 
-def _reaches_all(service: NodeService) -> bool:
-    return service.proxy.mode == "transparent" or service.connect.native
-
-
 def _upstreams(tables: Tables, name: str) -> Iterator[str]:
     """Names, in lower case, of the upstreams listed by a service's proxies."""
     for service in _mesh_services(tables, name):
@@ -170,11 +166,9 @@ def _possible_upstreams(tables: Tables) -> Iterator[str]:
             yield name
 
 
-def _possible_downstreams(tables: Tables) -> Steps[list[str]]:
+def _possible_downstreams(tables: Tables) -> Iterator[str]:
     """Names, in lower case, of the services that can connect to any other."""
-    names = map(str, tables.services_by_mesh_name.names())
-    reaches_all = yield from _for_each(names, lambda name: any(map(_reaches_all, _mesh_services(tables, name))))
-    return [name for name, reaches in reaches_all.items() if reaches]
+    return map(str, tables.services_reaching_all.names())
 
 
 def _add_allowed(

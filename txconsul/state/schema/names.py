@@ -25,3 +25,8 @@ def upstream_names(service: NodeService) -> tuple[str, ...]:
         upstream.destination_name.lower() for upstream in upstreams if upstream.destination_type != "prepared_query"
     ]
     return tuple(dict.fromkeys(names))
+
+
+def reaches_all(service: NodeService) -> bool:
+    """Whether an instance can connect to any service in the mesh, without listing it as an upstream."""
+    return service.proxy.mode == "transparent" or service.connect.native

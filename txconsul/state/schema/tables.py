@@ -38,7 +38,7 @@ from txconsul.state.schema.chain_summaries import ChainSummaries
 from txconsul.state.schema.chunked_commands import Chunks
 from txconsul.state.schema.expiring_keys import ExpiringKeys
 from txconsul.state.schema.gateways import ANY, TERMINATING, Gateways, linked_services, routed_services
-from txconsul.state.schema.names import PEER, mesh_name, upstream_names
+from txconsul.state.schema.names import PEER, mesh_name, reaches_all, upstream_names
 from txconsul.state.schema.service_tags import ServiceTags
 from txconsul.state.schema.upstream_names import UpstreamNames
 from txconsul.state.schema.usage import Usage
@@ -125,6 +125,10 @@ class Tables:
         self.services_by_name: Index[Pair, NodeService] = Index(lambda key, service: (service.service.lower(),))
         #: Proxies by their destination service, and services that support the mesh natively.
         self.services_by_mesh_name: Index[Pair, NodeService] = Index(_mesh_names)
+        #: Transparent proxies and native instances, which can connect to any service, by their mesh names.
+        self.services_reaching_all: Index[Pair, NodeService] = Index(
+            lambda key, service: _mesh_names(key, service) if reaches_all(service) else ()
+        )
         #: Proxies by the names of their upstreams.
         self.services_by_upstream: Index[Pair, NodeService] = Index(lambda key, service: upstream_names(service))
         #: By C{(kind, name)}; services in the mesh also by C{("connect-enabled", name)}.
@@ -140,6 +144,7 @@ class Tables:
                 self.services_by_node,
                 self.services_by_name,
                 self.services_by_mesh_name,
+                self.services_reaching_all,
                 self.services_by_upstream,
                 self.services_by_kind_and_name,
                 self.services_by_kind,
