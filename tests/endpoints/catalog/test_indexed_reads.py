@@ -14,6 +14,7 @@ from txconsul.door.authorizer import ALLOW_ALL, TokenAuthorizer
 from txconsul.endpoints.methods import METHODS
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService
+from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry, IngressListener, IngressService
 from txconsul.records.consul_rpc_bodies import ServiceDumpBody
 from txconsul.records.query import QueryOptions
 from txconsul.steps import finish
@@ -104,6 +105,22 @@ class IndexedReadTests(SynchronousTestCase):
                     with counter.counting():
                         read(store, method, request, authorizer)
                 self.assertLess(large.lines, small.lines * 1.1, method)
+
+    def test_services_of_gateway(self):
+        """The work for each service of a gateway does not grow with their number."""
+        lines = []
+        for count in (20, 200):
+            it, counter = Driven(), LineCounter()
+            services = tuple([IngressService(name=f"s{number}") for number in range(count)])
+            entry = IngressGatewayConfigEntry(name="edge", listeners=(IngressListener(port=80, services=services),))
+            it.store.tables.config_entries.put((entry.KIND, "edge"), entry)
+            for service in services:
+                it.register("n", service=NodeService(id=service.name, service=service.name))
+            with counter.counting():
+                _, rows = it.store.catalog.gateway_services("edge")
+            self.assertEqual([row.service_kind for row in rows], ["service"] * count)
+            lines.append(counter.lines / count)
+        self.assertLessEqual(lines[1], lines[0])
 
     def test_unknown_peers(self):
         """No tables are made for each request that names a peer without imported data."""

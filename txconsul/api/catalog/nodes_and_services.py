@@ -68,7 +68,6 @@ from txconsul.records.health import HealthCheck
 from txconsul.records.mesh.virtual_ip import AssignServiceManualVIPsRequest
 from txconsul.records.query import DEFAULT, NOWHERE
 
-Part = TypeVar("Part", bound=Record | None)
 Change = TypeVar("Change", RegisterRequest, DeregisterRequest, AssignServiceManualVIPsRequest)
 
 #: The parameters that set the consistency mode.
@@ -136,7 +135,14 @@ def _render_instances(api: API, call: RouteCall, result: ReadResponse[Iterable[S
 
 def _catalog_instances_json(instances: Iterable[ServiceNode]) -> Iterable[ServiceNode]:
     """Prepare the catalog's instances of a service for JSON, with empty lists and maps instead of null."""
-    return map_rows(lambda instance: _fill_empty(instance, service_tags=(), service_meta={}), instances)
+    return map_rows(_catalog_instance_json, instances)
+
+
+def _catalog_instance_json(instance: ServiceNode) -> ServiceNode:
+    tags, meta = instance.service_tags, instance.service_meta
+    if tags is None or meta is None:
+        return msgspec.structs.replace(instance, service_tags=tags or (), service_meta=meta or {})
+    return instance
 
 
 def _render_health(api: API, call: RouteCall, result: ReadResponse) -> HTTPResponse:
@@ -201,10 +207,12 @@ def _instance_json(instance: CheckServiceNode) -> _InstanceJSON:
 
 def _streamed_instance_json(instance: CheckServiceNode) -> _InstanceJSON:
     """Format an instance like Consul's streaming views, which have no empty maps."""
-    node = _without_empty(instance.node, "meta", "tagged_addresses")
-    return _instance_json(
-        msgspec.structs.replace(instance, node=node, service=_without_empty(instance.service, "meta"))
-    )
+    node, service = instance.node, instance.service
+    if node is not None and {} in (node.meta, node.tagged_addresses):
+        node = msgspec.structs.replace(node, meta=node.meta or None, tagged_addresses=node.tagged_addresses or None)
+    if service is not None and service.meta == {}:
+        service = msgspec.structs.replace(service, meta=None)
+    return _instance_json(CheckServiceNode(node=node, service=service, checks=instance.checks))
 
 
 def _is_in_mesh(service: NodeService) -> bool:
@@ -218,17 +226,6 @@ def _has_tags(service: NodeService, tags: Iterable[str]) -> bool:
     """
     service_tags = {tag.lower() for tag in service.tags or ()}
     return service.kind == "terminating-gateway" or all(tag.lower() in service_tags for tag in tags)
-
-
-def _without_empty(record: Part, *names: str) -> Part:
-    empty = {name: None for name in names if getattr(record, name) == {}}
-    return msgspec.structs.replace(record, **empty) if empty else record  # type: ignore[type-var]
-
-
-def _fill_empty(record: Part, **empties: object) -> Part:
-    """The record with empty lists and maps instead of null."""
-    missing = {name: empty for name, empty in empties.items() if getattr(record, name) is None}
-    return msgspec.structs.replace(record, **missing) if missing else record  # type: ignore[type-var]
 
 
 def _render_node(
@@ -264,7 +261,7 @@ def _render_node_list(
 
 def _service_json(api: API, call: RouteCall, service: NodeService) -> NodeService:
     """Prepare a service for JSON, with an empty list instead of null for its tags, and a WAN address if needed."""
-    complete = _fill_empty(service, tags=())
+    complete = msgspec.structs.replace(service, tags=()) if service.tags is None else service
     return with_wan_address(complete) if uses_wan_addresses(api.settings, call.prepared.datacenter) else complete
 
 

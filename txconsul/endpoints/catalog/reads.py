@@ -191,7 +191,7 @@ def _candidate_nodes(store: Store, row_filter: Filter | None, meta_field: str) -
 
 
 def _has_meta(meta: dict[str, str] | None, node_meta: dict[str, str]) -> bool:
-    return meta is not None and all(meta.get(name) == value for name, value in node_meta.items())
+    return meta is not None and node_meta.items() <= meta.items()
 
 
 @read(
@@ -264,8 +264,9 @@ def _checks_on_nodes(
     """The checks of nodes with certain metadata, and their index."""
     if not node_meta:
         return index, checks
-    names = {node.node.lower() for node in store.catalog.nodes_with_meta(node_meta)}
-    return max(index, store.catalog.nodes_index()), [row for row in checks if row.node.lower() in names]
+    rows, nodes = [*checks], store.tables.nodes.rows
+    names = {name for name in {row.node for row in rows} if _has_meta(nodes[name.lower()].meta, node_meta)}
+    return max(index, store.catalog.nodes_index()), [row for row in rows if row.node in names]
 
 
 @read(

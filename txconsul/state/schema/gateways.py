@@ -167,12 +167,14 @@ class Gateways:
         """Yield a gateway's services with wildcards expanded. A service that is listed by name has its own settings."""
         entry_rows = list(_entry_rows(entry))
         named = {(row.service.name.lower(), row.port) for row in entry_rows}
+        lowest_ports = dict(sorted(named, reverse=True))
         for row in entry_rows:
             if row.service.name != ANY:
                 name = row.service.name.lower()
+                has_lowest_port = row.port == lowest_ports[name] <= lowest_ports.get(ANY, row.port)
                 yield replace(
                     row,
-                    service_kind=self._kind_of(row, name),
+                    service_kind=self._kind_of(row, name, has_lowest_port),
                     modify_index=max(row.modify_index, self._first_index(name)),
                 )
                 continue
@@ -225,39 +227,37 @@ class Gateways:
         entry = self._tables.config_entries.rows.get(("service-defaults", service))
         return isinstance(entry, ServiceConfigEntry) and entry.destination is not None
 
-    def _kind_of(self, row: GatewayService, service: str) -> str:
+    def _kind_of(self, row: GatewayService, service: str, has_lowest_port: bool = False) -> str:
         """
         The service kind in Consul's table: C{service}, C{destination} or empty. Consul determines it when the service
         or its entry is written, and, if a terminating gateway lists the service by name, when the gateway's entry is
         written. A later registration of the service only updates the first gateway that lists it. For a wildcard,
         sidecar proxies count as their service.
+
+        @param has_lowest_port: no other row of the gateway for this service, or with a wildcard, has a lower port.
         """
         tables = self._tables
         rows, entry = tables.services.rows, row.modify_index
         own = [rows[key] for key in tables.services_by_name.keys(service)]
-        write_indexes = []
-        if row.from_wildcard or self._is_first(row, service):
-            write_indexes = [instance.modify_index for instance in own if not instance.kind]
+        write_indexes = [instance.modify_index for instance in own if not instance.kind]
         if row.from_wildcard:
             write_indexes += [rows[key].modify_index for key in tables.services_by_mesh_name.keys(service)]
         names_it = row.gateway_kind == TERMINATING and not row.from_wildcard
-        if any(index > entry for index in write_indexes) or (
-            names_it and any(instance.create_index < entry for instance in own)
+        if max(write_indexes, default=0) > entry and (
+            row.from_wildcard or (has_lowest_port and self._is_first_gateway(row, service))
         ):
+            return "service"
+        if names_it and any(instance.create_index < entry for instance in own):
             return "service"
         if self._is_destination(service):
             defaults = tables.config_entries.rows["service-defaults", service]
             return "destination" if row.gateway_kind == TERMINATING or defaults.modify_index > entry else ""
         return ""
 
-    def _is_first(self, row: GatewayService, service: str) -> bool:
-        """Whether a row is the first one of its service, sorted by gateway name and port."""
+    def _is_first_gateway(self, row: GatewayService, service: str) -> bool:
+        """Whether a row's gateway is the first one of its service, sorted by name."""
         own = row.gateway.name.lower()
-        if min([*self.names(INGRESS, service), *self.names(TERMINATING, service)], default=own) != own:
-            return False
-        entry = self._tables.config_entries.rows[row.gateway_kind, own]
-        ports = [other.port for other in _entry_rows(entry) if other.service.name.lower() in (service, ANY)]
-        return row.port == min(ports)
+        return min([*self.names(INGRESS, service), *self.names(TERMINATING, service)], default=own) == own
 
     def _first_index(self, service: str) -> int:
         """The index at which a service was first registered; 0 if it is not registered."""

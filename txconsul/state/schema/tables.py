@@ -322,8 +322,11 @@ class Tables:
 
     def index(self, *names: str) -> int:
         """The highest of these index table entries; 0 if there is none."""
-        rows = self.indexes.rows
-        return max([rows.get(name, 0) for name in names])
+        rows, highest = self.indexes.rows, 0
+        for name in names:  # max() takes twice as long
+            if (index := rows.get(name, 0)) > highest:
+                highest = index
+        return highest
 
     def raise_index(self, index: int, *names: str) -> None:
         """Set these index table entries, unless they are higher already."""
