@@ -7,6 +7,7 @@ one that is still queued. So a hanging disk costs memory for one change per file
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -18,7 +19,7 @@ from twisted.python.failure import Failure
 
 from txconsul.errors import TxconsulError
 from txconsul.storage.disk_thread import Inline, Worker
-from txconsul.storage.file_system import Files, replace_file
+from txconsul.storage.file_system import Files, open_descriptor, replace_file, write_all
 
 
 class WriteFailed(TxconsulError):
@@ -118,11 +119,19 @@ def _make_changes(changes: Changes) -> dict[Path, str]:
 
 
 def _replace(path: Path, content: Content) -> None:
-    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    try:
+        _replace_in_directory(str(path), content)
+    except (FileNotFoundError, NotADirectoryError):
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        _replace_in_directory(str(path), content)
+
+
+def _replace_in_directory(path: str, content: Content) -> None:
+    files = Files()
     if content.sync:
-        replace_file(Files(), str(path), content.data)
+        replace_file(files, path, content.data)
         return
-    temporary = path.with_name(f"{path.name}.tmp")
-    with open(temporary, "wb", opener=Files().open) as file:
-        file.write(content.data)
-    temporary.replace(path)
+    temporary = f"{path}.tmp"
+    with open_descriptor(files, temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC) as descriptor:
+        write_all(files, descriptor, content.data, 0)
+    os.replace(temporary, path)

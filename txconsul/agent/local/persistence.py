@@ -139,7 +139,7 @@ class DefinitionFiles:
 
     def _path(self, kind: str, id: str) -> Path:
         assert self._root is not None
-        return self._root / kind / hashlib.sha256(id.encode("utf-8", "surrogateescape")).hexdigest()
+        return self._root.joinpath(kind, hashlib.sha256(id.encode("utf-8", "surrogateescape")).hexdigest())
 
     def _queue_change(self, kind: str, id: str, record: Record | None) -> None:
         if self._root is not None:
