@@ -195,9 +195,10 @@ def file_system(path: str, mounts: str | None = None) -> str:
     @param mounts: the content of /proc/self/mounts, which is read by default.
     """
     mount_point, kind = "", ""
+    around = {str(directory) for directory in (Path(path), *Path(path).parents)}
     for place, mount_type in _mounts(mounts):
         # Of the longest matching mount points, the last one hides the others.
-        if len(place) >= len(mount_point) and Path(path).is_relative_to(place):
+        if len(place) >= len(mount_point) and place in around:
             mount_point, kind = place, mount_type
     return "ext2/ext3" if kind in ("ext2", "ext3", "ext4") else kind
 

@@ -27,6 +27,7 @@ from txconsul.agent.logs.streams import LogStreams
 from txconsul.agent.monitoring.telemetry import Telemetry
 from txconsul.agent.pools.members import member_of, members_of
 from txconsul.agent.pools.pools import Pools
+from txconsul.codec.json import PlainMap
 from txconsul.errors import NotFound
 from txconsul.records.catalog.coordinates import Position
 from txconsul.storage.disk_thread import Worker
@@ -98,7 +99,7 @@ class Introspection:
             "DebugConfig": self._debug(),
             "Coord": self._coordinate(),
             "Member": member_of(self._pools.lan),
-            "Stats": self._stats(),
+            "Stats": PlainMap(self._stats()),
             "Meta": self.info.node_meta,
         }
         if self.info.xds is not None:

@@ -10,7 +10,7 @@ Source: Consul's documentation of C{/v1/agent/self}, DebugConfig, and its "Agent
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from itertools import zip_longest
 from operator import attrgetter
 from typing import Any
@@ -21,6 +21,7 @@ from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.listen_addresses import datagram_addresses
 from txconsul.agent.configuration.schema import COMPUTED, SETTINGS
 from txconsul.agent.configuration.value_types import BOOL, DURATION, FLOAT, INT, STRING, Scalar, ValueKind
+from txconsul.codec.json import PlainMap, to_plain
 from txconsul.connect.ca_settings import is_common_setting
 from txconsul.language.duration import SECOND, BadDuration, format_duration, parse_duration
 
@@ -142,4 +143,20 @@ def debug_config(configuration: AgentConfiguration, node_id: str) -> dict[str, o
         settings = config["ConnectCAConfig"].items()
         config["ConnectCAConfig"] = {name: value if is_common_setting(name) else HIDDEN for name, value in settings}
     config["DNSAddrs"] = _dns_urls(configuration)
-    return {name: without_secrets(value, name) for name, value in sorted(config.items())}
+    return PlainMap({name: to_plain(without_secrets(value, name)) for name, value in sorted(config.items())})
+
+
+class CurrentDebugConfig:
+    """Returns L{debug_config} of the configuration in use. It is converted on first use after each reload."""
+
+    def __init__(self, current: Callable[[], AgentConfiguration], node_id: str) -> None:
+        self._current = current
+        self._node_id = node_id
+        self._configuration: AgentConfiguration | None = None
+        self._converted: dict[str, object] = {}
+
+    def __call__(self) -> dict[str, object]:
+        configuration = self._current()
+        if configuration is not self._configuration:
+            self._configuration, self._converted = configuration, debug_config(configuration, self._node_id)
+        return self._converted

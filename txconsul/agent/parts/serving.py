@@ -21,7 +21,7 @@ from txconsul.agent.links import transports_in_use
 from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.http import http_routes, http_settings
 from txconsul.agent.listeners.listeners import Listeners
-from txconsul.agent.monitoring.debug_config import debug_config
+from txconsul.agent.monitoring.debug_config import CurrentDebugConfig
 from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.parts.cluster import ClusterParts
 from txconsul.agent.parts.local import LocalParts
@@ -123,7 +123,7 @@ class ServingParts:
         transports = transports_in_use(configuration)
         return Introspection(
             agent_info(configuration, node_id),
-            lambda: debug_config(reloading.current, node_id),
+            CurrentDebugConfig(lambda: reloading.current, node_id),
             lambda: requests.context.position,
             partial(agent_stats, requests.delegate, pools, basic.local, self._local.running_checks, transports),
             basic.telemetry,

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 from socket import inet_ntoa
 
+from txconsul.codec.json import PlainMap
 from txconsul.gossip.pool import GossipPool
 from txconsul.records.catalog.coordinates import Coordinate, DatacenterMap
 from txconsul.serf.members import Member
@@ -24,14 +25,10 @@ AREA = "wan"
 
 def format_member(member: Member) -> dict[str, object]:
     """Return a member as C{/v1/agent/members} shows it."""
-    return {
-        "Name": member.name,
-        "Addr": inet_ntoa(member.addr) if len(member.addr) == 4 else str(ip_address(member.addr)),
-        "Port": member.port,
-        "Tags": member.tags,
-        "Status": int(member.status),
-        **dict(zip(_VERSIONS, member.vsn, strict=False)),
-    }
+    address = inet_ntoa(member.addr) if len(member.addr) == 4 else str(ip_address(member.addr))
+    shown = PlainMap(Name=member.name, Addr=address, Port=member.port, Tags=member.tags, Status=int(member.status))
+    shown.update(zip(_VERSIONS, member.vsn, strict=False))
+    return shown
 
 
 def members_of(pool: GossipPool) -> Iterator[dict[str, object]]:
