@@ -24,6 +24,8 @@ from txconsul.steps import Steps
 
 _BASIS, _PRIME, _MASK = 0xCBF29CE484222325, 0x100000001B3, (1 << 64) - 1
 _PAIR = struct.Struct("<QQ")
+#: Longer strings from requests must not stay in a cache.
+_SHORT = 256
 
 #: List elements hashed in one step.
 STEP_ELEMENTS = 100
@@ -74,6 +76,12 @@ class GoStruct:
     def __init__(self, name: str, **fields: object) -> None:
         self.name = name
         self.fields = fields
+
+
+class GoHash(NamedTuple):
+    """Stands for a value whose hash is known."""
+
+    digest: int
 
 
 def go_hash(entry: Record) -> int:
@@ -205,8 +213,8 @@ def _hash_map(hashes: dict[int, int]) -> int:
 
 def value_hash(value: Any, narrow: bool = False) -> int:
     """The hash of a value without a record class: strings, numbers, lists, maps and L{GoStruct}s."""
-    if isinstance(value, str):  # long strings from requests must not stay in the cache
-        return _hash_str(value) if len(value) <= 256 else _hash_str.__wrapped__(value)
+    if isinstance(value, str):
+        return _hash_str(value) if len(value) <= _SHORT else _hash_str.__wrapped__(value)
     if value is None:
         return _NOTHING
     if isinstance(value, bool):
@@ -217,6 +225,15 @@ def value_hash(value: Any, narrow: bool = False) -> int:
         return _fnv(struct.pack("<f" if narrow and abs(value) < 3e38 else "<d", value))
     if isinstance(value, dict):
         return _hash_map({_hash_str(str(key)): value_hash(item) for key, item in value.items()})
+    if isinstance(value, GoHash):
+        return value.digest
     if isinstance(value, GoStruct):
         return _hash_str(value.name) ^ value_hash(value.fields)
     return _hash_list([value_hash(item) for item in value])
+
+
+def field_hash(name: str, value: object) -> int:
+    """The contribution of a field to the hash of a structure, which is the exclusive or of all contributions."""
+    if type(value) is int or (type(value) is str and len(value) <= _SHORT):
+        return _scalar_hash(_hash_str(name), value, False)
+    return _hash_pair(_hash_str(name), value_hash(value))

@@ -195,8 +195,14 @@ class LocalServices(Protocol):
     def services(self) -> dict[str, NodeService]:
         """All services, by id."""
 
+    def service(self, id: str) -> NodeService | None:
+        """One service; None if there is none with this id."""
+
     def checks(self) -> dict[str, HealthCheck]:
         """All checks, by id."""
+
+    def checks_of(self, service_id: str) -> Iterable[HealthCheck]:
+        """The checks of one service; those of the node if the id is empty."""
 
     def unmerged_service(self, service_id: str) -> NodeService | None:
         """A proxy as it was registered, without the values of config entries; None if no entries apply to it."""

@@ -6,7 +6,7 @@ Source: Consul's documentation of the agent's services and checks.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from twisted.internet.defer import CancelledError
 from twisted.internet.interfaces import IReactorTime
@@ -112,6 +112,10 @@ class Registrations(PeriodicService):
         """Return all services, by id."""
         return self._local.current_services()
 
+    def service(self, id: str) -> NodeService | None:
+        """Return a service, or None."""
+        return self._local.service(id)
+
     def unmerged_service(self, service_id: str) -> NodeService | None:
         """Return a proxy without the values of config entries; None if no entries apply to it."""
         return self._entries.unmerged_service(service_id)
@@ -156,6 +160,10 @@ class Registrations(PeriodicService):
     def checks(self) -> dict[str, HealthCheck]:
         """Return all checks, by id."""
         return self._local.current_checks()
+
+    def checks_of(self, service_id: str) -> Iterable[HealthCheck]:
+        """Return the checks of one service; those of the node if the id is empty."""
+        return self._local.checks_of(service_id)
 
     def register_check(self, definition: CheckDefinition, token: str) -> Stored:
         """

@@ -65,7 +65,7 @@ class LocalRegistration:
 
 def registered_proxy(sources: ProxySources, id: str) -> RegisteredProxy | None:
     """Return a service of this agent; None if there is none with this ID."""
-    registered = sources.local.services().get(id)
+    registered = sources.local.service(id)
     if registered is None:
         return None
     unmerged = sources.local.unmerged_service(id)

@@ -9,13 +9,14 @@ Source: the declaration of that structure in Consul's Go client.
 
 from __future__ import annotations
 
+from functools import cache
 from typing import Any
 
-from txconsul.codec.gohash import GoStruct, value_hash
+from txconsul.codec.gohash import GoHash, GoStruct, field_hash, value_hash
 from txconsul.records.agent import AgentExpose, AgentExposePath, AgentProxy, AgentServiceResponse, AgentUpstream
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import ServiceConnect, Weights
-from txconsul.records.field_declarations import Kind, Shape, fields_of
+from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
 
 #: Where Go's structure differs from a record: its name, the fields that it lacks, and those with a fixed value.
 _GO_STRUCTS: dict[type[Record], tuple[str, tuple[str, ...], dict[str, object]]] = {
@@ -35,26 +36,44 @@ _GO_STRUCTS: dict[type[Record], tuple[str, tuple[str, ...], dict[str, object]]] 
 
 def content_hash(service: AgentServiceResponse) -> str:
     """Return the hash of a service in the form of C{/v1/agent/service}."""
-    return format(value_hash(_go_struct(service)), "x")
+    return format(_record_hash(service), "x")
 
 
-def _go_struct(record: Record) -> GoStruct:
-    name, lacking, fixed = _GO_STRUCTS.get(type(record), (type(record).__name__, (), {}))
-    values = {}
-    for field in fields_of(type(record)):
+@cache
+def _layout(record: type[Record]) -> tuple[int, list[tuple[Field, int]]]:
+    """The hash of a record with default values, and the fields that can change it, with their contributions."""
+    name, lacking, fixed = _GO_STRUCTS.get(record, (record.__name__, (), {}))
+    digest = value_hash(GoStruct(name, **fixed))
+    parts = []
+    for field in fields_of(record):
+        if field.wire not in lacking and field.wire not in fixed:
+            usual = _contribution(field, field.default)
+            digest ^= usual
+            parts.append((field, usual))
+    return digest, parts
+
+
+def _record_hash(record: Record) -> int:
+    digest, parts = _layout(type(record))
+    for field, usual in parts:
         value = getattr(record, field.attribute)
-        if field.wire in lacking or (field.omit_wire and not value):
-            continue
-        if type(value) not in (str, int, bool):
-            is_nil = field.omit_json and value == field.default and field.shape.kind is Kind.RECORD
-            value = None if is_nil else _go_value(field.shape, value)
-        values[field.wire] = value
-    return GoStruct(name, **values | fixed)
+        if value is not field.default:  # most fields have their defaults
+            digest ^= usual ^ _contribution(field, value)
+    return digest
+
+
+def _contribution(field: Field, value: object) -> int:
+    if field.omit_wire and not value:
+        return 0
+    if type(value) not in (str, int, bool):
+        is_nil = field.omit_json and value == field.default and field.shape.kind is Kind.RECORD
+        value = None if is_nil else _go_value(field.shape, value)
+    return field_hash(field.wire, value)
 
 
 def _go_value(shape: Shape, value: Any) -> object:
     if shape.kind is Kind.RECORD and value is not None:
-        return _go_struct(value)
+        return GoHash(_record_hash(value))
     if shape.kind is Kind.LIST:
         return [_go_value(shape.of, item) for item in value or ()]
     if shape.kind is Kind.MAP:

@@ -100,7 +100,8 @@ def services(
         [*_local_services(server).services().items()],
         lambda authorizer, pair: acl_filters.service_name(authorizer, pair[1].service),
     )
-    by_id = {id: to_agent_service(service, server.status.datacenter) for id, service in readable}
+    datacenter = server.status.datacenter
+    by_id = {id: to_agent_service(service, datacenter) for id, service in readable}
     expression = request.options.filter
     by_id = filter_for(expression, AgentServiceResponse).select_values(by_id) if expression else by_id
     return AgentResponse(by_id, authorizer.hidden)
@@ -126,7 +127,7 @@ def _may_read_check(authorizer: Authorizer, pair: tuple[str, HealthCheck]) -> bo
 
 
 def _service_with_hash(server: DoorContext, id: str, authorizer: Authorizer) -> AgentServiceResponse:
-    registered = _local_services(server).services().get(id)
+    registered = _local_services(server).service(id)
     if registered is None:
         raise NotFound(f"unknown service ID: {id}")
     authorizer.require("read", "service", registered.service)
@@ -188,11 +189,9 @@ def aggregate_status(checks: list[HealthCheck]) -> str:
 
 
 def _health_of_instances(local: LocalServices, datacenter: str, instances: list[NodeService]) -> list[ServiceHealth]:
-    all_checks = local.checks().values()
     results = []
     for service in instances:
-        own = [check for check in all_checks if check.service_id in ("", service.id)]
-        own.sort(key=lambda check: check.service_id == "")
+        own = [*local.checks_of(service.id), *local.checks_of("")]
         results.append(
             ServiceHealth(
                 aggregated_status=aggregate_status(own),
@@ -207,7 +206,7 @@ def _health_of_instances(local: LocalServices, datacenter: str, instances: list[
 def service_health(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> LocalServiceHealth:
     """The health of one service, by its ID."""
     local = _local_services(server)
-    instance = local.services().get(request.id)
+    instance = local.service(request.id)
     if instance is None:
         missing = ServiceHealth(aggregated_status=CRITICAL)
         return LocalServiceHealth(f"ServiceId {request.id} not found", False, [missing])
