@@ -13,6 +13,7 @@ from txconsul.agent.garbage_collector import (
     BLOCKS,
     COUNT_SECONDS,
     COUNTED_MAX,
+    IDLE_SECONDS,
     ROWS,
     THRESHOLDS,
     UNFROZEN_MAX,
@@ -73,7 +74,7 @@ class FreezerTests(SynchronousTestCase):
         for count, work_seconds, is_frozen in ((100, 1.0, False), (UNFROZEN_MAX, 0.0, False), (1, 1.0, True)):
             objects += [[] for _ in range(count)]
             cpu_seconds[0] += work_seconds
-            clock.advance(COUNT_SECONDS)
+            clock.advance(IDLE_SECONDS)
             self.assertEqual(all(young is not objects[0] for young in gc.get_objects()), is_frozen)
         objects = [[] for _ in range(UNFROZEN_MAX // 2)]
         for _ in range(2 * COUNTED_MAX // UNFROZEN_MAX + 1):  # fewer ones are not counted for ever
@@ -82,6 +83,17 @@ class FreezerTests(SynchronousTestCase):
         self.assertLess(len(gc.get_objects()), len(objects))
         freezer.stopService()
         self.assertEqual(clock.getDelayedCalls(), [])
+
+    def test_idle(self) -> None:
+        """An idle process wakes up less often."""
+        clock, cpu_seconds = Clock(), [0.0]
+        self.addCleanup(gc.unfreeze)
+        freezer = PeriodicFreezer(clock, lambda: cpu_seconds[0])
+        freezer.startService()
+        for cpu_seconds[0], pause in ((0.001, IDLE_SECONDS), (0.01, COUNT_SECONDS), (0.011, IDLE_SECONDS)):
+            clock.advance(IDLE_SECONDS)
+            self.assertAlmostEqual(clock.getDelayedCalls()[0].getTime() - clock.seconds(), pause)
+        freezer.stopService()
 
     def test_release(self) -> None:
         """Free memory is released only after some work."""

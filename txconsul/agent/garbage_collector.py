@@ -29,6 +29,8 @@ BLOCKS = 30_000
 ROWS = 10_000
 #: Seconds between two counts of the objects that are not frozen, and the CPU time that must have passed.
 COUNT_SECONDS, COUNT_CPU_SECONDS = 0.1, 0.02
+#: The seconds until the next check, if the process has used less than this CPU time since the previous one.
+IDLE_SECONDS, IDLE_CPU_SECONDS = 0.25, 0.005
 #: So many objects take about 5 ms to collect.
 UNFROZEN_MAX = 15_000
 #: Fewer objects are frozen when the counts add up to this, because counting them again and again takes time too.
@@ -103,7 +105,7 @@ class PeriodicFreezer(Service):
         self._released_at = 0.0
         self._alarm = Alarm(clock, self._count_objects)
         self._cpu_seconds = cpu_seconds
-        self._counted_at = 0.0
+        self._checked_at = self._counted_at = 0.0
         self._counted = 0
 
     def startService(self) -> None:
@@ -115,8 +117,9 @@ class PeriodicFreezer(Service):
         self._alarm.cancel()
 
     def _count_objects(self) -> None:
-        self._alarm.start(COUNT_SECONDS)
-        if self._cpu_seconds() - self._counted_at < COUNT_CPU_SECONDS:
+        previous, self._checked_at = self._checked_at, self._cpu_seconds()
+        self._alarm.start(IDLE_SECONDS if self._checked_at - previous < IDLE_CPU_SECONDS else COUNT_SECONDS)
+        if self._checked_at - self._counted_at < COUNT_CPU_SECONDS:
             return
         count = len(gc.get_objects())
         self._counted += count

@@ -24,8 +24,8 @@ from txconsul.metrics.metrics import Metrics
 
 #: A longer turn is reported.
 LONG_SECONDS = 0.25
-#: The time between two samples: each long turn gets at least two.
-SAMPLE_SECONDS = 0.1
+#: The time between two samples while the reactor works, and while it waits. Each long turn gets at least one.
+SAMPLE_SECONDS, IDLE_SAMPLE_SECONDS = 0.1, 0.2
 #: The CPU time is read at most this often, because it needs a system call. So it is reported up to this much too high.
 _CPU_READ_SECONDS = 0.005
 #: The functions of a stack that are logged, the innermost first.
@@ -77,6 +77,10 @@ class TurnTimer:
             self._read_cpu_at = now + _CPU_READ_SECONDS
             self._cpu = self._cpu_seconds()
         return events
+
+    def seconds_to_next_sample(self) -> float:
+        """The pause of the sampling thread."""
+        return IDLE_SAMPLE_SECONDS if self._started is None else SAMPLE_SECONDS
 
     def sample(self) -> None:
         """Note what the reactor's thread is running, unless it waits or its turn has only just started."""
@@ -140,5 +144,5 @@ class LongTurns(Service):
             self._timer = None
 
     def _sample(self, timer: TurnTimer) -> None:
-        while not self._stopped.wait(SAMPLE_SECONDS):
+        while not self._stopped.wait(timer.seconds_to_next_sample()):
             timer.sample()

@@ -140,7 +140,7 @@ _POSIX = {
 }
 _ESCAPES = {"a": "\a", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
 #: The general categories of Unicode, and their first letters.
-_CATEGORIES = frozenset(category(chr(code)) for code in range(0x3000)) | {*"CLMNPSZ", "Cs", "Co"}
+_CATEGORIES = frozenset(map(category, map(chr, range(0x3000)))) | {*"CLMNPSZ", "Cs", "Co"}
 _COUNT = re.compile(r"\{([0-9]+)(?:(,)([0-9]*))?\}")
 _NAMED = re.compile(r"\(\?P?<([0-9A-Za-z_]+)>")
 _UNICODE = re.compile(r"\\([pP])(?:\{(\^?)([^}]*)\}|([^{]))")
