@@ -343,7 +343,9 @@ def _field_reader(message: _Descriptor | None, shape: Shape, indexes: bool) -> C
     read = _reader(message, shape.of, indexes)
     if shape.optional:
         return read
-    zero_message = build_message(GetMessageClass(message), **_writer(message, shape.of)(shape.of()))
+    # Comparing a message with the empty one takes less time than reading it.
+    message_class = GetMessageClass(message)  # type: ignore[arg-type]
+    zero_message = build_message(message_class, **_writer(message, shape.of)(shape.of()))
     zero = read(zero_message)
     return lambda value: zero if value == zero_message else read(value)
 

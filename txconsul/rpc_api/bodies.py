@@ -269,6 +269,11 @@ class RecordReply:
     def _decoder(self) -> Callable[[object], Record]:
         return from_wire(self._record)
 
+    @cached_property
+    def _strict_decoder(self) -> Callable[[bytes], Record]:
+        """Reads Consul's format in C. It refuses fields of bytes, text that is not UTF-8, and nil for other values."""
+        return msgspec.msgpack.Decoder(self._record).decode
+
     def encode(self, response: Record | ReadResponse[Record], request: Record) -> Body:
         """Encode the record. The metadata of a read is copied to its fields, if it has such fields."""
         if not isinstance(response, ReadResponse):
@@ -287,7 +292,11 @@ class RecordReply:
 
     def decode(self, body: bytes, request: Record) -> Any:
         """Decode the record, as a L{ReadResponse} if it has metadata."""
-        return self._with_metadata(self._decoder(unpack(body)))
+        try:
+            value = self._strict_decoder(body)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            value = self._decoder(unpack(body))
+        return self._with_metadata(value)
 
     def decode_in_steps(self, body: bytes) -> Steps[Any]:
         reader = StepReader(body)

@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
+from txconsul.codec import typed_msgpack
 from txconsul.codec.gomsgpack import BadMessage, LazyConverter, decoder, encoder, from_wire
 from txconsul.codec.msgpack_pieces import StepReader
 from txconsul.door.read_responses import ReadResponse
@@ -25,6 +26,7 @@ from txconsul.records.field_declarations import Kind, Shape
 from txconsul.records.kv.keys import DirEntry
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain
 from txconsul.records.mesh.federation import FederationState
+from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.records.mesh.intentions import Intention
 from txconsul.records.mesh.virtual_ip import ServiceName
 from txconsul.records.operator.raft import READ_REPLICA, AutopilotServer, AutopilotState
@@ -221,13 +223,16 @@ class _UIServices(RecordReply):
             summaries.add(_without_nil(instances))
             return ()
 
-        reader = StepReader(body)
-        fields, _ = yield from reader.fields(
-            {b"Nodes": lambda reader: reader.items(_list_of(CheckServiceNode), add_up)}
+        reader = StepReader(body, typed_msgpack.decoder)  # it also reads Consul's format, and much faster
+        fields, lists = yield from reader.fields(
+            {
+                b"Nodes": lambda reader: reader.items(_list_of(CheckServiceNode), add_up),
+                b"Gateways": lambda reader: reader.items(_list_of(GatewayService), _without_nil),
+            }
         )
         reader.end()
         response = self._with_metadata(self._decoder(fields))
-        return replace(response, value=(yield from summaries.rows(response.value.gateways or ())))
+        return replace(response, value=(yield from summaries.rows(lists.get(b"Gateways", ()))))
 
 
 SERVICE_DUMP = RecordReply(InstanceDump)

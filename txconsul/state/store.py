@@ -84,6 +84,7 @@ class Store:
         self.derived = Watches()
         self.caches: list[DerivedCache] = []
         self._leftovers: list[Iterator[None]] = []
+        self._unknown_peer: Store | None = None
         self._use_tables(Tables())
 
     def of_peer(self, name: str) -> Store:
@@ -114,7 +115,7 @@ class Store:
 
     def _use_tables(self, tables: Tables, virtual_ips: VirtualIPs | None = None) -> None:
         self._peers: dict[str, Store] = {}
-        self._unknown_peer: Store | None = None
+        self._unknown_peer = None
         self.tables = tables
         self.kv = KVStore(tables)
         self.prepared_queries = PreparedQueries(tables)
