@@ -8,7 +8,7 @@ from twisted.internet.defer import CancelledError
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.storage.held_worker import HeldWorker
-from txconsul.storage.file_writer import Content, FileWriter, WriteFailed
+from txconsul.storage.file_writer import SECTOR_BYTES, Content, FileWriter, WriteFailed
 
 
 class FileWriterTests(SynchronousTestCase):
@@ -52,3 +52,13 @@ class FileWriterTests(SynchronousTestCase):
         self.worker.release()
         self.assertEqual(self.failureResultOf(bad, WriteFailed).getErrorMessage(), "File exists")
         self.successResultOf(good)
+
+    def test_inPlace(self) -> None:
+        """A file is overwritten only if it is short and keeps its length. Otherwise it is replaced."""
+        path, long = self.root / "a", SECTOR_BYTES + 1
+        self.worker.release()
+        for data, is_same in ((b"other", True), (b"new", False), (b"a" * long, False), (b"b" * long, False)):
+            before = path.stat().st_ino
+            self.writer.write_unobserved({path: Content(data, in_place=True)})
+            self.worker.release()
+            self.assertEqual((path.read_bytes(), path.stat().st_ino == before), (data, is_same))

@@ -21,6 +21,9 @@ from txconsul.errors import TxconsulError
 from txconsul.storage.disk_thread import Inline, Worker
 from txconsul.storage.file_system import Files, open_descriptor, replace_file, write_all
 
+#: A disk writes so many bytes completely or not at all.
+SECTOR_BYTES = 512
+
 
 class WriteFailed(TxconsulError):
     """A file could not be written or deleted. The text has the reason, without the path."""
@@ -31,10 +34,13 @@ class Content(NamedTuple):
     The new content of a file, which only its owner can read.
 
     @ivar sync: whether it must survive a power failure.
+    @ivar in_place: the file changes often, so it is overwritten if that is atomic: it has the same length, and fits
+        into one sector. A new file and its renaming cost many times as much.
     """
 
     data: bytes
     sync: bool = False
+    in_place: bool = False
 
 
 #: The new contents of files; None to delete one.
@@ -111,11 +117,21 @@ def _make_changes(changes: Changes) -> dict[Path, str]:
             if content is None:
                 with suppress(FileNotFoundError, NotADirectoryError):
                     path.unlink()
-            else:
+            elif not (content.in_place and _overwrite(str(path), content.data)):
                 _replace(path, content)
         except OSError as error:
             errors[path] = error.strerror or str(error)
     return errors
+
+
+def _overwrite(path: str, data: bytes) -> bool:
+    """Overwrite a short file of the same length. @return: whether that was possible."""
+    if len(data) > SECTOR_BYTES:
+        return False
+    files = Files()
+    with suppress(OSError), open_descriptor(files, path, os.O_WRONLY | os.O_NOFOLLOW) as descriptor:
+        return files.size(descriptor) == len(data) and files.write(descriptor, data, 0) == len(data)
+    return False
 
 
 def _replace(path: Path, content: Content) -> None:

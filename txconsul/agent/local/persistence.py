@@ -143,7 +143,8 @@ class DefinitionFiles:
 
     def _queue_change(self, kind: str, id: str, record: Record | None) -> None:
         if self._root is not None:
-            content = None if record is None else Content(_with_checksum(json.encode(record)))
+            in_place = isinstance(record, CheckState)  # it changes with each heartbeat
+            content = None if record is None else Content(_with_checksum(json.encode(record)), in_place=in_place)
             self._changes[self._path(kind, id)] = content
 
     def _read_all(self, kind: str, record: type[R]) -> list[R]:
