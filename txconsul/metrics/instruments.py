@@ -9,6 +9,7 @@ Source: go-metrics' aggregates as C{/v1/agent/metrics} shows them; Prometheus' s
 from __future__ import annotations
 
 import math
+import re
 from array import array
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
@@ -27,6 +28,8 @@ NO_QUANTILES = (math.nan,) * len(QUANTILES)
 #: Newest values from which quantiles are calculated: enough for the 99th percentile.
 RECENT = 128
 
+_NOT_IN_LABEL_NAMES = re.compile(r"^[0-9]|[^a-zA-Z0-9_]")
+
 
 class InstrumentName(NamedTuple):
     """
@@ -37,6 +40,20 @@ class InstrumentName(NamedTuple):
 
     name: str
     labels: Labels = ()
+
+
+def format_labels(labels: Labels) -> str:
+    """
+    Format labels for Prometheus, in the order of their names.
+
+    >>> format_labels(()), format_labels((("tag", "v1"), ("node-name", "a")))
+    ('', '{node_name="a",tag="v1"}')
+    """
+    pairs = []
+    for name, value in sorted(labels):
+        escaped = str(value).replace("\\", r"\\").replace("\n", r"\n").replace('"', r"\"")
+        pairs.append(f'{_NOT_IN_LABEL_NAMES.sub("_", name)}="{escaped}"')
+    return f"{{{','.join(pairs)}}}" if pairs else ""
 
 
 class Aggregate(msgspec.Struct, frozen=True):

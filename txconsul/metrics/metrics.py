@@ -2,7 +2,7 @@
 The metrics of an agent.
 
 Rule 1: code gets its instruments once, when an object is created. Measuring then costs one addition; names, labels and
-formats matter only when the metrics are read.
+formats do not matter there.
 Rule 2: memory does not grow with label values that clients choose: see L{LABELS_MAX<instruments.LABELS_MAX>}.
 
 Pure: time is an argument. Instruments aggregate the values of an interval; L{Metrics.roll} ends it.
@@ -35,6 +35,7 @@ from txconsul.metrics.instruments import (
     Level,
     RecentSample,
     Sample,
+    format_labels,
 )
 from txconsul.metrics.names import help_of
 from txconsul.metrics.prefix_filter import ALL, PrefixRules
@@ -55,7 +56,7 @@ class Gauge(NamedTuple):
     labels: Labels = ()
 
 
-class Exposed(msgspec.Struct, frozen=True):
+class Exposed(msgspec.Struct, frozen=True, gc=False):
     """
     A metric for Prometheus: counts are totals since the process started.
 
@@ -65,6 +66,7 @@ class Exposed(msgspec.Struct, frozen=True):
     @ivar help: the meaning; empty if it is not documented.
     @ivar count: of a summary.
     @ivar quantiles: of a summary, see L{QUANTILES<instruments.QUANTILES>}.
+    @ivar label_text: the result of L{format_labels}, if it is at hand.
     """
 
     kind: str
@@ -74,6 +76,7 @@ class Exposed(msgspec.Struct, frozen=True):
     count: int = 0
     quantiles: tuple[float, ...] = ()
     help: str = ""
+    label_text: str = ""
 
 
 class Reported(NamedTuple):
@@ -101,10 +104,12 @@ class _Registered(NamedTuple):
     A registered instrument.
 
     @ivar forget: called when it is idle; returns whether it can be removed. None for one that is never removed.
+    @ivar label_text: its labels for Prometheus; empty without Prometheus.
     """
 
     instrument: Counter | Sample
     forget: Callable[[], bool] | None
+    label_text: str
 
 
 @implementer(IMetricSink)
@@ -135,7 +140,8 @@ class Metrics:
         self._prefix = f"{prefix}." if prefix else ""
         self._gauge_prefix = f"{self._prefix}{hostname}." if hostname else self._prefix
         self.rules = rules
-        self._distributions = keep_values or retention_seconds > 0
+        self._is_scraped = retention_seconds > 0
+        self._distributions = keep_values or self._is_scraped
         self._idle_max = max(IDLE_INTERVALS_MIN, int(retention_seconds // INTERVAL_SECONDS) + 1)
         self._instruments: dict[InstrumentName, _Registered] = {}
         self._idle_intervals: dict[InstrumentName, int] = {}
@@ -161,7 +167,7 @@ class Metrics:
 
         def make(identity: InstrumentName) -> Counter:
             counter = Counter(identity)
-            self._instruments[identity] = _Registered(counter, lambda: family.forget(counter))
+            self._register(counter, lambda: family.forget(counter))
             return counter
 
         family = CounterFamily(name, labels, make)
@@ -176,12 +182,12 @@ class Metrics:
     def counted(self, name: str, read: Callable[[], int], **labels: str) -> None:
         """See L{IMetricSink}."""
         identity = InstrumentName(name, tuple(labels.items()))
-        self._instruments[identity] = _Registered(ExternalCounter(identity, read), None)
+        self._register(ExternalCounter(identity, read))
 
     def together(self, name: str, parts: Sequence[Sample], **labels: str) -> None:
         """See L{IMetricSink}."""
         identity = InstrumentName(name, tuple(labels.items()))
-        self._instruments[identity] = _Registered(CombinedSample(identity, parts), None)
+        self._register(CombinedSample(identity, parts))
 
     def gauges(self, read: Callable[[], Iterable[Gauge]]) -> None:
         """See L{IMetricSink}."""
@@ -196,10 +202,13 @@ class Metrics:
         return self.rules(self._prefix + name)
 
     def _instrument(self, identity: InstrumentName, make: Callable[[InstrumentName], I]) -> I:
-        registered = self._instruments.get(identity)
-        if registered is None:
-            registered = self._instruments[identity] = _Registered(make(identity), None)
+        registered = self._instruments.get(identity) or self._register(make(identity))
         return registered.instrument  # type: ignore[return-value]  # one identity is always of one kind
+
+    def _register(self, instrument: Counter | Sample, forget: Callable[[], bool] | None = None) -> _Registered:
+        label_text = format_labels(instrument.identity.labels) if self._is_scraped else ""
+        registered = self._instruments[instrument.identity] = _Registered(instrument, forget, label_text)
+        return registered
 
     # ---- intervals ----
 
@@ -214,7 +223,7 @@ class Metrics:
         self._started_at = now
         before = self._idle_intervals
         idle: dict[InstrumentName, int] = {}
-        for identity, (instrument, forget) in list(self._instruments.items()):
+        for identity, (instrument, forget, _) in list(self._instruments.items()):
             if instrument.count:
                 instrument.end_interval()
                 continue
@@ -232,11 +241,14 @@ class Metrics:
     def _summary(self) -> dict[str, object]:
         counters: list[dict[str, object]] = []
         samples: list[dict[str, object]] = []
-        for identity, (instrument, _) in self._instruments.items():
-            aggregate = instrument.aggregate()
-            if aggregate is not None and self.rules(self._prefix + identity.name):
-                rows = counters if isinstance(instrument, Counter) else samples
-                rows.append(_row(self._prefix + identity.name, identity.labels, aggregate))
+        for identity, (instrument, _, _) in self._instruments.items():
+            instrument.refresh()
+            if not (instrument.count and self.rules(name := self._prefix + identity.name)):
+                continue
+            if isinstance(instrument, Counter):
+                counters.append(_counter_row(name, identity.labels, instrument.count))
+            elif (aggregate := instrument.aggregate()) is not None:
+                samples.append(_sample_row(name, identity.labels, aggregate))
         gauges: list[dict[str, object]] = [
             {"Name": self._gauge_prefix + gauge.name, "Value": to_plain(gauge.value), "Labels": dict(gauge.labels)}
             for gauge in self._read_gauges()
@@ -262,7 +274,7 @@ class Metrics:
         rows = []
         for name, value, labels in self._read_gauges():
             rows.append(Reported("g", self._gauge_prefix + name, self._prefix + name, labels, (value,)))
-        for identity, (instrument, _) in self._instruments.items():
+        for identity, (instrument, _, _) in self._instruments.items():
             aggregate = instrument.aggregate()
             name = self._prefix + identity.name
             if aggregate is None or not self.rules(name):
@@ -281,30 +293,44 @@ class Metrics:
         rows = []
         for name, value, labels in self._read_gauges():
             rows.append(Exposed("gauge", self._gauge_prefix + name, labels, value, help=help_of(name) or ""))
-        by_name: defaultdict[str, list[Counter | Sample]] = defaultdict(list)
+        by_name: defaultdict[str, list[_Registered]] = defaultdict(list)
         for identity, entry in self._instruments.items():
-            by_name[identity.name].append(entry.instrument)
-        for name, instruments in by_name.items():
+            by_name[identity.name].append(entry)
+        for name, entries in by_name.items():
             if self.reports(name):
-                rows += _exposed(self._prefix + name, help_of(name) or "", instruments)
+                rows += _exposed(self._prefix + name, help_of(name) or "", entries)
         return rows
 
     exposed = FormerName("prometheus_metrics")
     reported = FormerName("statsd_metrics")
 
 
-def _exposed(name: str, help: str, instruments: list[Counter | Sample]) -> Iterator[Exposed]:
-    for instrument in instruments:
+def _exposed(name: str, help: str, entries: list[_Registered]) -> Iterator[Exposed]:
+    for instrument, _, label_text in entries:
         instrument.refresh()
         labels, count = instrument.identity.labels, instrument.total + instrument.count
         if isinstance(instrument, Sample):
             total = instrument.total_sum + instrument.sum
-            yield Exposed("summary", name, labels, total, count, instrument.quantiles(), help)
+            yield Exposed("summary", name, labels, total, count, instrument.quantiles(), help, label_text)
         else:
-            yield Exposed("counter", name, labels, count, 0, (), help)
+            yield Exposed("counter", name, labels, count, 0, (), help, label_text)
 
 
-def _row(name: str, labels: Labels, aggregate: Aggregate) -> dict[str, object]:
+def _counter_row(name: str, labels: Labels, count: int) -> dict[str, object]:
+    return {
+        "Name": name,
+        "Count": count,
+        "Rate": to_plain(count / INTERVAL_SECONDS),
+        "Sum": count,
+        "Min": 1,
+        "Max": 1,
+        "Mean": 1,
+        "Stddev": 0,
+        "Labels": dict(labels),
+    }
+
+
+def _sample_row(name: str, labels: Labels, aggregate: Aggregate) -> dict[str, object]:
     return {
         "Name": name,
         "Count": aggregate.count,
@@ -319,4 +345,4 @@ def _row(name: str, labels: Labels, aggregate: Aggregate) -> dict[str, object]:
 
 
 def _sort_key(row: dict[str, Any]) -> tuple[str, str]:
-    return row["Name"], ";".join(f"{name}={value}" for name, value in row["Labels"].items())
+    return row["Name"], ";".join([f"{name}={value}" for name, value in row["Labels"].items()])

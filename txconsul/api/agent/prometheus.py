@@ -10,7 +10,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable
 
-from txconsul.metrics.instruments import NO_QUANTILES, QUANTILES, Labels
+from txconsul.metrics.instruments import NO_QUANTILES, QUANTILES, format_labels
 from txconsul.metrics.metrics import Exposed
 
 CONTENT_TYPE = b"Content-Type: text/plain; version=0.0.4; charset=utf-8\r\n"
@@ -60,28 +60,16 @@ def _add_family(lines: list[str], name: str, metrics: list[Exposed]) -> None:
     for metric in metrics:
         if metric.kind != kind:
             continue  # a gauge and a counter whose names differ only in punctuation
-        pairs = _format_labels(metric.labels)
-        labels = f"{{{pairs[:-1]}}}" if pairs else ""
+        labels = metric.label_text or format_labels(metric.labels)
         if kind != "summary":
             lines.append(f"{name}{labels} {_format_number(metric.value)}\n")
             continue
+        start = f"{name}{labels[:-1]}," if labels else f"{name}{{"
         values = _NO_VALUES if metric.quantiles is NO_QUANTILES else map(_format_number, metric.quantiles)
         for label, value in zip(_QUANTILE_LABELS, values, strict=True):
-            lines.append(f"{name}{{{pairs}{label}}} {value}\n")
+            lines.append(f"{start}{label}}} {value}\n")
         lines.append(f"{name}_sum{labels} {_format_number(metric.value)}\n")
         lines.append(f"{name}_count{labels} {_format_number(metric.count)}\n")
-
-
-def _format_labels(labels: Labels) -> str:
-    """The labels in the order of their names, each with a comma after it."""
-    text = ""
-    for name, value in sorted(labels) if len(labels) > 1 else labels:
-        if not (name.isidentifier() and name.isascii()):
-            name = _NOT_IN_NAMES.sub("_", name).replace(":", "_")
-        if not value.isalnum():
-            value = value.replace("\\", r"\\").replace("\n", r"\n").replace('"', r"\"")
-        text += f'{name}="{value}",'
-    return text
 
 
 def _format_number(value: float) -> str:
