@@ -19,7 +19,7 @@ from twisted.python.failure import Failure
 
 from txconsul.errors import TxconsulError
 from txconsul.storage.disk_thread import Inline, Worker
-from txconsul.storage.file_system import Files, open_descriptor, replace_file, write_all
+from txconsul.storage.file_system import Files, open_descriptor, replace_file
 
 #: A disk writes so many bytes completely or not at all.
 SECTOR_BYTES = 512
@@ -149,5 +149,7 @@ def _replace_in_directory(path: str, content: Content) -> None:
         return
     temporary = f"{path}.tmp"
     with open_descriptor(files, temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC) as descriptor:
-        write_all(files, descriptor, content.data, 0)
+        rest = content.data
+        while rest:
+            rest = rest[os.write(descriptor, rest) :]
     os.replace(temporary, path)
