@@ -12,9 +12,29 @@ from twisted.internet.defer import Deferred
 from tests.agent.local_agent import LocalAgent
 from tests.api.agent.agent_api import AgentTestCase
 from tests.api.asking import settings
+from tests.counting import LineCounter
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.route_table import ROUTES
 from txconsul.http.response import HTTPResponse
+
+
+class OneServiceTests(AgentTestCase):
+    """Reads of one service."""
+
+    def lines(self) -> int:
+        with (counter := LineCounter()).counting():
+            for path in ("service/web", "health/service/id/web"):
+                self.asking.ask("GET", f"/v1/agent/{path}")
+        return counter.lines
+
+    def test_workIsConstant(self) -> None:
+        """The work does not grow with the agent's other services and checks."""
+        self.put("service/register", {"Name": "web", "Check": {"TTL": "1h"}})
+        self.lines()  # compiles encoders
+        alone = self.lines()
+        for number in range(30):
+            self.put("service/register", {"Name": f"db{number}", "Check": {"TTL": "1h"}})
+        self.assertLess(self.lines(), alone + 30)
 
 
 class DottedIDTests(AgentTestCase):
