@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import select
 from threading import Event
 from typing import Any
@@ -29,6 +30,7 @@ class AgentReactorTests(SynchronousTestCase):
         self.reactor: Any = AgentReactor(lambda: self.now)
         self.addCleanup(self.reactor._poller.close)
         self.addCleanup(self.reactor.waker.connectionLost, None)
+        self.addCleanup(os.close, self.reactor._wake_ups)
         self.calls: list[object] = []
 
     def later(self, delay: float, name: object) -> Any:
@@ -56,6 +58,18 @@ class AgentReactorTests(SynchronousTestCase):
         self.advance(0)
         self.assertEqual(self.calls[2:], ["next turn"])
         self.assertGreater(self.reactor.timeout(), 60)
+
+    def test_callFromThread(self) -> None:
+        """Each call from a thread ends one wait, also if such a call adds it. An error does not affect the others."""
+        self.reactor.callFromThread(lambda: 1 / 0)
+        self.reactor.callFromThread(self.reactor.callFromThread, self.calls.append, "next turn")
+        self.reactor.callFromThread(self.calls.append, "this turn")
+        turns = []
+        while self.reactor._poller.poll(0):
+            self.advance(0)
+            turns.append(self.calls[:])
+        self.assertEqual(turns, [["this turn"], ["this turn", "next turn"]])
+        self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
 
     def test_timer(self) -> None:
         """A timer can be moved and cancelled until it has run."""

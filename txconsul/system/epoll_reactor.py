@@ -10,6 +10,9 @@ It relies on the L{PRIVATE_NAMES} of Twisted's reactor, which L{txconsul.system.
 from __future__ import annotations
 
 import itertools
+import os
+import select
+import sys
 import time
 from collections.abc import Callable
 from heapq import heapify, heappop, heappush
@@ -71,6 +74,9 @@ class Timer:
 class AgentReactor(EPollReactor):
     """A reactor on the monotonic clock."""
 
+    #: An eventfd. Each write to it ends one wait. Unlike Twisted's pipe, it needs no read.
+    _wake_ups: int
+
     def __init__(self, seconds: Callable[[], float] = time.monotonic) -> None:
         self.seconds = seconds  # type: ignore[method-assign,assignment]
         self._timers: list[_Entry] = []
@@ -79,6 +85,14 @@ class AgentReactor(EPollReactor):
         self._serials = itertools.count()
         self._cancelled = 0
         super().__init__()
+        if sys.platform == "linux" and hasattr(self, "_poller"):  # the private names are checked afterwards
+            self._wake_ups = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+            self._poller.register(self._wake_ups, select.EPOLLIN | select.EPOLLET)
+
+    def wakeUp(self) -> None:
+        """End the present or the next wait. Any thread may call this."""
+        if sys.platform == "linux":
+            os.eventfd_write(self._wake_ups, 1)
 
     def callLater(  # type: ignore[override]  # the interface asks only for an IDelayedCall
         self, delay: float, callable: Callable[..., object], *args: object, **kw: object
@@ -118,8 +132,15 @@ class AgentReactor(EPollReactor):
 
     def runUntilCurrent(self) -> None:
         """Run the calls from other threads, the due timers, and the calls for the end of the turn."""
-        if self.threadCallQueue:
-            super().runUntilCurrent()
+        from_threads = self.threadCallQueue
+        if from_threads:
+            calls = from_threads[:]
+            del from_threads[: len(calls)]  # a thread may have added one since
+            for call, args, kw in calls:
+                try:
+                    call(*args, **kw)
+                except BaseException:
+                    _log.failure("unhandled error in a call from a thread")
         timers, due = self._timers, self._soon
         if timers and timers[0][0] <= (now := self.seconds()):
             due = self._pop_timers(now) + due
@@ -174,7 +195,7 @@ class AgentReactor(EPollReactor):
     def doIteration(self, timeout: float | None) -> None:
         """Wait for sockets, and handle those that are ready."""
         selectables = self._selectables
-        for number, event in self._poller.poll(timeout, len(selectables)):
+        for number, event in self._poller.poll(timeout, len(selectables) + 1):
             selectable = selectables.get(number)
             if selectable is not None:
                 try:
