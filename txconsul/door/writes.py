@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from types import GeneratorType
 
 import msgspec
-from twisted.internet.defer import Deferred, fail, gatherResults, succeed
+from twisted.internet.defer import Deferred, fail, gatherResults
 from twisted.python.failure import Failure
 
 from txconsul.door.authorizer import Authorizer
@@ -70,7 +70,7 @@ class _Write(msgspec.Struct, eq=False):
     of the door. A command that was proposed stays pending, and C{after} is called, even if the caller cancels.
 
     @ivar done: the caller's Deferred, until it has fired.
-    @ivar rest: makes the reply, if that is more than the result of the command.
+    @ivar rest: makes the reply, if that is not at hand when the command has ended.
     """
 
     writes: Writes
@@ -108,10 +108,17 @@ class _Write(msgspec.Struct, eq=False):
             writes.server.leader.pending.remove(self.pending)
         if endpoint.timer:
             writes.timers[endpoint.name].add((writes.seconds() - self.started) * 1000)
-        if endpoint.after is None and endpoint.visible is None:
-            self._reply(result)
+        try:
+            if endpoint.after is not None:
+                result = endpoint.after(self.command, result, writes.server.leader)
+            if endpoint.visible is not None and self.done is not None:
+                result = writes.slicer_for(self.context).result(endpoint.visible(result, self.authorizer))
+        except Exception:
+            result = fail()
+        if isinstance(result, Deferred):
+            self._reply_after(result)
         else:
-            self._reply_after(succeed(result).addCallback(self._make_reply))
+            self._reply(result)
 
     def errback(self, error: Exception) -> None:
         """The command was refused, or its outcome is unknown."""
@@ -119,14 +126,6 @@ class _Write(msgspec.Struct, eq=False):
             self.writes.server.leader.pending.remove(self.pending)
         if self.done is not None:
             self._reply_after(fail(error))
-
-    def _make_reply(self, result: object) -> object:
-        endpoint = self.endpoint
-        if endpoint.after is not None:
-            result = endpoint.after(self.command, result, self.writes.server.leader)
-        if endpoint.visible is not None and self.done is not None:
-            return self.writes.slicer_for(self.context).result(endpoint.visible(result, self.authorizer))
-        return result
 
     def _reply_after(self, rest: Deferred[object]) -> None:
         self.rest = rest

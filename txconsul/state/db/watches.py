@@ -211,7 +211,8 @@ class Watches:
 
     def wake(self, touched: set[Key]) -> None:
         """Call all watches of these keys (prefixes follow from the keys)."""
-        self._finish(self._due_watches(touched))
+        if due := self._due_watches(touched):
+            self._finish(due)
 
     def wake_in_steps(self, touched: set[Key]) -> Steps[None] | None:
         """
@@ -220,6 +221,8 @@ class Watches:
         @return: steps that call the others; None if there are none. See L{wake_all_in_steps}.
         """
         due = self._due_watches(touched)
+        if not due:
+            return None
         if len(due) <= WOKEN_AT_ONCE:
             self._finish(due)
             return None
@@ -230,6 +233,8 @@ class Watches:
     def _due_watches(self, touched: set[Key]) -> dict[Wait, None]:
         due: dict[Wait, None] = {}
         by_key, by_prefix = self._by_key, self._by_prefix
+        if not by_key and not by_prefix:
+            return due
         for key in by_key.keys() & touched:
             _gather(due, by_key[key])
         if not by_prefix and _TREE not in map(_kind_of, touched):
