@@ -17,9 +17,12 @@ Source: Raft's read barriers are similar (dissertation 6.4).
 from __future__ import annotations
 
 from collections.abc import Hashable
+from operator import attrgetter
 from typing import Any
 
 from msgspec import Struct
+
+_MIN_INDEX, _UNTIL = attrgetter("min_index"), attrgetter("until")
 
 
 class SharedQuery(Struct, eq=False):
@@ -43,11 +46,11 @@ class SharedQuery(Struct, eq=False):
 
     def groups(self) -> list[dict[WaitingQuery, None]]:
         """All waiting queries."""
-        return [
-            self.new,
-            self.unchanged,
-            *(call.waiters for call in (self.blocking_call, self.immediate_call) if call is not None),
-        ]
+        groups = [self.new, self.unchanged]
+        for call in (self.blocking_call, self.immediate_call):
+            if call is not None:
+                groups.append(call.waiters)
+        return groups
 
 
 class WaitingQuery(Struct, eq=False):
@@ -239,12 +242,12 @@ class SingleFlight:
             waiters = {**query.unchanged, **query.new}
             if waiters:
                 query.unchanged, query.new = {}, {}
-                query.blocking_call = self._start_call(query, waiters, min(waiter.min_index for waiter in waiters))
+                query.blocking_call = self._start_call(query, waiters, min(map(_MIN_INDEX, waiters)))
         elif query.new and query.immediate_call is None:
             waiters, query.new = query.new, {}
             query.immediate_call = self._start_call(query, waiters, 0)
 
     def _start_call(self, query: SharedQuery, waiters: dict[WaitingQuery, None], min_index: int) -> SendQuery:
-        call = SendQuery(query, min_index, max(waiter.until for waiter in waiters), waiters)
+        call = SendQuery(query, min_index, max(map(_UNTIL, waiters)), waiters)
         self._output.append(call)
         return call

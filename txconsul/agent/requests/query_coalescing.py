@@ -24,8 +24,8 @@ from txconsul.caching.single_flight import (
     SingleFlight,
     WaitingQuery,
 )
-from txconsul.codec.gomsgpack import encode
 from txconsul.door.blocking_query import bounded_seconds
+from txconsul.door.cached_reads import request_bytes
 from txconsul.door.door_context import NextHop, RequestForwarder
 from txconsul.door.method_registry import Read
 from txconsul.door.read_responses import ReadResponse, View
@@ -90,7 +90,7 @@ class QueryCoalescer:
         now = self._clock.seconds()
         wait = bounded_seconds(options.max_query_time, self._default_query_time, self._max_query_time)
         shared_request = replace(request, options=replace(options, min_query_index=0, max_query_time=0))
-        key = (where, method, encode(shared_request), context.token)
+        key = (where, method, request_bytes(shared_request), context.token)
         waiter = self._core.ask(key, (where, method, shared_request, context), options.min_query_index, now + wait)
         waiter.client = client = _Client(self, waiter)
         # A server adds a random part to the wait, so this must be longer.
@@ -135,7 +135,11 @@ class QueryCoalescer:
     def _deliver(self, output: DeliverShared) -> None:
         """Give a response to its waiting clients, in time slices, since there may be thousands."""
         response = output.response
-        if len(output.waiters) > 1 and response.view is None and isinstance(response.value, list | tuple | dict):
+        if len(output.waiters) == 1:
+            for waiting in _take_deferreds(output.waiters):
+                waiting.callback(response)
+            return
+        if response.view is None and isinstance(response.value, list | tuple | dict):
             response = replace(
                 response, view=View(response.value, lambda view, size: None, self._budget)
             )  # its renderings are shared
@@ -181,7 +185,7 @@ class _Client:
     def __init__(self, coalescer: QueryCoalescer, waiter: WaitingQuery) -> None:
         self._coalescer = coalescer
         self._waiter = waiter
-        self.response: Deferred[object] = Deferred(lambda _: coalescer.remove_waiter(waiter))
+        self.response: Deferred[object] = Deferred(self._on_cancel)
 
     @property
     def over(self) -> bool:
@@ -189,6 +193,9 @@ class _Client:
 
     def on_timeout(self) -> None:
         self._coalescer.on_timeout(self._waiter)
+
+    def _on_cancel(self, _: object) -> None:
+        self._coalescer.remove_waiter(self._waiter)
 
 
 def _take_deferreds(waiters: Iterable[WaitingQuery]) -> Iterator[Deferred[object]]:

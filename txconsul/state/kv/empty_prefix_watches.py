@@ -22,9 +22,10 @@ from txconsul.state.db.watches import Key, kv_key, kv_prefix
 
 def extra_watch_keys(keys: OrderedRows[DirEntry], prefix: bytes) -> tuple[Key, ...]:
     """The additional watch keys of a prefix without keys; none if it has some."""
-    before, first, after = keys.around(prefix)
-    if first is not None:
+    first = keys.next(prefix)
+    if first is not None and first.startswith(prefix):
         return ()
+    before, _, after = keys.around(prefix)
     shared = prefix[: max(_common_prefix_length(prefix, before), _common_prefix_length(prefix, after))]
     if not shared:
         return (kv_prefix(b""),)
