@@ -7,7 +7,6 @@ kilobytes for any value. The pieces together equal the result of L{json.encode<t
 
 from __future__ import annotations
 
-from base64 import b64encode
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 from typing import Any, TypeVar
@@ -92,7 +91,7 @@ def _encode_parts(value: object, weight: int, pretty: bool, depth: int) -> Itera
     if type(value) is bytes:
         yield b'"'
         for at in range(0, len(value), PIECE_BYTES):
-            yield b64encode(value[at : at + PIECE_BYTES])
+            yield encode(value[at : at + PIECE_BYTES])[1:-1]  # faster than the module base64
         yield b'"'
         return
     if isinstance(value, Record):
