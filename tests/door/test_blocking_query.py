@@ -85,6 +85,7 @@ REQUESTS: dict[type[Record], list[Any]] = {
     FailingRequest: [FailingRequest(), FailingRequest(service="web")],
     ReverseLookupRequest: [ReverseLookupRequest(address=address) for address in ("10.0.0.1", "10.0.0.2")],
     NameSuffixRequest: [NameSuffixRequest(kind=kind, suffix="example") for kind in ("node", "query")],
+    FeatureGateQueryRequest: [FeatureGateQueryRequest()],
     FederationStateOf: [FederationStateOf()],
     IntentionListRequest: [IntentionListRequest()],
     IntentionQueryRequest: [
