@@ -32,6 +32,7 @@ _KEY_ALGORITHMS: tuple[tuple[type, list[str]], ...] = (
 _PEM = re.compile(rb"-----BEGIN ([A-Z ]+)-----.*?-----END \1-----", re.DOTALL)
 #: Keys that are read from a key set.
 _KEYS_MAX = 100
+_SIGNATURES = jwt.PyJWS()
 
 
 def read_public_key(pem: str) -> PublicKey:
@@ -70,7 +71,7 @@ def verify_signature(token: str, keys: list[PublicKey], allowed: tuple[str, ...]
     for key in keys:
         algorithms = [name for name in _algorithms_of(key) if not allowed or name in allowed]
         try:
-            payload = jwt.PyJWS().decode(token, key, algorithms=algorithms)
+            payload = _SIGNATURES.decode(token, key, algorithms=algorithms)
         except (jwt.PyJWTError, ValueError, TypeError):
             continue
         claims = json.parse(payload)

@@ -154,9 +154,9 @@ def _render_token(api: API, call: RouteCall, result: ReadResponse[acl_requests.A
     token_response = result.value
     if token_response.token is None:
         return _not_found_response(api, call, result, "token")
-    body = json.to_json(ACLToken)(token_response.token)
+    body: object = token_response.token
     if getattr(call.prepared, "expanded", False):
-        body |= {
+        body = json.to_json(ACLToken)(token_response.token) | {
             "ExpandedPolicies": token_response.expanded_policies,
             "ExpandedRoles": token_response.expanded_roles,
             "NamespaceDefaultPolicyIDs": token_response.namespace_default_policy_ids,
