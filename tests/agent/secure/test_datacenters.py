@@ -303,6 +303,7 @@ class LossTests(SecuredDatacentersTestCase):
         self.assertIn("forget datacenter dc3", self.failing_jobs("dc3")["datacenter_exchange", "dc1"])
         self.kill("dc3")
         cluster.until(lambda: self.do("dc2", "GET", "catalog/datacenters").json() == ["dc2", "dc1"], 120)
+        cluster.until(lambda: self.do("dc1", "GET", "catalog/datacenters").json() == ["dc1", "dc2"], 120)
         self.assertEqual([self.findings(name) for name in ("dc1", "dc2")], [[], []])
 
     @long_search
