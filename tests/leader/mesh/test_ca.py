@@ -197,6 +197,14 @@ class AuthorityTests(SynchronousTestCase):
         lifetime = read_certificate(self.successResultOf(self.sign()).cert_pem)
         self.assertEqual((lifetime.not_valid_after_utc - lifetime.not_valid_before_utc).seconds, 7200)
 
+    def test_repeated(self) -> None:
+        """The same settings are not written again, also if they lack the lifetime of intermediate certificates."""
+        self.authority.startService()
+        self.successResultOf(self.configure(LeafCertTTL="2h"))
+        written = len(self.ops())
+        self.successResultOf(self.configure(LeafCertTTL="2h"))
+        self.assertEqual(len(self.ops()), written)
+
     def test_rotation(self) -> None:
         """
         A change of the key type creates a new root. The old one cross-signs it, stays trusted, and is removed later.

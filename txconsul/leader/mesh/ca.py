@@ -249,8 +249,11 @@ class CertificateAuthority(Service):
 
     async def _configure(self, requested: CAConfiguration) -> None:
         requested = replace(requested, config=with_api_names(requested.provider, requested.config))
+        stored = self._state.stored_configuration()
         try:
-            await self._initialize()
+            # The initialization may add a default setting, which would make a repeated request look like a change.
+            if stored is None or self._state.active_root() is None or not self._is_unchanged(requested, stored):
+                await self._initialize()
         except (InvalidRequest, Unavailable):
             # The first configuration does not work. The operator must be able to replace it.
             if _has_same_settings(requested, self._state.configuration()):
