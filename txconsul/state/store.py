@@ -162,7 +162,8 @@ class Store:
             if touched:
                 self._leftovers += self.listings.invalidate(touched)
                 for name, part in self._peers.items():
-                    self._leftovers += part.listings.invalidate(keys_of_peer(name, touched))
+                    if part.listings:
+                        self._leftovers += part.listings.invalidate(keys_of_peer(name, touched))
                 for cache in self.caches:
                     self._leftovers += cache.invalidate(touched)
                 self.derived.wake(touched)

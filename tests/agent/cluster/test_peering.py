@@ -58,6 +58,17 @@ class TwoClusters(SynchronousTestCase):
         return found["State"], found["StreamStatus"]["ImportedServices"], found["StreamStatus"]["ExportedServices"]
 
 
+class UnusedPeeringTests(TwoClusters):
+    def test_nothingStays(self) -> None:
+        """Deleting a peering without imported data makes no tables for it, which each later write would visit."""
+        self.ask("server1", "POST", "peering/token", {"PeerName": "two"})
+        self.ask("server1", "DELETE", "peering/two")
+        self.cluster.advance(1)
+        self.assertEqual(self.ask("server1", "GET", "peerings"), [])
+        for one in self.cluster.servers:
+            self.assertEqual(one.agent.server.store.tables.imported, {})
+
+
 class SlowDiskTests(TwoClusters):
     def test_activeWhenUsable(self) -> None:
         """A peering is not active before the peer's roots are stored."""

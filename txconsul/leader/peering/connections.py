@@ -130,7 +130,9 @@ class Peers(StateWatcher):
     def _check(self) -> None:
         """Start, keep or end the stream of every peering."""
         self._watch_keys(table("peering"), table("peering-secrets"), *DIAL_KEYS)
-        for peering in self._store.peerings.all():
+        links, rows = self._links, self._store.tables.peerings.rows
+        due = [one for key, one in rows.items() if key not in links or one.dials or not one.is_active]
+        for peering in sorted(due, key=lambda one: one.name):
             if not peering.is_active:
                 self._end_peering(peering)
             elif peering.dials:
@@ -284,7 +286,7 @@ class Peers(StateWatcher):
         """Delete the imported data. If the peer deleted the peering, its entry stays, so that an operator sees it."""
         store, name = self._store, peering.name
         try:
-            for node in [*store.of_peer(name).catalog.nodes()[1]]:
+            for node in [*store.of_peer_for_reading(name).catalog.nodes()[1]]:
                 await self.apply(Command.DEREGISTER, DeregisterRequest(node=node.node, peer_name=name))
             if store.peerings.trust_bundle(name) is not None:
                 await self.apply(Command.PEERING_TRUST_BUNDLE_DELETE, PeeringTrustBundleDeleteRequest(name=name))
