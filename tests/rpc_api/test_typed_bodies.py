@@ -17,18 +17,22 @@ from tests.rpc.linked import Agent, datacenter
 from tests.rpc_api.key_requests import get, put
 from tests.rpc_api.long_values import VALUES
 from txconsul.codec import typed_msgpack
-from txconsul.codec.gomsgpack import BadMessage, pack
+from txconsul.codec.config_entry import packer_for, read_entry, write_entry
+from txconsul.codec.gomsgpack import BadMessage, decode, pack, unpack
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.methods import METHODS as ENDPOINTS
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
+from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.field_declarations import Kind, Shape
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.rpc.frames import BODY_BYTES_MAX, FEATURE
-from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply
+from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply, RecordReply
+from txconsul.rpc_api.config_entry_bodies import ENTRIES
 from txconsul.rpc_api.methods import CALLED, SERVED
 from txconsul.steps import finish
 
 NOT_UTF8 = b"caf\xe9".decode("utf-8", "surrogateescape")
+RECORD_REPLIES = [row.reply for row in SERVED.values() if type(row.reply) is RecordReply]
 
 
 class BodyTests(SynchronousTestCase):
@@ -87,6 +91,30 @@ class BodyTests(SynchronousTestCase):
                 if not isinstance(encoded, bytes):
                     self.assertTrue(finish(form.decode_in_steps(body)) == response, method)
                     self.assertGreater(len([*form.decode_in_steps(body)]), len(body) // 20_000, method)
+
+    @given(st.data())
+    def test_recordReplies(self, data: st.DataObject) -> None:
+        """Both formats give the same record, also to the decoder of earlier releases."""
+        form: Any = data.draw(st.sampled_from(RECORD_REPLIES))
+        value = data.draw(records(form._record, 2))
+        typed, untyped = form.encode_typed(value), form.encode(value, KeyRequest())
+        self.assertEqual(decode(form._record, typed), decode(form._record, untyped))
+        for body in (typed, untyped):
+            self.assertEqual(form.decode(body, KeyRequest()), form._with_metadata(decode(form._record, typed)))
+
+    @given(records(ConfigEntry, 2))
+    def test_entries(self, entry: ConfigEntry) -> None:
+        """A list of stored config entries is the same in both formats."""
+        kind = entry.KIND
+        stored = read_entry(kind.encode(), unpack(packer_for(kind)(write_entry(entry))))
+        response = ReadResponse(7, [stored] * 2, 0.5, False, hidden=True)
+        for body in (ENTRIES.encode_typed(response), ENTRIES.encode(response, KeyRequest())):
+            self.assertEqual(ENTRIES.decode(body, KeyRequest()), response)
+
+    def test_noHiddenFields(self) -> None:
+        """A typed record would contain them."""
+        for form in RECORD_REPLIES:
+            self.assertFalse([field for field in typed_msgpack.nested_fields(form._shape) if field.hide_wire])
 
     @given(st.binary(max_size=40), st.sampled_from(["KVS.Get", "KVS.List", "Health.ServiceNodes"]))
     def test_malformed(self, data: bytes, method: str) -> None:

@@ -13,8 +13,9 @@ from collections.abc import Callable
 from txconsul.codec.gomsgpack import BadMessage, Name, from_wire, pack, pack_single, to_wire, unpack, unpack_first
 from txconsul.errors import InvalidRequest, several
 from txconsul.records.config_entry.base import ConfigEntry
-from txconsul.records.config_entry.kinds import record_of
+from txconsul.records.config_entry.kinds import KINDS, record_of
 from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.records.field_declarations import Kind, Shape
 from txconsul.records.weak_decode import BadValue, from_mapping, go_kind, mapping_steps
 from txconsul.steps import Steps
 
@@ -26,6 +27,13 @@ _BY_SERVICE = "bound-api-gateway"
 
 #: The only kind with floats; they have 32 bits.
 _SINGLE = "service-splitter"
+
+
+def typed_list(kind: str) -> Shape | None:
+    """The type of a list of a kind's entries; None if the kind is unknown, or has an encoding of its own."""
+    if kind not in KINDS or kind in (_PACKED_TWICE, _BY_SERVICE, _SINGLE):
+        return None
+    return Shape(Kind.LIST, Shape(Kind.RECORD, KINDS[kind], True), False)
 
 
 def packer_for(kind: str) -> Callable[[object], bytes]:

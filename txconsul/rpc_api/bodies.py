@@ -9,6 +9,7 @@ cached by their bytes. This is safe because records are immutable, and lists in 
 
 Between txconsul agents, most requests and the replies with metadata are I{typed} (L{txconsul.codec.typed_msgpack}).
 Such a body starts with L{TYPED_MARK}. Only a typed request may get a typed reply, and each agent reads both formats.
+The typed body of an L{UnmarkedReply} has no mark.
 
 The functions for a record are compiled when they are first used: for all records, this would take a fifth of an agent's
 start.
@@ -247,7 +248,15 @@ class ValueReply:
         return ReadResponse(1, value) if self._is_read else value
 
 
-class RecordReply:
+class UnmarkedReply:
+    """A reply whose typed body has the structure of Consul's. So it needs no mark, and earlier releases can read it."""
+
+    def encode_typed(self, response: Any) -> Body:
+        """As L{ReplyForm.encode}, for a typed request."""
+        raise NotImplementedError
+
+
+class RecordReply(UnmarkedReply):
     """
     A record. If it has fields for metadata, they are set.
 
@@ -256,6 +265,7 @@ class RecordReply:
 
     def __init__(self, record: type[Record]) -> None:
         self._record = record
+        self._shape = Shape(Kind.RECORD, record, False)
 
     @cached_property
     def _has_metadata(self) -> bool:
@@ -271,13 +281,20 @@ class RecordReply:
 
     @cached_property
     def _strict_decoder(self) -> Callable[[bytes], Record]:
-        """Reads Consul's format in C. It refuses fields of bytes, text that is not UTF-8, and nil for other values."""
+        """Reads both formats in C. It refuses Consul's bytes, text that is not UTF-8, and nil for other values."""
         return msgspec.msgpack.Decoder(self._record).decode
 
     def encode(self, response: Record | ReadResponse[Record], request: Record) -> Body:
         """Encode the record. The metadata of a read is copied to its fields, if it has such fields."""
+        return encode_record(self._to_record(response))
+
+    def encode_typed(self, response: Record | ReadResponse[Record]) -> Body:
+        value = self._to_record(response)
+        return typed_msgpack.encode(self._shape, value) if weigh(value) <= PIECE_BYTES else encode_record(value)
+
+    def _to_record(self, response: Record | ReadResponse[Record]) -> Record:
         if not isinstance(response, ReadResponse):
-            return encode_record(response)
+            return response
         value = response.value
         if self._has_metadata:
             value = msgspec.structs.replace(
@@ -288,7 +305,7 @@ class RecordReply:
             )
             if response.hidden and self._has_filtered_flag:
                 value = msgspec.structs.replace(value, results_filtered_by_acls=True)
-        return encode_record(value)
+        return value
 
     def decode(self, body: bytes, request: Record) -> Any:
         """Decode the record, as a L{ReadResponse} if it has metadata."""
@@ -300,7 +317,7 @@ class RecordReply:
 
     def decode_in_steps(self, body: bytes) -> Steps[Any]:
         reader = StepReader(body)
-        value = yield from reader.value(Shape(Kind.RECORD, self._record, False))
+        value = yield from reader.value(self._shape)
         reader.end()
         return self._with_metadata(value)
 

@@ -8,12 +8,14 @@ Source: docs/internals/wire/rpc.md, section 3.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import partial
 from itertools import chain, islice
 from typing import Any
 
 from msgspec.structs import replace
 
-from txconsul.codec.config_entry import packer_for, read_entry, read_request, request_content, write_entry
+from txconsul.codec import typed_msgpack
+from txconsul.codec.config_entry import packer_for, read_entry, read_request, request_content, typed_list, write_entry
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack
 from txconsul.codec.msgpack_pieces import StepReader, list_header, map_header
 from txconsul.door.read_responses import ReadResponse
@@ -24,7 +26,7 @@ from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.field_declarations import Kind
 from txconsul.records.mesh.service_config import ServiceConfigResponse
 from txconsul.rpc.call import Body
-from txconsul.rpc_api.bodies import RecordReply, RequestForm
+from txconsul.rpc_api.bodies import RecordReply, RequestForm, UnmarkedReply
 from txconsul.steps import Steps, finish
 
 #: Entries that are encoded in one step.
@@ -78,7 +80,7 @@ def _reader(body: bytes) -> StepReader:
     content = unpack(body)
     if type(content) is not bytes:
         raise BadMessage("expected packed configuration entries")
-    return StepReader(content)
+    return StepReader(content, typed_msgpack.decoder)
 
 
 class _Entry:
@@ -124,34 +126,51 @@ def _pack_entry(entry: ConfigEntry, kind: str) -> bytes:
     return packer_for(kind)(write_entry(entry))
 
 
-class _Entries:
+def _require_entries(entries: tuple[ConfigEntry | None, ...]) -> object:
+    if not all(entries):
+        raise BadMessage("expected a configuration entry, found nil")
+    return entries
+
+
+class _Entries(UnmarkedReply):
     """All entries of one kind. Another server cannot read a list with several kinds, as in Consul."""
 
     def encode(self, response: ReadResponse[list[ConfigEntry]], request: Record) -> Body:
-        return _pack_string(self._parts(response), len(response.value))
+        return _pack_string(self._parts(response, typed=False), len(response.value))
 
-    def _parts(self, response: ReadResponse) -> Iterator[bytes]:
+    def encode_typed(self, response: ReadResponse[list[ConfigEntry]]) -> Body:
+        return _pack_string(self._parts(response, typed=True), len(response.value))
+
+    def _parts(self, response: ReadResponse, *, typed: bool) -> Iterator[bytes]:
         entries: list[ConfigEntry] = response.value
         kinds = {entry.KIND for entry in entries}
         kind = kinds.pop() if len(kinds) == 1 else ""
+        shape = typed_list(kind) if typed else None
+        pack_entry = partial(_pack_entry, kind=kind) if shape is None else partial(typed_msgpack.encode, shape.of)
         fields = {"Entries": None, "Kind": kind, **_metadata_fields(response)}
         yield pack(len(entries)) + pack(kind) + map_header(len(fields))
         for name, value in sorted(fields.items()):
             if name == "Entries":
                 yield pack(name) + list_header(len(entries))
-                yield from (_pack_entry(entry, kind) for entry in entries)
+                yield from map(pack_entry, entries)
             else:
                 yield pack(name) + pack(value)
 
     def decode(self, body: bytes, request: Record) -> ReadResponse:
-        response: ReadResponse = finish(self.decode_in_steps(body))
+        try:
+            response: ReadResponse = finish(self.decode_in_steps(body))
+        except RecursionError:  # a record may contain one of its own class
+            raise BadMessage("a configuration entry is nested too deeply") from None
         return response
 
     def decode_in_steps(self, body: bytes) -> Steps[Any]:
         reader = _reader(body)
         _, kind = reader.plain(), reader.plain()
+        shape = typed_list(kind.decode("latin-1")) if type(kind) is bytes else None
 
         def read_entries(reader: StepReader) -> Steps[Any]:
+            if shape is not None:
+                return (yield from reader.items(shape, _require_entries))
             entries = []
             for _ in range(reader.length(Kind.LIST)):
                 entries.append(read_entry(kind, reader.plain()))

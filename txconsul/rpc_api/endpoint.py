@@ -15,7 +15,7 @@ from txconsul.records.acl.requests import LargeRequest
 from txconsul.records.base import Record
 from txconsul.records.query import Context, Relayed
 from txconsul.rpc.call import Body
-from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply, RawReply
+from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply, RawReply, UnmarkedReply
 from txconsul.rpc_api.body_cache import BodyCache
 from txconsul.rpc_api.large_requests import (
     ADMINISTRATION,
@@ -110,6 +110,8 @@ def _encode_reply(response: Any, row: RPCMethod, request: Record, context: Relay
         if context.typed and type(form) is IndexedReply and form.is_typed:
             if context.validator and form.has_chunks:
                 return encode_changes(form, response, context.validator)
+            return form.encode_typed(response)
+        if context.typed and isinstance(form, UnmarkedReply):
             return form.encode_typed(response)
         return form.encode(response, request)
     body = response.body
