@@ -9,7 +9,7 @@ Source: Consul's documentation of ACL rules; C{/v1/internal/acl/authorize}.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import cache
 
 from txconsul.acl.policy_merge import merge_policies
@@ -76,7 +76,7 @@ class _Names:
             return True
         return self.may_name(verb, prefix, exact=False)
 
-    def names(self) -> tuple[Iterable[str], Iterable[str]]:
+    def names(self) -> tuple[Collection[str], Collection[str]]:
         """The names that have a rule of their own, and the prefixes with a rule."""
         return self._exact, self._prefixes
 
@@ -162,7 +162,7 @@ class PolicyAuthorizer:
             raise BadRequest(f"Invalid access level: expected read or write, got {quote(verb)}")
         return self.may_some(verb, resource, prefix) if resource in self._named else self.may(verb, resource)
 
-    def names_with_rules(self, resource: str) -> tuple[Iterable[str], Iterable[str]]:
+    def names_with_rules(self, resource: str) -> tuple[Collection[str], Collection[str]]:
         """The names of this type that have a rule of their own, and the prefixes with a rule."""
         return self._named[resource].names()
 

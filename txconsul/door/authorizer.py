@@ -22,6 +22,8 @@ from txconsul.language.go.quote import quote
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET
 
 _WRITE_PREFIX = "write-prefix"
+#: With more rules for keys, a search through the rules takes longer than the checks of the keys of one step.
+_KEY_RULES_MAX = 300
 
 R = TypeVar("R")
 
@@ -71,6 +73,10 @@ class Authorizer(Struct, eq=False, gc=False):
         """Whether the token may read every resource of a type that has names."""
         return self.decision is None or resource in self.decision.readable_types
 
+    def reads_keys(self, prefix: bytes) -> bool:
+        """Whether the token may certainly read every key with a prefix. Otherwise each key must be checked."""
+        return self.reads_all
+
     def filter_readable(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
         """
         Return the rows that the token may read, and set C{filtered} if some are left out.
@@ -112,6 +118,16 @@ class TokenAuthorizer(Authorizer):
     def require(self, verb: str, resource: str, name: str | bytes = "") -> None:
         if not self.decision.may(verb, resource, name):
             raise self.refusal(verb, resource, name)
+
+    def reads_keys(self, prefix: bytes) -> bool:
+        if self.reads_every("key"):
+            return True
+        try:
+            name = prefix.decode()
+        except UnicodeDecodeError:  # it may end within a character of a rule
+            return False
+        exact, prefixes = self.decision.names_with_rules("key")
+        return len(exact) + len(prefixes) <= _KEY_RULES_MAX and self.decision.may_every("read", "key", name)
 
     def filter_readable(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
         if self.reads_all:

@@ -198,9 +198,8 @@ def _readable_response(response: TxnResponse, authorizer: Authorizer) -> Steps[T
     if results is None or authorizer.reads_all:
         return response
     if isinstance(results, tuple):
-        return TxnResponse(
-            results=tuple((yield from long_reads.filter_readable(authorizer, results, acl_filters.result)))
-        )
+        visible = yield from long_reads.filter_readable(authorizer, [*results], acl_filters.result)
+        return TxnResponse(results=tuple(visible))
     count = 0
     for batch in long_reads.in_steps(results):
         count += len(authorizer.filter_readable(batch, acl_filters.result))

@@ -6,15 +6,15 @@ Source: Consul's documentation of the KV HTTP API.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable
+from operator import attrgetter
+from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import NoCommit, Rows, read, write
-from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.errors import BadRequest, InvalidRequest, NotYetUpgraded, Unavailable
 from txconsul.language.duration import MILLISECOND
 from txconsul.language.go.quote import quote
@@ -29,7 +29,7 @@ from txconsul.records.kv.keys import (
     TombstoneRequest,
 )
 from txconsul.state.db.watches import Key, kv_key, kv_prefix
-from txconsul.state.kv.empty_prefix_watches import extra_watch_keys
+from txconsul.state.kv.empty_prefix_watches import common_prefix_length, extra_watch_keys
 from txconsul.state.kv.keys import Entries, KeyNames, cut
 from txconsul.steps import Steps
 
@@ -37,6 +37,9 @@ if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
     from txconsul.state.store import Store
 
+R = TypeVar("R")
+
+_KEY = attrgetter("key")
 #: Verbs that change a key, here and in transactions.
 WRITE_VERBS = frozenset({"set", "delete", "delete-cas", "delete-tree", "cas", "lock", "unlock"})
 #: Verbs that write the key.
@@ -75,7 +78,9 @@ def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_rea
     if not store.kv.is_settled:
         yield from store.kv.settle_in_steps()
     index, entries = store.kv.list(request.key)
-    return index, (yield from long_reads.filter_readable(authorizer, entries, acl_filters.entry))
+    if authorizer.reads_all:
+        return index, entries
+    return index, (yield from _readable(authorizer, entries, _KEY))
 
 
 @read(
@@ -89,19 +94,30 @@ def list_keys(store: Store, request: KeyListRequest, authorizer: Authorizer) -> 
     authorizer.require_key_list(request.prefix)
     if not store.kv.is_settled:
         yield from store.kv.settle_in_steps()
-    if authorizer.reads_all:
+    if authorizer.reads_keys(request.prefix):
         index, keys = store.kv.keys(request.prefix, request.seperator)
         if isinstance(keys, KeyNames):
             yield from keys.count_in_steps()
         return index, keys
     index, keys = store.kv.keys(request.prefix)
-    names: list[bytes] = []
-    for batch in long_reads.in_steps(keys):
-        names += authorizer.filter_readable(batch, lambda authorizer, key: authorizer.may("read", "key", key))
-        yield
-    return index, (
-        yield from _cut_at_separator(names, len(request.prefix), request.seperator)
-    ) if request.seperator else names
+    names = yield from _readable(authorizer, keys, bytes)
+    if request.seperator:
+        names = yield from _cut_at_separator(names, len(request.prefix), request.seperator)
+    return index, names
+
+
+def _readable(authorizer: Authorizer, rows: Iterable[R], key_of: Callable[[R], bytes]) -> Steps[list[R]]:
+    """The rows whose keys a token may read. They are sorted, so one check often covers all rows of a step."""
+    readable: list[R] = []
+    for batch in long_reads.in_steps(rows):
+        first, is_full = key_of(batch[0]), len(batch) == long_reads.STEP_ROWS
+        if is_full and authorizer.reads_keys(first[: common_prefix_length(first, key_of(batch[-1]))]):
+            readable += batch
+        else:
+            readable += authorizer.filter_readable(batch, lambda _, row: authorizer.may("read", "key", key_of(row)))
+        if is_full:
+            yield
+    return readable
 
 
 def _cut_at_separator(names: list[bytes], length: int, separator: bytes) -> Steps[list[bytes]]:

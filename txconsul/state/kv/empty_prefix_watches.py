@@ -26,16 +26,16 @@ def extra_watch_keys(keys: OrderedRows[DirEntry], prefix: bytes) -> tuple[Key, .
     if first is not None and first.startswith(prefix):
         return ()
     before, _, after = keys.around(prefix)
-    shared = prefix[: max(_common_prefix_length(prefix, before), _common_prefix_length(prefix, after))]
+    shared = prefix[: max(common_prefix_length(prefix, before), common_prefix_length(prefix, after))]
     if not shared:
         return (kv_prefix(b""),)
     before, _, after = keys.around(shared)
-    branch, nearest = max([(_common_prefix_length(prefix, key), key or b"") for key in (before, after)])
+    branch, nearest = max([(common_prefix_length(prefix, key), key or b"") for key in (before, after)])
     same_way = kv_prefix(prefix[: branch + 1])
     return (same_way, kv_key(nearest)) if branch else (same_way,)
 
 
-def _common_prefix_length(prefix: bytes, key: bytes | None) -> int:
+def common_prefix_length(prefix: bytes, key: bytes | None) -> int:
     """The length of the common prefix."""
     length = 0
     for byte, other in zip(prefix, key or b"", strict=False):
