@@ -298,9 +298,17 @@ class _Running:
         """One service."""
         return {SERVICE.id: SERVICE}
 
+    def service(self, id: str) -> NodeService | None:
+        """That service."""
+        return self.services().get(id)
+
     def checks(self) -> dict[str, HealthCheck]:
         """One check."""
         return {CHECK.check_id: CHECK}
+
+    def checks_of(self, service_id: str) -> list[HealthCheck]:
+        """That check, if it belongs to this service."""
+        return [CHECK] if CHECK.service_id == service_id else []
 
     def recent(self, name: str = "") -> list[UserEvent]:
         """One event."""
