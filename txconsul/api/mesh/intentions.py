@@ -147,8 +147,10 @@ def _check_request(api: API, target: RequestTarget, rest: bytes) -> records.Inte
 
 def _for_json(intention: records.Intention) -> records.Intention:
     """Prepare an intention for JSON, which leaves out times that are not set."""
-    times = {name: b"" for name in ("created_at", "updated_at") if getattr(intention, name) == NO_TIME}
-    return replace(intention, **times) if times else intention
+    created, updated = intention.created_at, intention.updated_at
+    return replace(
+        intention, created_at=b"" if created == NO_TIME else created, updated_at=b"" if updated == NO_TIME else updated
+    )
 
 
 def render_intentions(api: API, call: RouteCall, result: ReadResponse[Iterable[records.Intention]]) -> HTTPResponse:

@@ -204,23 +204,23 @@ def _require_write(entry: ConfigEntry, authorizer: Authorizer) -> None:
 # ---- reading ----
 
 
-def _require_read(kind: type[ConfigEntry], name: str, authorizer: Authorizer) -> None:
+def _may_read_name(kind: type[ConfigEntry], name: str, authorizer: Authorizer) -> bool:
     if (
         kind.KIND == "jwt-provider"
         and authorizer.decision is not None
         and authorizer.decision.may_some("write", "service")
     ):
-        return  # a proxy needs the keys, and has only its service's identity
-    if kind.READ:
+        return True  # a proxy needs the keys, and has only its service's identity
+    return not kind.READ or authorizer.may("read", kind.READ, "" if kind.READ in _UNNAMED else name)
+
+
+def _require_read(kind: type[ConfigEntry], name: str, authorizer: Authorizer) -> None:
+    if not _may_read_name(kind, name, authorizer):
         authorizer.require("read", kind.READ, "" if kind.READ in _UNNAMED else name)
 
 
 def _may_read(authorizer: Authorizer, entry: ConfigEntry) -> bool:
-    try:
-        _require_read(type(entry), entry.entry_name, authorizer)
-    except PermissionDenied:
-        return False
-    return True
+    return _may_read_name(type(entry), entry.entry_name, authorizer)
 
 
 def _older_agent_keys(store: Store, request: ConfigEntryQuery) -> list[Key]:
