@@ -24,12 +24,12 @@ from benchmarks.agents import raise_file_limit
 from benchmarks.load import Load
 from benchmarks.report import print_header, print_row
 from benchmarks.routes_cluster import CONNECTIONS, Cluster
-from benchmarks.routes_workloads import Workload, workloads
+from benchmarks.routes_workloads import REPLICATION_SECONDS, Workload, workloads
 from benchmarks.secured import RequestFailed, empty_datacenter
 
 #: A round has fewer operations than its workload allows if they would take longer than this.
 ROUND_SECONDS = 0.5
-#: Work that follows the last response is counted for this long.
+#: Work that follows the last response is counted for this long, unless it is replication.
 TRAILING_SECONDS = 0.03
 
 
@@ -40,7 +40,7 @@ async def run_round(cluster: Cluster, workload: Workload, numbers: range) -> Loa
         before, started = cluster.cpu_seconds(), time.monotonic()
         await run()
         rate = len(numbers) / (time.monotonic() - started)
-        await asyncio.sleep(TRAILING_SECONDS)
+        await asyncio.sleep(REPLICATION_SECONDS if workload.is_replicated else TRAILING_SECONDS)
         used = [now - earlier for now, earlier in zip(cluster.cpu_seconds(), before, strict=True)]
     return Load(len(numbers), 0, used, rate)
 
@@ -54,7 +54,8 @@ async def measure(clusters: Sequence[Cluster], workload: Workload, first: int, r
     """
     numbers = range(first, first + min(CONNECTIONS, workload.most))
     rate = min([(await run_round(cluster, workload, numbers)).rate for cluster in clusters])
-    count = min(workload.most, max(CONNECTIONS, int(rate * ROUND_SECONDS)))
+    different = min(clusters[0].copies, clusters[0].services)  # no name occurs twice in a round
+    count = min(workload.most, different, max(CONNECTIONS, int(rate * ROUND_SECONDS)))
     results: list[list[Load]] = [[] for _ in clusters]
     for number in range(rounds):
         numbers = range(numbers.stop, numbers.stop + count)

@@ -38,6 +38,9 @@ _AFTER_AT_CLIENT = {
         for verb in ("register", "warn/brief", "fail/brief", "pass/brief", "update/brief")
     },
 }
+#: The writes that the other datacenter copies. It may pause for up to so many seconds between its rounds.
+REPLICATION_SECONDS = 0.7
+_REPLICATED = ("acl/token", "acl/policy", "acl/role", "config", "connect/intentions")
 _A, _PTR, _SOA, _TXT, _SRV = 1, 12, 6, 16, 33
 
 #: Runs the measured operations.
@@ -48,11 +51,13 @@ class Workload(NamedTuple):
     """
     @ivar prepare: is called with the cluster and a number for each operation. Only what it gives is measured.
     @ivar most: the most operations in one round.
+    @ivar is_replicated: it writes what the other datacenter copies.
     """
 
     name: str
     prepare: Callable[[Cluster, range], AbstractAsyncContextManager[Run]]
     most: int = 300
+    is_replicated: bool = False
 
 
 @asynccontextmanager
@@ -93,6 +98,7 @@ def _of_sample(sample: Sample) -> Workload:
 
         if before:
             await cluster.prepare(cluster.client if at_client else cluster.server, create, numbers)
+            await asyncio.sleep(REPLICATION_SECONDS if before[1].startswith(_REPLICATED) else 0)
         requests = {number: cluster.varied(sample[:3], number, ids.get(number, "")) for number in numbers}
         connections = 1 if sample.target == "connect/ca/configuration" else CONNECTIONS  # Consul refuses a second
         async with _measured(cluster, lambda api, n: api.request(*requests[n]), numbers, count=connections) as run:
@@ -100,7 +106,8 @@ def _of_sample(sample: Sample) -> Workload:
         if after:
             await cluster.prepare(cluster.client, lambda api, n: api.request(*cluster.varied(after, n)), numbers)
 
-    return Workload(_sample_name(sample), prepare, 100 if before or after else 300)
+    is_replicated = sample.method != "GET" and sample.target.startswith(_REPLICATED)
+    return Workload(_sample_name(sample), prepare, 100 if before or after else 300, is_replicated)
 
 
 def _of_samples(*, reads: bool) -> Iterator[Workload]:
@@ -303,7 +310,7 @@ def workloads() -> list[Workload]:
         Workload("a TTL check's heartbeat", _heartbeats),
         Workload("execute a query template", _template),
         _repeated("register a service, pass its check, deregister it", _service_cycle),
-        _repeated("create a token, use it once, delete it", _token_cycle),
+        _repeated("create a token, use it once, delete it", _token_cycle)._replace(is_replicated=True),
         _repeated("session, acquire, renew, release, destroy", _session_cycle),
         Workload("the first configuration of a proxy", _proxies, 24),
         *_of_samples(reads=False),

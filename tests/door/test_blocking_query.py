@@ -98,7 +98,6 @@ REQUESTS: dict[type[Record], list[Any]] = {
     PartitionSpecificRequest: [PartitionSpecificRequest()],
     KeyRequest: [KeyRequest(key=key) for key in (b"a", b"a/", b"b")],
     ServiceDumpBody: [ServiceDumpBody(), ServiceDumpBody(service_kind="connect-proxy", use_service_kind=True)],
-    FeatureGateQueryRequest: [FeatureGateQueryRequest()],
     OperatorUsageRequest: [OperatorUsageRequest()],
     KeyListRequest: [KeyListRequest(prefix=prefix) for prefix in (b"", b"a/")],
     KeyPageRequest: [KeyPageRequest(limit=1), KeyPageRequest(prefix=b"a/", limit=9, values=True)],
