@@ -299,6 +299,7 @@ VALUES: dict[str, object] = {
     "BalanceOutboundConnections": "exact_balance",
     "Certificates.Kind": "inline-certificate",
     "CipherSuites": ["TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"],
+    "ECDHCurves": ["P-384"],
     "Config": {"local_connect_timeout_ms": 7},
     "ConsulVersion": "< 1.0.0",
     "DefaultSubset": "other",
