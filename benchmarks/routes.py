@@ -93,9 +93,9 @@ async def measure_all(clusters: Sequence[Cluster], chosen: Sequence[Workload], r
             all_ratios.append([other.cpu_us / own.cpu_us for own, other in zip(ours, theirs, strict=True)])
             cells = [f"{median(load.cpu_us for load in theirs):,.0f}", *format_spread(all_ratios[-1])]
         print_row(f"`{workload.name}`", f"{middle.cpu_us:,.0f}", *cells, middle.format_shares())
-    if all_ratios:
-        means = [geometric_mean(ratios) for ratios in zip(*all_ratios, strict=True)]
-        print_row(f"**geometric mean of {len(all_ratios)}**", "", "", *format_spread(means), "")
+    for name, average in {"geometric mean": geometric_mean, "median": median}.items() if all_ratios else ():
+        of_rounds = [average(ratios) for ratios in zip(*all_ratios, strict=True)]
+        print_row(f"**{name} of {len(all_ratios)}**", "", "", *format_spread(of_rounds), "")
     return failed
 
 

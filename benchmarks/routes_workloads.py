@@ -19,6 +19,8 @@ from tests.api.route_samples import SAMPLES, Sample
 WATCHES = 1000
 #: Samples that contact other agents or addresses.
 _LEFT_OUT = ("operator/keyring", "event/fire")
+#: Routes that Consul 1.21 lacks.
+_NOT_IN_CONSUL = ("txconsul/", "imported-services", "internal/rpc/", "internal/ui/oidc", "operator/feature")
 #: Requests that must precede a sample at the client agent. In the tests, earlier samples do that.
 _LOCAL_CHECK = "PUT", "agent/check/register", {"Name": "brief", "TTL": "1h"}
 _BEFORE_AT_CLIENT = {
@@ -113,7 +115,7 @@ def _of_sample(sample: Sample) -> Workload:
 def _of_samples(*, reads: bool) -> Iterator[Workload]:
     for sample in SAMPLES:
         is_read = sample.method == "GET" and not sample.before and sample.target not in _WRITTEN_KEYS
-        if sample.status == 200 and is_read == reads and not sample.target.startswith(("txconsul/", *_LEFT_OUT)):
+        if sample.status == 200 and is_read == reads and not sample.target.startswith(_NOT_IN_CONSUL + _LEFT_OUT):
             yield _of_sample(sample)
 
 
