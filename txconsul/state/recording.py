@@ -19,9 +19,8 @@ from txconsul.state.catalog.virtual_ips import VirtualIPs
 from txconsul.state.db import watches
 from txconsul.state.db.sorted_rows import after
 from txconsul.state.db.table import Index, Table
-from txconsul.state.db.watches import Key, peer_key, table
+from txconsul.state.db.watches import GLOBAL_TOKENS, LINKED_NAMES, Key, peer_key, table
 from txconsul.state.schema import upstream_names
-from txconsul.state.schema.acl_tables import GLOBAL_TOKENS, LINKED_NAMES
 from txconsul.state.schema.gateways import TERMINATING, Gateways
 from txconsul.state.schema.service_tags import ServiceTags
 from txconsul.state.schema.tables import Pair, Tables

@@ -23,7 +23,7 @@ SHARED = ("config", "txconsul/config", "connect/intentions", "acl/token", "acl/p
 TOKENS = ("acl/token", "acl/binding-rule", "acl/auth-method", "acl/log")
 #: Those that cover all datacenters.
 EVERYWHERE = ("operator/keyring", "operator/usage?global", "txconsul/diagnosis", "txconsul/promotion")
-EVERYWHERE += ("txconsul/datacenters",)
+EVERYWHERE += ("txconsul/datacenters", "txconsul/acl/token-use")
 #: Those that wait on purpose, or that change what later requests need.
 LEFT_OUT = ("txconsul/requests", "txconsul/kv/events", "agent/token")
 NAMES = (("web.service.consul", "A"), ("_web._tcp.service.consul", "SRV"), ("one.node.consul", "A"))

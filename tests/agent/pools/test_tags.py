@@ -135,7 +135,7 @@ class OwnTagsTests(ConfigurationTestCase):
                 "vsn": "2",
                 "vsn_min": "2",
                 "vsn_max": "3",
-                "build": f"1.21.4:txconsul-{__version__}+ll+ne+pr",
+                "build": f"1.21.4:txconsul-{__version__}+ll+tu+ne+pr",
                 "rc_tm": "10m0s",
             },
         )

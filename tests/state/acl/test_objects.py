@@ -13,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import vectors
 from tests.state.acl_commands import AccessControlled, acl_commands, uuid
 from tests.state.driving import rows
+from txconsul.endpoints.acl.tokens import token_list_keys
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.time import pack_time
 from txconsul.records.acl.builtin_policies import ANONYMOUS, BUILTIN_POLICIES, MANAGEMENT, TEMPLATES
@@ -34,7 +35,6 @@ from txconsul.records.acl.objects import (
 )
 from txconsul.records.acl.requests import ACLTokenListRequest
 from txconsul.records.command import IGNORABLE, Command
-from txconsul.state.acl.tokens import token_list_keys
 from txconsul.state.db.watches import table
 from txconsul.state.machine import StateMachine
 

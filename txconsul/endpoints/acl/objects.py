@@ -30,8 +30,7 @@ from txconsul.records.acl.oidc import hide_client_secrets
 from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.query import ReadRequest
-from txconsul.state.db.watches import Key, table
-from txconsul.state.schema.acl_tables import LINKED_NAMES
+from txconsul.state.db.watches import LINKED_NAMES, Key, table
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext

@@ -54,9 +54,8 @@ from txconsul.records.command import Command
 from txconsul.records.query import Context, WriteRequest
 from txconsul.records.secrets import same_secret
 from txconsul.state.acl.hashes import policy_hash, token_hash
-from txconsul.state.acl.tokens import token_list_keys
 from txconsul.state.db.uuid_keys import digits
-from txconsul.state.db.watches import table
+from txconsul.state.db.watches import GLOBAL_TOKENS, LINKED_NAMES, Key, table
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
@@ -219,6 +218,11 @@ def _redirect_list(request: ACLTokenListRequest, server: ServerContext) -> ACLTo
     """In a datacenter without tokens, redirect a listing to the primary datacenter's global tokens."""
     redirected = redirect_to_tokens(request, server)
     return redirected if redirected is request else replace(redirected, include_local=False, include_global=True)
+
+
+def token_list_keys(request: ACLTokenListRequest) -> tuple[Key, ...]:
+    """The watch keys of a list of tokens."""
+    return GLOBAL_TOKENS if request.lists_global_tokens() else table("acl-tokens"), LINKED_NAMES
 
 
 @read(

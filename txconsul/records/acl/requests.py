@@ -112,6 +112,11 @@ class ACLTokenListRequest(ReadRequest, frozen=True):
     role: str = ""
     service_name: str = ""
 
+    def lists_global_tokens(self) -> bool:
+        """Whether it asks for all global tokens and no others, as a secondary datacenter does."""
+        has_filter = self.policy or self.role or self.auth_method or self.service_name
+        return self.include_global and not self.include_local and not has_filter
+
 
 class ACLTokenListStub(ACLToken, frozen=True):
     """A token in a list."""

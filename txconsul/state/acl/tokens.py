@@ -25,8 +25,7 @@ from txconsul.state.acl.hashes import token_hash
 from txconsul.state.acl.links import Rows, check_identities, refresh_links, resolve_links
 from txconsul.state.db.table import with_indexes
 from txconsul.state.db.uuid_keys import uuid_key
-from txconsul.state.db.watches import Key, table
-from txconsul.state.schema.acl_tables import GLOBAL_TOKENS, LINKED_NAMES, expires
+from txconsul.state.schema.acl_tables import expires
 from txconsul.state.schema.tables import Tables
 
 #: The entry of the index table with the index of the ACL bootstrap.
@@ -90,7 +89,7 @@ class ACLTokens:
             key = uuid_key(value, "failed acl token lookup: failed acl token lookup") if by_id else value.lower()
             tokens = [acl.tokens.rows[secret] for secret in getattr(acl, f"tokens_{filter_name}").keys(key)]
         else:
-            tokens = acl.global_tokens() if _lists_global_tokens(request) else [*acl.tokens.rows.values()]
+            tokens = acl.global_tokens() if request.lists_global_tokens() else [*acl.tokens.rows.values()]
         if request.include_global != request.include_local:
             tokens = [token for token in tokens if token.local == request.include_local]
         policies, roles = acl.link_targets()
@@ -197,17 +196,6 @@ class ACLTokens:
         if request.prohibit_unprivileged and not (known or known_roles or identities):
             raise InvalidRequest("Token has no privileges")
         return replace(token, policies=policies, roles=roles)
-
-
-def token_list_keys(request: ACLTokenListRequest) -> tuple[Key, ...]:
-    """The watch keys of a list of tokens."""
-    return GLOBAL_TOKENS if _lists_global_tokens(request) else table("acl-tokens"), LINKED_NAMES
-
-
-def _lists_global_tokens(request: ACLTokenListRequest) -> bool:
-    """Whether it asks for all global tokens and no others, as a secondary datacenter does."""
-    has_filter = request.policy or request.role or request.auth_method or request.service_name
-    return request.include_global and not request.include_local and not has_filter
 
 
 def _with_names(token: ACLToken, all_policies: Rows, all_roles: Rows) -> ACLToken:

@@ -19,6 +19,11 @@ from txconsul.steps import Steps
 
 Key = tuple[str, Hashable]
 
+#: Touched when a policy or role to which a token or role links is created, renamed or deleted.
+LINKED_NAMES: Key = ("acl", "linked-names")
+#: Touched by each change of a token that is not local.
+GLOBAL_TOKENS: Key = ("acl", "global-tokens")
+
 _IMPORTED = "imported"
 _KV = "kv"
 _PREFIX = "kv-prefix"

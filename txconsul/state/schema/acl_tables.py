@@ -11,15 +11,10 @@ from txconsul.records.raft.log import NO_TIME
 from txconsul.state.db.sorted_rows import OrderedRows
 from txconsul.state.db.table import Index, Journal, Table
 from txconsul.state.db.uuid_keys import digits
-from txconsul.state.db.watches import Key, table
+from txconsul.state.db.watches import GLOBAL_TOKENS, LINKED_NAMES, Key, table
 
 #: The position of the instant in a time's 15 bytes. Sorting these bytes sorts the times.
 _INSTANT = slice(1, 13)
-
-#: Touched when a policy or role to which a token or role links is created, renamed or deleted.
-LINKED_NAMES: Key = ("acl", "linked-names")
-#: Touched by each change of a token that is not local.
-GLOBAL_TOKENS: Key = ("acl", "global-tokens")
 
 
 class Expiring:
