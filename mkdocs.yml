@@ -52,6 +52,7 @@ nav:
       - docs/oidc.md
       - docs/metrics.md
       - docs/troubleshooting.md
+      - docs/upgrading.md
       - docs/migrating.md
   - Use:
       - docs/services.md
