@@ -211,19 +211,21 @@ def to_plain(value: object) -> object:
 #: of the whole number.
 _WHOLE_END = 2.0**53
 #: From here up to that, the encoder writes other numbers as Go does.
-_SAME_MIN = 1e-4
+_SAME_MIN = 1e-5
 #: Go writes numbers in this range without an exponent.
 _POINT_MIN, _POINT_END = 1e-6, 1e21
 
 
 def _encode_float(value: float | None) -> object:
     """Format a float like Go: C{1} for 1.0, C{0.00001} for 1e-05. The shortest digits are the same in Python and Go."""
-    if value is None or not isfinite(value):
+    if value is None:
         return None
-    if value.is_integer() and abs(value) < _WHOLE_END and (value or copysign(1.0, value) > 0):
-        return int(value)
     if _SAME_MIN <= abs(value) < _WHOLE_END:
-        return value
+        return int(value) if value.is_integer() else value
+    if not isfinite(value):
+        return None
+    if not value and copysign(1.0, value) > 0:
+        return 0
     digits = Decimal(repr(value))
     if not value or _POINT_MIN <= abs(value) < _POINT_END:
         text = format(digits, "f")
