@@ -52,7 +52,8 @@ def format_labels(labels: Labels) -> str:
     pairs = []
     for name, value in sorted(labels):
         escaped = str(value).replace("\\", r"\\").replace("\n", r"\n").replace('"', r"\"")
-        pairs.append(f'{_NOT_IN_LABEL_NAMES.sub("_", name)}="{escaped}"')
+        valid_name = name if name.isidentifier() and name.isascii() else _NOT_IN_LABEL_NAMES.sub("_", name)
+        pairs.append(f'{valid_name}="{escaped}"')
     return f"{{{','.join(pairs)}}}" if pairs else ""
 
 

@@ -99,7 +99,7 @@ class Reported(NamedTuple):
     share: float = 1.0
 
 
-class _Registered(NamedTuple):
+class _Registered(msgspec.Struct, frozen=True):
     """
     A registered instrument.
 
@@ -223,7 +223,8 @@ class Metrics:
         self._started_at = now
         before = self._idle_intervals
         idle: dict[InstrumentName, int] = {}
-        for identity, (instrument, forget, _) in list(self._instruments.items()):
+        for identity, entry in list(self._instruments.items()):
+            instrument, forget = entry.instrument, entry.forget
             if instrument.count:
                 instrument.end_interval()
                 continue
@@ -241,7 +242,8 @@ class Metrics:
     def _summary(self) -> dict[str, object]:
         counters: list[dict[str, object]] = []
         samples: list[dict[str, object]] = []
-        for identity, (instrument, _, _) in self._instruments.items():
+        for identity, entry in self._instruments.items():
+            instrument = entry.instrument
             instrument.refresh()
             if not (instrument.count and self.rules(name := self._prefix + identity.name)):
                 continue
@@ -274,7 +276,8 @@ class Metrics:
         rows = []
         for name, value, labels in self._read_gauges():
             rows.append(Reported("g", self._gauge_prefix + name, self._prefix + name, labels, (value,)))
-        for identity, (instrument, _, _) in self._instruments.items():
+        for identity, entry in self._instruments.items():
+            instrument = entry.instrument
             aggregate = instrument.aggregate()
             name = self._prefix + identity.name
             if aggregate is None or not self.rules(name):
@@ -305,15 +308,19 @@ class Metrics:
     reported = FormerName("statsd_metrics")
 
 
-def _exposed(name: str, help: str, entries: list[_Registered]) -> Iterator[Exposed]:
-    for instrument, _, label_text in entries:
-        instrument.refresh()
+def _exposed(name: str, help: str, entries: list[_Registered]) -> list[Exposed]:
+    rows = []
+    for entry in entries:
+        instrument = entry.instrument
+        if type(instrument) is not Counter:  # there may be thousands of these, and they are always current
+            instrument.refresh()
         labels, count = instrument.identity.labels, instrument.total + instrument.count
-        if isinstance(instrument, Sample):
-            total = instrument.total_sum + instrument.sum
-            yield Exposed("summary", name, labels, total, count, instrument.quantiles(), help, label_text)
+        if isinstance(instrument, Counter):
+            rows.append(Exposed("counter", name, labels, count, 0, (), help, entry.label_text))
         else:
-            yield Exposed("counter", name, labels, count, 0, (), help, label_text)
+            total = instrument.total_sum + instrument.sum
+            rows.append(Exposed("summary", name, labels, total, count, instrument.quantiles(), help, entry.label_text))
+    return rows
 
 
 def _counter_row(name: str, labels: Labels, count: int) -> dict[str, object]:

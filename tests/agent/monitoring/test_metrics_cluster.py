@@ -9,6 +9,7 @@ from twisted.internet.protocol import Factory
 
 from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.monitoring.changing import MetricsTestCase, changes
+from tests.counting import LineCounter
 from txconsul.errors import CallLost
 from txconsul.grpc.client import SingleCall
 
@@ -108,6 +109,18 @@ class SingleServerTests(MetricsTestCase):
         self.assertEqual(self.value("state.peerings", **dc), 0)
         self.ask("POST", "peering/token", {"PeerName": "other"})
         self.assertEqual(self.value("state.peerings", **dc), 1)
+
+    def test_stateInConstantTime(self) -> None:
+        """Counting takes no longer with more services."""
+        self.readings()
+        counters = LineCounter(), LineCounter()
+        for count, counter in zip((1, 100), counters, strict=True):
+            for number in range(count):
+                service = {"Service": f"web{number}"}
+                self.ask("PUT", "catalog/register", {"Node": "n", "Address": "10.0.0.9", "Service": service})
+            with counter.counting():
+                self.readings()
+        self.assertLess(counters[1].lines - counters[0].lines, 100)
 
     @changes("mesh.active-root-ca.expiry mesh.active-signing-ca.expiry")
     def test_authority(self) -> None:

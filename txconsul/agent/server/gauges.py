@@ -17,16 +17,7 @@ from txconsul.metrics.metrics import Gauge
 from txconsul.raft.autopilot import Health
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.raft.log import NO_TIME
-
-#: Kinds of instances that are part of the mesh, as the state has them.
-_MESH_KINDS = (
-    "api-gateway",
-    "connect-enabled",
-    "connect-proxy",
-    "ingress-gateway",
-    "mesh-gateway",
-    "terminating-gateway",
-)
+from txconsul.state.schema.usage import MESH
 
 
 def server_gauges(server: ServerService) -> Iterable[Gauge]:
@@ -102,12 +93,5 @@ def state_gauges(server: ServerService, datacenter: str) -> Iterator[Gauge]:
     )
     for kind in KINDS:
         yield Gauge("state.config_entries", tables.config_entries_by_kind.count(kind), (*labels, ("kind", kind)))
-    counts = dict.fromkeys(_MESH_KINDS, 0)
-    for kind_and_name in tables.services_by_kind_and_name.names():
-        kind = kind_and_name[0]  # type: ignore[index]  # it is a pair
-        if kind in counts:
-            counts[kind] += tables.services_by_kind_and_name.count(kind_and_name)
-    # those that can be reached in the mesh are proxies' services and native ones
-    counts["connect-native"] = counts.pop("connect-enabled") - counts["connect-proxy"]
-    for kind, count in counts.items():
-        yield Gauge("state.connect_instances", count, (*labels, ("kind", kind)))
+    for kind in MESH:
+        yield Gauge("state.connect_instances", tables.usage.counts[kind], (*labels, ("kind", kind)))

@@ -9,6 +9,8 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Iterable
+from itertools import groupby
+from operator import attrgetter
 
 from txconsul.metrics.instruments import NO_QUANTILES, QUANTILES, format_labels
 from txconsul.metrics.metrics import Exposed
@@ -17,6 +19,8 @@ CONTENT_TYPE = b"Content-Type: text/plain; version=0.0.4; charset=utf-8\r\n"
 
 _NOT_IN_NAMES = re.compile(r"^[0-9]|[^a-zA-Z0-9_:]")
 _NOT_FINITE = {"inf": "+Inf", "-inf": "-Inf", "nan": "NaN"}
+#: Smaller numbers are written without an exponent.
+_EXPONENT_MIN = 1_000_000
 _NO_VALUES = ("NaN",) * len(QUANTILES)
 _QUANTILE_LABELS = tuple(f'quantile="{quantile}"' for quantile in QUANTILES)
 
@@ -41,11 +45,8 @@ def is_requested(format: str, accept: str) -> bool:
 
 def render(exposed: Iterable[Exposed]) -> bytes:
     """Render the result of C{Agent.ExposedMetrics} as text. As in Consul, counters have no suffix C{_total}."""
-    by_name: defaultdict[str, list[Exposed]] = defaultdict(list)
-    for metric in exposed:
-        by_name[metric.name].append(metric)
     families: defaultdict[str, list[Exposed]] = defaultdict(list)
-    for name, metrics in by_name.items():
+    for name, metrics in groupby(exposed, attrgetter("name")):
         families[_NOT_IN_NAMES.sub("_", name)] += metrics
     lines: list[str] = []
     for name in sorted(families):
@@ -62,7 +63,9 @@ def _add_family(lines: list[str], name: str, metrics: list[Exposed]) -> None:
             continue  # a gauge and a counter whose names differ only in punctuation
         labels = metric.label_text or format_labels(metric.labels)
         if kind != "summary":
-            lines.append(f"{name}{labels} {_format_number(metric.value)}\n")
+            total = metric.value
+            text = f"{total}.0" if type(total) is int and total < _EXPONENT_MIN else _format_number(total)  # faster
+            lines.append(f"{name}{labels} {text}\n")
             continue
         start = f"{name}{labels[:-1]}," if labels else f"{name}{{"
         values = _NO_VALUES if metric.quantiles is NO_QUANTILES else map(_format_number, metric.quantiles)
@@ -79,10 +82,8 @@ def _format_number(value: float) -> str:
     >>> [_format_number(value) for value in (3, 0.25, 12345600, -1e999, float("nan"))]
     ['3.0', '0.25', '1.23456e+07', '-Inf', 'NaN']
     """
-    if type(value) is int and value < 1_000_000:
-        return f"{value}.0"
     text = repr(float(value))
-    if 1e6 <= value < 1e16:
+    if _EXPONENT_MIN <= value < 1e16:
         digits = f"{text[0]}.{text[1:].replace('.', '')}".rstrip("0.")
         return f"{digits}e+{text.index('.') - 1:02d}"
     return _NOT_FINITE.get(text, text)
