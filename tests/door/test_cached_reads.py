@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from io import BytesIO
+from itertools import permutations
 from random import Random
 from typing import Any
 
@@ -208,6 +209,36 @@ class SharingTests(SynchronousTestCase):
         ]
         views = {id(self.read("Health.ServiceNodes", health(), authorizer)[2]) for authorizer in tokens}
         self.assertEqual((len(views), len(self.views)), (2, 2))
+
+    def test_readOnce(self) -> None:
+        """The first read of a token that may not see all rows makes only its own view, which others do not get."""
+        for node in ("n1", "n2"):
+            self.served.call("Catalog.Register", register(node, "web", "passing"))
+        limited = token(rule("node", "n1"), rule("service", "web"))
+        _, rows, view, hidden = self.read("Health.ServiceNodes", health(), limited)
+        self.assertEqual((len(rows), hidden, len(self.views)), (1, True, 1))
+        self.assertIs(self.read("Health.ServiceNodes", health(), limited)[2], view)
+        _, rows, _, hidden = self.read(
+            "Health.ServiceNodes", health(), token(rule("node_prefix", "n"), rule("service", "web"))
+        )
+        self.assertEqual((len(rows), hidden), (2, False))
+
+    def test_waitingTokens(self) -> None:
+        """Tokens that ask during a long read get their own rows, wherever the first row is that one may not see."""
+        names = [f"n{number:03}" for number in range(250)]
+        for node in names:
+            self.served.call("Catalog.Register", register(node))
+        self.views._slices = TimeSlicer(self.served.clock, 0)
+        endpoint, request = METHODS["Catalog.ListNodes"], DCSpecificRequest(datacenter="dc1")
+        for order in permutations(("n000", "n249", "none")):
+            self.views.invalidate(None)
+            tokens = [token(rule("node_prefix", ""), rule("node", denied, "deny")) for denied in order]
+            results = [self.views.read(endpoint, request, authorizer) for authorizer in tokens]
+            self.served.clock.pump([0.001] * 50)
+            for denied, result in zip(order, results, strict=True):
+                _, rows, _, hidden = self.successResultOf(result)
+                self.assertEqual([row.node for row in rows], [name for name in names if name != denied])
+                self.assertEqual(hidden, denied in names)
 
     def test_sameAsUncached(self) -> None:
         """Each token gets the rows and the flag of a read with its own permissions, at once or in slices."""

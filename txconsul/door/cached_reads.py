@@ -22,7 +22,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from txconsul.codec import typed_msgpack
-from txconsul.door.authorizer import Authorizer
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.read_responses import OUTDATED, ROW_BYTES, Generation, Needs, ReadResult, View
 from txconsul.driver import TimeSlicer
 from txconsul.errors import TxconsulError
@@ -49,37 +49,56 @@ _NAMES_MAX = 32
 _ANY = Shape(Kind.ANY, object, False)
 
 
-class _RecordingAuthorizer(Authorizer):
+class _RecordingAuthorizer(Authorizer, kw_only=True):
     """
-    Permits everything, and records what was checked. Each token with these permissions gets the same result, so a
-    cached read must use nothing of a token but these methods, C{default} and C{reads_catalog}.
+    Permits what a token may do, and records it. If nothing was denied, each token with these permissions gets the same
+    result. So a cached read must use nothing of a token but these methods, C{default} and C{reads_catalog}.
+
+    @ivar is_limited: whether something was denied.
     """
 
     reads_all: bool = False
     reads_catalog: bool = False
+    token: Authorizer
+    is_limited: bool = False
     _names: defaultdict[tuple[str, str], set[str]] = msgspec.field(default_factory=partial(defaultdict, set))
     _whole_types: set[str] = msgspec.field(default_factory=set)
 
     def may(self, verb: str, resource: str, name: str | bytes = "") -> bool:
-        self._names[verb, resource].add(name if isinstance(name, str) else name.decode("utf-8", "surrogateescape"))
+        names = self._names[verb, resource]
+        if isinstance(name, bytes):
+            name = name.decode("utf-8", "surrogateescape")
+        if name in names:
+            return True
+        if not self.token.may(verb, resource, name):
+            self.is_limited = True
+            return False
+        names.add(name)
         return True
 
     def require(self, verb: str, resource: str, name: str | bytes = "") -> None:
-        self.may(verb, resource, name)
+        if not self.may(verb, resource, name):
+            self.token.require(verb, resource, name)
 
     def require_key_list(self, prefix: bytes) -> None:
-        self.may("list", "key", prefix)
+        if not self.may("list", "key", prefix):
+            self.token.require_key_list(prefix)
 
     def reads_every(self, resource: str) -> bool:
+        if not self.token.reads_every(resource):
+            self.is_limited = True
+            return False
         self._whole_types.add(resource)
         return True
 
     def for_imported(self) -> Authorizer:
-        self._whole_types |= {"node", "service"}
-        return self
+        raise TypeError("a cached read of imported services is declared with of_peer")
 
     def filter_readable(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
-        return [row for row in rows if visible(self, row)]
+        readable = [row for row in rows if visible(self, row)]
+        if len(readable) != len(rows):
+            self.filtered = True
+        return readable
 
     def needs(self) -> Needs:
         """The permissions that were checked."""
@@ -165,8 +184,8 @@ class Views:
         self, endpoint: Read, request: ReadRequest, authorizer: Authorizer, index: int, run_steps: _RunSteps | None
     ) -> ReadResult | Deferred[ReadResult]:
         """
-        Take the view of the whole result, unless the token may not read all of it. If that read fails, it is repeated
-        with the token's permissions, since the token may not be allowed to see the error.
+        Take the view of the whole result, unless the token may not read all of it. If a read for other tokens fails, it
+        is repeated with this one, which may not be allowed to see the error.
         """
         if request.options.filter and not authorizer.reads_catalog:  # the filter's time would tell about hidden rows
             return self._read_filtered(endpoint, request, authorizer, run_steps)
@@ -174,18 +193,16 @@ class Views:
         view_key = (endpoint.name, request, None if decision is None else authorizer.default, authorizer.reads_catalog)
         view = self._views.get(view_key)
         if view is None:
-            if decision is not None and self._views.get((endpoint.name, request, ref(decision))):
+            if decision is not None and self._views.get(_filtered_key(endpoint, request, authorizer)):
                 return self._read_filtered(endpoint, request, authorizer, run_steps)
             reader = authorizer
             if decision is not None:
-                reader = _RecordingAuthorizer(default=authorizer.default, reads_catalog=authorizer.reads_catalog)
-            try:
-                view = self._create_view(view_key, endpoint, request, reader, run_steps)
-            except TxconsulError:
-                if decision is None:
-                    raise
-                return self._read_filtered(endpoint, request, authorizer, run_steps)
-            index = view.index
+                reader = _RecordingAuthorizer(
+                    default=authorizer.default, reads_catalog=authorizer.reads_catalog, token=authorizer
+                )
+            view = self._create_view(view_key, endpoint, request, reader, run_steps)
+            if view.waiters is None or view.key is not view_key:  # all of it is read with the token's permissions
+                return _result_of(view, view.index, authorizer)
         else:
             self._views.hits += 1
         if view.waiters is None:
@@ -210,9 +227,8 @@ class Views:
         self, endpoint: Read, request: Any, authorizer: Authorizer, run_steps: _RunSteps | None
     ) -> ReadResult | Deferred[ReadResult]:
         """Take the view for the tokens that have exactly these permissions."""
-        assert authorizer.decision is not None and endpoint.view_index is not None
-        # A weak reference, so that the view does not keep the rules of a deleted token in memory.
-        view_key = (endpoint.name, request, ref(authorizer.decision))
+        assert endpoint.view_index is not None
+        view_key = _filtered_key(endpoint, request, authorizer)
         view = self._views.get(view_key)
         if view is None:
             view = self._create_view(view_key, endpoint, request, authorizer.for_response(), run_steps)
@@ -220,12 +236,7 @@ class Views:
         else:
             self._views.hits += 1
             index = abs(endpoint.view_index(endpoint.source(self._store, request), request))
-        reports = authorizer.reports_filtered
-        if view.waiters is None:
-            return index, view.value, view, view.filtered and reports
-        waiting: Deferred[View] = Deferred()
-        view.waiters.append(waiting)
-        return waiting.addCallback(lambda view: (view.index, view.value, view, view.filtered and reports))
+        return _result_of(view, index, authorizer)
 
     def _create_view(
         self,
@@ -235,23 +246,28 @@ class Views:
         authorizer: Authorizer,
         run_steps: _RunSteps | None,
     ) -> View:
-        """Run a read and cache its value. A write drops the view even during the read, so it is never outdated."""
+        """
+        Run a read and cache its value. A write drops the view even during the read, so it is never outdated.
+
+        @param view_key: not used if a L{_RecordingAuthorizer} denies something in the first slice. The view is then for
+            its token's permissions.
+        """
         keys = endpoint.watch_keys(self._store, request)
         if endpoint.order_keys is not None:
             keys = (*keys, *endpoint.order_keys(request))
+        result = endpoint.function(endpoint.source(self._store, request), request, authorizer)
+        if type(result) is GeneratorType:
+            result = (run_steps or self._slices.result)(result)
+        if type(authorizer) is _RecordingAuthorizer:
+            if authorizer.is_limited:
+                view_key = _filtered_key(endpoint, request, authorizer.token)
+            else:  # other tokens may wait for the rest of a long read, so that must be complete
+                authorizer.token = ALLOW_ALL
         view = View((), self._count_growth, self._views.budget)
         view.key, view.size = view_key, VIEW_BYTES + 2 * len(request_bytes(request))
         if self._views.put(view_key, view, view.size):
             view.generation = self._generation
             view.wait = self._watches.wait(keys, partial(self._drop, view_key))
-        try:
-            result = endpoint.function(endpoint.source(self._store, request), request, authorizer)
-            if type(result) is GeneratorType:
-                result = (run_steps or self._slices.result)(result)
-        except Exception:
-            if self._views.get(view_key) is view:
-                self._drop(view_key)
-            raise
         if type(result) is Deferred:
             view.waiters = []
             result.addCallbacks(
@@ -264,7 +280,7 @@ class Views:
     def _finish_view(self, result: tuple[int, Sized], view: View, authorizer: Authorizer) -> None:
         view.index, view.value = result
         view.filtered = authorizer.filtered
-        if type(authorizer) is _RecordingAuthorizer:
+        if type(authorizer) is _RecordingAuthorizer and not authorizer.is_limited:
             view.needs = authorizer.needs()
         waiting, view.waiters = view.waiters, None
         self._on_growth(view, len(view.value) * ROW_BYTES)
@@ -305,6 +321,23 @@ class Views:
         self._generation.is_current = False
         self._generation = Generation()
         return [freeing]
+
+
+def _filtered_key(endpoint: Read, request: ReadRequest, authorizer: Authorizer) -> Hashable:
+    """The key of the view for the tokens that have exactly these permissions."""
+    assert authorizer.decision is not None
+    # A weak reference, so that the view does not keep the rules of a deleted token in memory.
+    return endpoint.name, request, ref(authorizer.decision)
+
+
+def _result_of(view: View, index: int, authorizer: Authorizer) -> ReadResult | Deferred[ReadResult]:
+    """The result of a view that is for this token. @param index: used if the view has its value already."""
+    reports = authorizer.reports_filtered
+    if view.waiters is None:
+        return index, view.value, view, view.filtered and reports
+    waiting: Deferred[View] = Deferred()
+    view.waiters.append(waiting)
+    return waiting.addCallback(lambda view: (view.index, view.value, view, view.filtered and reports))
 
 
 def _free_in_steps(views: Iterable[View], watches: Watches) -> Steps[None]:
