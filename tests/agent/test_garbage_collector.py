@@ -95,6 +95,18 @@ class FreezerTests(SynchronousTestCase):
             self.assertAlmostEqual(clock.getDelayedCalls()[0].getTime() - clock.seconds(), pause)
         freezer.stopService()
 
+    def test_partlyBusy(self) -> None:
+        """A count waits for enough work, and the next check comes before there can be too much."""
+        clock, cpu_seconds, counts = Clock(), [0.0], []
+        self.patch(gc, "get_objects", lambda: counts.append(None) or [])
+        freezer = PeriodicFreezer(clock, lambda: cpu_seconds[0])
+        freezer.startService()
+        for cpu_seconds[0], count, pause in ((0.03, 0, 0.09), (0.07, 0, 0.05), (0.09, 1, COUNT_SECONDS)):
+            clock.advance(COUNT_SECONDS)
+            self.assertEqual(len(counts), count)
+            self.assertAlmostEqual(clock.getDelayedCalls()[0].getTime() - clock.seconds(), pause)
+        freezer.stopService()
+
     def test_release(self) -> None:
         """Free memory is released only after some work."""
         clock, cpu_seconds, released = Clock(), [0.0], []

@@ -27,8 +27,10 @@ THRESHOLDS = (10_000, 1, 1)
 BLOCKS = 30_000
 #: Rows written between two checks of the memory of the process.
 ROWS = 10_000
-#: Seconds between two counts of the objects that are not frozen, and the CPU time that must have passed.
-COUNT_SECONDS, COUNT_CPU_SECONDS = 0.1, 0.02
+#: Seconds between two checks whether the objects that are not frozen must be counted.
+COUNT_SECONDS = 0.1
+#: The least CPU time between two counts, which take a millisecond each; and the most, while the process is busy.
+COUNT_CPU_SECONDS, COUNT_CPU_SECONDS_MAX = 0.08, 0.12
 #: The seconds until the next check, if the process has used less than this CPU time since the previous one.
 IDLE_SECONDS, IDLE_CPU_SECONDS = 0.25, 0.005
 #: So many objects take about 5 ms to collect.
@@ -118,8 +120,11 @@ class PeriodicFreezer(Service):
 
     def _count_objects(self) -> None:
         previous, self._checked_at = self._checked_at, self._cpu_seconds()
-        self._alarm.start(IDLE_SECONDS if self._checked_at - previous < IDLE_CPU_SECONDS else COUNT_SECONDS)
-        if self._checked_at - self._counted_at < COUNT_CPU_SECONDS:
+        used = self._checked_at - self._counted_at
+        is_due = used >= COUNT_CPU_SECONDS
+        pause = COUNT_SECONDS if is_due else min(COUNT_SECONDS, COUNT_CPU_SECONDS_MAX - used)
+        self._alarm.start(IDLE_SECONDS if self._checked_at - previous < IDLE_CPU_SECONDS else pause)
+        if not is_due:
             return
         count = len(gc.get_objects())
         self._counted += count
