@@ -229,7 +229,7 @@ def _writer(message: _Descriptor, record: type[Record]) -> Writer:
     for field in message.fields:
         if field.name in record_fields:
             declared = record_fields[field.name]
-            copies.append((field.name, declared.attribute, _writer_of(field, declared)))
+            copies.append((field.name, declared.attribute, field_writer(field, declared)))
         elif field.name == "RaftIndex":
             extra_fields.append((field.name, _raft_index_fields))
         elif field.name == "EnterpriseMeta":
@@ -254,7 +254,7 @@ def _raft_index_fields(record: Any) -> dict[str, int]:
     return {"CreateIndex": record.create_index, "ModifyIndex": record.modify_index}
 
 
-def _writer_of(message_field: _FieldDescriptor, record_fields: Field) -> Conversion | None:
+def field_writer(message_field: _FieldDescriptor, record_fields: Field) -> Conversion | None:
     """The conversion of a field's value; None if it is not changed."""
     shape, message = record_fields.shape, message_field.message_type
     if message is None or message.name == "Struct":
@@ -308,8 +308,9 @@ def reader(message: type[Message], record: type[R], *, indexes: bool = False) ->
 
 def _reader(message: _Descriptor, record: type[R], indexes: bool) -> Callable[[Message], R]:
     record_fields = {field.wire: field for field in fields_of(record)}
+    # The keys keep the descriptors of the fields. Otherwise protobuf would create them for each message.
     readers = {
-        field.number: (declared.attribute, _field_reader(field.message_type, declared.shape, indexes))
+        field: (declared.attribute, _field_reader(field.message_type, declared.shape, indexes))
         for field in message.fields
         if (declared := record_fields.get(field.name)) is not None
     }
@@ -318,8 +319,8 @@ def _reader(message: _Descriptor, record: type[R], indexes: bool) -> Callable[[M
     def read(value: Message) -> R:
         fields = {}
         for field, content in value.ListFields():  # only those that are set
-            if field.number in readers:
-                attribute, convert = readers[field.number]
+            if field in readers:
+                attribute, convert = readers[field]
                 fields[attribute] = content if convert is None else convert(content)
             elif field is raft_index:
                 fields["create_index"], fields["modify_index"] = content.CreateIndex, content.ModifyIndex
@@ -331,12 +332,14 @@ def _reader(message: _Descriptor, record: type[R], indexes: bool) -> Callable[[M
 def _field_reader(message: _Descriptor | None, shape: Shape, indexes: bool) -> Conversion | None:
     """The conversion of a field's value; None if it is not changed."""
     if message is None:
-        return tuple if shape.kind is Kind.LIST else None
+        return _items if shape.kind is Kind.LIST else None
     if shape.kind is Kind.LIST:
         read_item = _reader(message, shape.of.of, indexes)
-        return lambda items: tuple([read_item(item) for item in items])
+        return lambda items: tuple(map(read_item, items[:]))
     if shape.kind is Kind.MAP and message.name != "Struct":
         read_value = _map_value_reader(message.fields_by_name["value"].message_type, shape.of, indexes)
+        if read_value is None:
+            return lambda values: {key: values[key] for key in sorted(values)}
         return lambda values: {key: read_value(values[key]) for key in sorted(values)}
     if message.name in _GOOGLE_READERS:
         return _GOOGLE_READERS[message.name]
@@ -350,6 +353,10 @@ def _field_reader(message: _Descriptor | None, shape: Shape, indexes: bool) -> C
     return lambda value: zero if value == zero_message else read(value)
 
 
+def _items(values: Any) -> tuple[object, ...]:
+    return tuple(values[:])  # without the slice, the iteration would end with an exception
+
+
 #: The conversions from Google's messages.
 _GOOGLE_READERS: dict[str, Conversion] = {
     "Duration": lambda time: time.seconds * SECOND + time.nanos,
@@ -358,13 +365,13 @@ _GOOGLE_READERS: dict[str, Conversion] = {
 }
 
 
-def _map_value_reader(message: _Descriptor | None, record_fields: Shape, indexes: bool) -> Conversion:
-    """The conversion of a map's value."""
+def _map_value_reader(message: _Descriptor | None, record_fields: Shape, indexes: bool) -> Conversion | None:
+    """The conversion of a map's value; None if it is not changed."""
     if message is None:
-        return lambda value: value
+        return None
     if record_fields.kind is Kind.RECORD:
         return _reader(message, record_fields.of, indexes)
-    (only,) = message.fields  # see L{_writer_of}
+    (only,) = message.fields  # see L{field_writer}
     return lambda value: tuple(getattr(value, only.name))
 
 

@@ -29,6 +29,9 @@ PING_SECONDS = 10.0
 #: The most received bytes that are not handled yet.
 WINDOW = 1 << 18
 
+_METHOD = encode_headers([(":method", "POST")])
+_GRPC_HEADERS = encode_headers([("content-type", "application/grpc"), ("te", "trailers")])
+
 
 class Listener(MessageReceiver, Protocol):
     """Handles the responses of one call."""
@@ -102,9 +105,8 @@ class ClientConnection(HTTP2Protocol[StreamingCall]):
         self._next_number += 2
         if self._next_number > http2.NUMBER_MAX:
             self.accepts_calls = False
-        headers = [(":method", "POST"), (":scheme", scheme), (":path", path), (":authority", authority)]
-        headers += [("content-type", "application/grpc"), ("te", "trailers"), *metadata]
-        self.send_headers(call, encode_headers(headers))
+        target = encode_headers([(":scheme", scheme), (":path", path), (":authority", authority)])
+        self.send_headers(call, _METHOD + target + _GRPC_HEADERS + encode_headers(metadata))
         self.on_window(call)
         self.flush()
         return call

@@ -14,7 +14,8 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from txconsul.codec.gomsgpack import BadMessage
-from txconsul.codec.protobuf import build_message, declare_messages, parse_message, reader, writer
+from txconsul.codec.protobuf import build_message, declare_messages, parse_message, reader
+from txconsul.codec.protobuf_encoder import encoder, key_of, number_field, text_field, varint, with_length
 from txconsul.codec.service_instances import INSTANCE
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
@@ -48,14 +49,29 @@ ServiceHealthUpdate: 1 Op CatalogOp, 2 CheckServiceNode CheckServiceNode
 
 #: The topics, by name and number.
 TOPICS: Any = MESSAGES["SubscribeRequest"].DESCRIPTOR.fields_by_name["Topic"].enum_type
+#: The numbers of the supported topics.
+HEALTH_TOPIC: int = TOPICS.values_by_name["ServiceHealth"].number
+CONNECT_TOPIC: int = TOPICS.values_by_name["ServiceHealthConnect"].number
 
 _Request = MESSAGES["SubscribeRequest"]
 _Event = MESSAGES["Event"]
 _Update = MESSAGES["ServiceHealthUpdate"]
-_REGISTER, _DEREGISTER = range(2)
-#: The keys of some fields: C{Index}, C{EventBatch} and C{ServiceHealth} of an event; C{Events} of a batch.
-_INDEX, _BATCH, _HEALTH, _EVENTS = b"\x08", b"\x22", b"\x52", b"\x0a"
-_write = writer(MESSAGES["CheckServiceNode"], CheckServiceNode)
+_DEREGISTER = 1
+
+
+def _keys(message: str, fields: str) -> list[bytes]:
+    return [key_of(MESSAGES[message], field) for field in fields.split()]
+
+
+#: The keys of the fields of frequent messages, which are joined from bytes.
+_INDEX, _END, _BATCH, _HEALTH, _SUMMARY = _keys("Event", "Index EndOfSnapshot EventBatch ServiceHealth Summary")
+_SUMMARY_KEYS = _keys("Summary", "Digest Filtered FollowsPermissions")
+(_EVENTS,) = _keys("EventBatch", "Events")
+(_INSTANCE,) = _keys("ServiceHealthUpdate", "CheckServiceNode")
+_TOPIC, _TOKEN, _DATACENTER, _SUBJECT, _DIGEST = _keys("SubscribeRequest", "Topic Token Datacenter NamedSubject Digest")
+_NAME, _PEER = _keys("NamedSubject", "Key PeerName")
+
+_encode = encoder(MESSAGES["CheckServiceNode"], CheckServiceNode)
 _read = reader(MESSAGES["CheckServiceNode"], CheckServiceNode, indexes=True)
 
 
@@ -91,7 +107,7 @@ def encode_update(instance: CheckServiceNode) -> bytes:
 
     @raise ValueError: protobuf cannot represent a value, such as text that is not UTF-8.
     """
-    return build_message(_Update, Op=_REGISTER, CheckServiceNode=_write(instance)).SerializeToString(deterministic=True)
+    return with_length(_INSTANCE, _encode(instance))  # Register is the default, so it is not written
 
 
 def encode_removal(update: bytes) -> bytes:
@@ -104,8 +120,8 @@ def encode_removal(update: bytes) -> bytes:
 
 def update_events(index: int, updates: Iterable[bytes]) -> list[bytes]:
     """Encode one event for each update."""
-    head = _INDEX + _varint(index)
-    return [head + _field(_HEALTH, update) for update in updates]
+    head = _INDEX + varint(index)
+    return [head + with_length(_HEALTH, update) for update in updates]
 
 
 def in_batches(index: int, events: Iterable[bytes], bytes_max: int) -> Iterator[bytes]:
@@ -125,7 +141,7 @@ def in_batches(index: int, events: Iterable[bytes], bytes_max: int) -> Iterator[
 @lru_cache(_CACHED_EVENTS_MAX)
 def end_of_snapshot(index: int) -> bytes:
     """Encode the event for the end of a snapshot: all existing instances were sent."""
-    return build_message(_Event, Index=index, EndOfSnapshot=True).SerializeToString()
+    return number_field(_INDEX, index) + number_field(_END, True)
 
 
 #: The event for a new snapshot: earlier events are not valid any more.
@@ -135,31 +151,13 @@ NEW_SNAPSHOT = build_message(_Event, NewSnapshotToFollow=True).SerializeToString
 @lru_cache(_CACHED_EVENTS_MAX)
 def summary_event(index: int, summary: InstancesSummary) -> bytes:
     """Encode the event with a summary. It may also be appended to the message of another event."""
-    fields = {
-        "Digest": summary.digest,
-        "Filtered": summary.is_filtered,
-        "FollowsPermissions": summary.follows_permissions,
-    }
-    return build_message(_Event, Index=index, Summary=fields).SerializeToString()
+    return number_field(_INDEX, index) + with_length(_SUMMARY, b"".join(map(number_field, _SUMMARY_KEYS, summary)))
 
 
 def _encode_batch(index: int, events: list[bytes]) -> bytes:
     if len(events) == 1:
         return events[0]
-    return _INDEX + _varint(index) + _field(_BATCH, b"".join([_field(_EVENTS, event) for event in events]))
-
-
-def _field(key: bytes, content: bytes) -> bytes:
-    return key + _varint(len(content)) + content
-
-
-def _varint(number: int) -> bytes:
-    digits = []
-    while number > 127:
-        digits.append(number & 127 | 128)
-        number >>= 7
-    digits.append(number)
-    return bytes(digits)
+    return _INDEX + varint(index) + with_length(_BATCH, b"".join([with_length(_EVENTS, event) for event in events]))
 
 
 # ---- at a client agent ----
@@ -201,15 +199,15 @@ def encode_request(request: ServiceSpecificRequest, token: str, digest: int) -> 
     permissions has added or removed.
 
     @param digest: from the last summary; 0 for none.
+    @raise ValueError: a name or the token is not UTF-8.
     """
-    return build_message(
-        _Request,
-        Topic="ServiceHealthConnect" if request.connect else "ServiceHealth",
-        NamedSubject={"Key": request.service_name, "PeerName": request.peer_name},
-        Datacenter=request.datacenter,
-        Token=token,
-        Digest=digest,
-    ).SerializeToString()
+    return (
+        number_field(_TOPIC, CONNECT_TOPIC if request.connect else HEALTH_TOPIC)
+        + text_field(_TOKEN, token)
+        + text_field(_DATACENTER, request.datacenter)
+        + with_length(_SUBJECT, text_field(_NAME, request.service_name) + text_field(_PEER, request.peer_name))
+        + (_DIGEST + varint(digest))  # also if it is 0
+    )
 
 
 def decode_event(message: bytes) -> SubscribeEvent:

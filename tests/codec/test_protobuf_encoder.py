@@ -1,0 +1,101 @@
+"""Tests for L{txconsul.codec.protobuf_encoder}, and the messages that are joined with it."""
+
+from __future__ import annotations
+
+from itertools import product
+
+from hypothesis import given
+from hypothesis import strategies as st
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.records.strategies import records
+from txconsul.codec.protobuf import build_message, writer
+from txconsul.codec.protobuf_encoder import encoder
+from txconsul.records.catalog.nodes import CheckServiceNode, Node, NodeService
+from txconsul.records.catalog.requests import ServiceSpecificRequest
+from txconsul.records.field_declarations import Kind, fields_of
+from txconsul.rpc_api import subscribe_events as events
+
+INSTANCE = events.MESSAGES["CheckServiceNode"]
+encode, write = encoder(INSTANCE, CheckServiceNode), writer(INSTANCE, CheckServiceNode)
+
+
+def by_library(message, **fields):
+    return build_message(events.MESSAGES[message], **fields).SerializeToString(deterministic=True)
+
+
+def sample(shape, text, number):
+    """A value with something in each field, at any depth."""
+    if shape.kind is Kind.RECORD:
+        fields = [field for field in fields_of(shape.of) if field.wire != "SidecarService"]
+        return shape.of(**{field.attribute: sample(field.shape, text + field.wire, number) for field in fields})
+    if shape.kind is Kind.LIST:
+        return (sample(shape.of, text, number), sample(shape.of, "", 0))
+    if shape.kind is Kind.MAP:
+        return {"b": sample(shape.of, text, number), "a": sample(shape.of, "", 0)}
+    return {int: number, bool: bool(number)}.get(shape.of, text)
+
+
+class EncoderTests(SynchronousTestCase):
+    """The protobuf library is the reference."""
+
+    def assertSame(self, instance):
+        try:
+            expected = build_message(INSTANCE, **write(instance))
+        except ValueError:
+            self.assertRaises(ValueError, encode, instance)
+        else:
+            self.assertEqual(INSTANCE.FromString(encode(instance)), expected)
+            self.assertEqual(len(encode(instance)), expected.ByteSize())
+
+    def test_everyField(self):
+        """All fields have the same bytes, with short and long texts and numbers."""
+        for text, number in product(("", "é" * 100), (0, 127, 128, 2**31 - 1)):
+            fields = {field.attribute: sample(field.shape, text, number) for field in fields_of(CheckServiceNode)}
+            instance = CheckServiceNode(**fields)
+            expected = by_library("ServiceHealthUpdate", Op="Register", CheckServiceNode=write(instance))
+            self.assertEqual(events.encode_update(instance), expected)
+
+    @given(records(CheckServiceNode, 2))
+    def test_anyInstance(self, instance):
+        """Any instance is encoded or refused as by the library."""
+        self.assertSame(instance)
+
+    @given(st.dictionaries(st.text("abé", max_size=3), st.text(max_size=2)))
+    def test_maps(self, meta):
+        """Equal maps have equal bytes, whatever their order."""
+        one, other = (CheckServiceNode(node=Node(meta=each)) for each in (meta, dict(reversed(meta.items()))))
+        self.assertSame(one)
+        self.assertEqual(encode(one), encode(other))
+
+    def test_limits(self):
+        """Negative numbers are encoded. Too large ones, and text that is not UTF-8, are refused."""
+        self.assertSame(CheckServiceNode(service=NodeService(port=-1)))
+        for fields in ({"port": 2**31}, {"id": "\udcff"}, {"tags": ("\udcff",)}, {"meta": {"\udcff": ""}}):
+            self.assertRaises(ValueError, encode, CheckServiceNode(service=NodeService(**fields)))
+
+    def test_events(self):
+        """Summaries and the ends of snapshots have the library's bytes."""
+        for index, digest, is_filtered, follows in product((0, 300), (1, 2**64 - 1), (False, True), (False, True)):
+            summary = {"Digest": digest, "Filtered": is_filtered, "FollowsPermissions": follows}
+            self.assertEqual(
+                events.summary_event(index, events.InstancesSummary(digest, is_filtered, follows)),
+                by_library("Event", Index=index, Summary=summary),
+            )
+            self.assertEqual(events.end_of_snapshot(index), by_library("Event", Index=index, EndOfSnapshot=True))
+
+    def test_requests(self):
+        """Requests have the library's bytes."""
+        for connect, peer, datacenter, token, digest in product(
+            (False, True), ("", "east"), ("", "dc2"), ("", "secret"), (0, 2**64 - 1)
+        ):
+            request = ServiceSpecificRequest(service_name="web", connect=connect, peer_name=peer, datacenter=datacenter)
+            expected = by_library(
+                "SubscribeRequest",
+                Topic="ServiceHealthConnect" if connect else "ServiceHealth",
+                NamedSubject={"Key": "web", "PeerName": peer},
+                Datacenter=datacenter,
+                Token=token,
+                Digest=digest,
+            )
+            self.assertEqual(events.encode_request(request, token, digest), expected)
