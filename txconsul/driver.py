@@ -9,7 +9,7 @@ are handled together at its end. This gives batches (group commit, several messa
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Generator, Hashable, Iterable, Mapping
+from collections.abc import Callable, Generator, Hashable, Iterable, Iterator, Mapping
 from typing import Any, Protocol, TypeVar, cast, overload
 
 from twisted.internet.defer import Deferred, maybeDeferred
@@ -359,6 +359,18 @@ class FairQueue:
         self._groups.setdefault(group, deque()).append((job, argument))
         if self._call is None:
             self._call = self._clock.callLater(0, self._run_waiting)
+
+    def run_steps(self, steps: Iterator[object]) -> None:
+        """
+        Run each step as a job, and none now. Unlike with a L{TimeSlicer}, other work goes on after each step, and much
+        short work shares one turn.
+        """
+        self.run_later(None, self._run_step, steps)
+
+    def _run_step(self, steps: Iterator[object]) -> None:
+        for _ in steps:
+            self.run_later(None, self._run_step, steps)
+            break
 
     def _run_waiting(self) -> None:
         groups = self._groups

@@ -45,12 +45,6 @@ LEADERLESS_SECONDS = 15.0
 #: Seconds between two looks whether a server that has just started has caught up.
 CATCH_UP_SECONDS = 0.2
 
-#: The supported topics by number, and whether each is about service mesh instances.
-_HEALTH = {
-    events.TOPICS.values_by_name["ServiceHealth"].number: False,
-    events.TOPICS.values_by_name["ServiceHealthConnect"].number: True,
-}
-
 _Response = ReadResponse[Sequence[CheckServiceNode]]
 #: The request, and its token if it is forwarded.
 _ServiceKey = tuple[ServiceSpecificRequest, str | None]
@@ -81,6 +75,7 @@ class HealthSubscriptions:
 
     @ivar door: handles the queries.
     @ivar services: those with subscribers.
+    @ivar jobs: runs the work of all services.
     """
 
     def __init__(self, door: WatchedDoor, server: DoorContext) -> None:
@@ -88,8 +83,8 @@ class HealthSubscriptions:
         self.server = server
         self.services: dict[_ServiceKey, _Service] = {}
         self._tokens: dict[str, _Token] = {}
-        self._jobs = FairQueue(server.clock)
-        self._alarm = Alarm(server.clock, lambda: self.run_steps(self._check()))
+        self.jobs = FairQueue(server.clock)
+        self._alarm = Alarm(server.clock, lambda: self.jobs.run_steps(self._check()))
         self._stop_watching_acls: Callable[[], None] | None = None
         self._pause_until = 0.0
         self._leaderless_since: float | None = None
@@ -113,7 +108,7 @@ class HealthSubscriptions:
             message = events.decode_request(body)
         except BadMessage as error:
             raise BadRequest(str(error)) from None
-        if message.Topic not in _HEALTH:
+        if message.Topic not in (events.HEALTH_TOPIC, events.CONNECT_TOPIC):
             topic = events.TOPICS.values_by_number.get(message.Topic)
             raise BadRequest(f"topic {topic.name if topic else message.Topic} is not served")
         subject = message.NamedSubject if message.HasField("NamedSubject") else message
@@ -127,7 +122,7 @@ class HealthSubscriptions:
             datacenter="" if is_local else message.Datacenter,
             service_name=subject.Key,
             peer_name=subject.PeerName,
-            connect=_HEALTH[message.Topic],
+            connect=message.Topic == events.CONNECT_TOPIC,
         )
         key = (request, None if is_local else message.Token)
         service = self.services.get(key)
@@ -150,15 +145,6 @@ class HealthSubscriptions:
             self._alarm.cancel()
             self._unwatch_acls()
             self._leaderless_since = None
-
-    def run_steps(self, steps: Steps[None]) -> None:
-        """Run steps in later turns. Unlike a C{TimeSlicer}, it lets other services go on after each step."""
-        self._jobs.run_later(None, self._run_step, steps)
-
-    def _run_step(self, steps: Steps[None]) -> None:
-        for _ in steps:
-            self.run_steps(steps)
-            break
 
     # ---- tokens, and the leader ----
 
@@ -359,7 +345,7 @@ class _Service:
         if not isinstance(error, TxconsulError) and self._subscribers:
             next(iter(self._subscribers)).stream.fail(error)  # this logs it
             error = TxconsulError()
-        self.subscriptions.run_steps(self._end_calls(error))
+        self.subscriptions.jobs.run_steps(self._end_calls(error))
 
     def _end_calls(self, error: BaseException) -> Steps[None]:
         for subscriber in [*self._subscribers]:
@@ -371,7 +357,7 @@ class _Service:
     def _start_work(self) -> None:
         if not self._is_working:
             self._is_working = True
-            self.subscriptions.run_steps(self._work())
+            self.subscriptions.jobs.run_steps(self._work())
 
     def _work(self) -> Steps[None]:
         """Handle responses and subscribers until none is left. Only this changes the version."""

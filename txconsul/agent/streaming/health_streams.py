@@ -24,7 +24,7 @@ from txconsul.agent.streaming.subscription import Shared, Subscription
 from txconsul.door.blocking_query import wait_seconds
 from txconsul.door.door_context import NextHop, RequestForwarder
 from txconsul.door.forwarding import CACHE_SOURCE
-from txconsul.driver import Alarm, TimeSlicer
+from txconsul.driver import Alarm, FairQueue, TimeSlicer
 from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.gossip.pool import GossipPool
 from txconsul.metrics.jobs import NoJob
@@ -111,6 +111,7 @@ class HealthStreams(Service):
             clock=clock,
             rng=rng,
             slices=TimeSlicer(clock),
+            jobs=FairQueue(clock),
             query=partial(forwarder.send, NextHop.SERVER, _HEALTH),
             budget=budget,
             on_growth=lambda subscription, size: self._subscriptions.grow(subscription.key, size),

@@ -27,7 +27,7 @@ from txconsul.agent.timers import cancel
 from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.door.long_reads import STEP_ROWS
 from txconsul.door.read_responses import ReadResponse
-from txconsul.driver import TimeSlicer
+from txconsul.driver import FairQueue, TimeSlicer
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
@@ -70,6 +70,7 @@ class Shared:
     """
     What all subscriptions of an agent share.
 
+    @ivar jobs: handles messages and due requests, of many subscriptions in one turn.
     @ivar query: sends a request to a server as a blocking query.
     @ivar on_growth: called with a subscription and the change of its size in bytes.
     @ivar on_idle: called when the last request of a subscription has got its response, or was cancelled.
@@ -79,6 +80,7 @@ class Shared:
     clock: IReactorTime
     rng: Random
     slices: TimeSlicer
+    jobs: FairQueue
     query: Callable[[ServiceSpecificRequest, Context], Deferred[Response]]
     budget: Budget
     on_growth: Callable[[Subscription, int], object]
@@ -403,7 +405,7 @@ class Subscription:
     def _start_work(self) -> None:
         if not self._is_working:
             self._is_working = True
-            self._shared.slices.queue(self._work())
+            self._shared.jobs.run_steps(self._work())
 
     def _work(self) -> Steps[None]:
         """Handle messages and due requests until none is left. Only this changes the instances and the selections."""
