@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.dns.asking import NOW, Asking, show
+from tests.dns.asking import NOW, Asking, question, show
 from tests.state.driving import Driven
 from txconsul.dns.message import CLIENT_SUBNET, NOERROR, NOTIMP, NXDOMAIN, REFUSED, SERVFAIL, SRV
 from txconsul.dns.resource_records import at_port, parse_address, service_address, weight_of
@@ -370,6 +372,22 @@ class ZoneTests(SynchronousTestCase):
         message = asking.ask("0a000001.addr.consul", "AAAA")
         self.assertEqual((message.answer, len(message.additional)), ([], 1))
         self.assertEqual(asking.ask("0a0000.addr.consul").rcode, NXDOMAIN)
+
+    def test_addressAsFromRecords(self) -> None:
+        """The response for C{HEX.addr} is the same whether it is joined from bytes or made from records."""
+        for settings in ({}, {"disable_compression": True, "node_ttl": 3, "recursors": (("10.0.0.53", 53),)}):
+            joined, made = Asking(**settings), Asking(**settings)
+            made.server._responder.encoded_address = lambda question, lookup: None
+            names = (
+                "0a000001.addr.dc1.consul",
+                "0A000001.addr.dc1.Consul",
+                "0B000001.addr.consul",
+                "0b000001.addr.consul",
+                f"{'0f' * 16}.addr.consul",
+            )
+            for name, kind, size, udp in product(names, ("A", "AAAA", "ANY"), (None, 1232), (True, False)):
+                packet = question(name, kind, size)
+                self.assertEqual(joined.send(packet, udp), made.send(packet, udp), (name, kind, size, udp))
 
 
 class ParentTests(SynchronousTestCase):

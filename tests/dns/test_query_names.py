@@ -75,8 +75,8 @@ class FormTests(SynchronousTestCase):
         """Hexadecimal digits are an address, wherever it is; nothing else is."""
         self.assertEqual(asked("0A01fe02.addr.dc7.x.y"), ParsedName("addr", "0a01fe02"))
         self.assertIsNone(asked("a.b.addr"))
-        self.assertEqual(address_of("0a01fe02"), ip_address("10.1.254.2"))
-        self.assertEqual(address_of("20010db8000000000000000000000007"), ip_address("2001:db8::7"))
+        self.assertEqual(address_of("0a01fe02"), ip_address("10.1.254.2").packed)
+        self.assertEqual(address_of("20010db8000000000000000000000007"), ip_address("2001:db8::7").packed)
         for digits in ("7f00", "7f0000012", "7g000001", "7f 00001", "", "7f00000é"):
             self.assertIsNone(address_of(digits), digits)
 

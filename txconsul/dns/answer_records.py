@@ -218,7 +218,7 @@ class AnswerRecords(msgspec.Struct):
         address = address_of(lookup.name)
         if address is None:
             raise _NoSuchName
-        record = rr.address_record(self._lowercase_name(), address.packed, self.settings.node_ttl)
+        record = rr.address_record(self._lowercase_name(), address, self.settings.node_ttl)
         (self.answer if self.kind in (record.type, ANY) else self.additional).append(record)
 
     def _lowercase_name(self) -> Name:

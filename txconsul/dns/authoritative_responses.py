@@ -42,7 +42,7 @@ from txconsul.dns.message import (
     make_name,
 )
 from txconsul.dns.queries import Form
-from txconsul.dns.query_names import ParsedName, is_arpa, is_reversed_network, parse, reversed_address
+from txconsul.dns.query_names import ParsedName, address_of, is_arpa, is_reversed_network, parse, reversed_address
 from txconsul.dns.settings import ServiceTTLs
 from txconsul.dns.truncation import TCP_ANSWERS_MAX, Room, encode_for_tcp, encode_for_udp, room_for_answers
 from txconsul.errors import TxconsulError
@@ -159,6 +159,13 @@ class Responder:
             return None
         ttl, limit = self._context.ttl_of(lookup.name), settings.a_record_limit or TCP_ANSWERS_MAX + 1
         return AddressAnswers(addresses, question.type, ttl, limit, self._cached_layout, self._random)
+
+    def encoded_address(self, question: Question, lookup: ParsedName) -> AddressAnswers | None:
+        """The answer to a question about C{HEX.addr}, if that is an address of its type; else use L{answer}."""
+        address = address_of(lookup.name) if lookup.kind == "addr" else None
+        if address is None or len(address) != ADDRESS_BYTES.get(question.type):
+            return None
+        return AddressAnswers([address], question.type, self._settings.node_ttl, 1, self._cached_layout, self._random)
 
     def _layout(self, form: Form, question_bytes: int, kind: int, count: int) -> Layout:
         """The layout of responses with this many addresses, for any name of this length."""

@@ -139,7 +139,8 @@ class CachedQuestion:
 
     def response(self, question: bytes, form: Form) -> bytes | None:
         """A response without its ID; None if the caller has to make one."""
-        if self.addresses is not None:
+        # Only the records of a service have their name in the letter case of the question.
+        if self.addresses is not None and (self.subject.request is not None or question == self.key):
             return self.addresses.encode(question, form)
         responses = self.responses and self.responses.get((form, question == self.key))
         return responses.get(question) if responses else None

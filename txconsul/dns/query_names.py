@@ -161,13 +161,9 @@ def _parse_lookup(kind: str, parts: list[str], rest: list[str]) -> ParsedName | 
     return ParsedName(kind, parts[-1], **location)
 
 
-def address_of(digits: str) -> Address | None:
-    """The address of C{HEX.addr}; None if the digits are invalid."""
-    if not _DIGITS.fullmatch(digits):
-        return None
-    if len(digits) == _IPV4_DIGITS:
-        return IPv4Address(bytes.fromhex(digits))
-    return IPv6Address(bytes.fromhex(digits)) if len(digits) == _IPV6_DIGITS else None
+def address_of(digits: str) -> bytes | None:
+    """The bytes of the address of C{HEX.addr}; None if the digits are invalid."""
+    return bytes.fromhex(digits) if len(digits) in (_IPV4_DIGITS, _IPV6_DIGITS) and _DIGITS.fullmatch(digits) else None
 
 
 def is_arpa(name: Name) -> bool:
@@ -192,7 +188,7 @@ def reversed_address(name: Name) -> Address | None:
             return IPv4Address(".".join([label.decode("ascii") for label in labels[3::-1]]))
         if labels[-2:] == (b"ip6", _ARPA) and len(labels) == 34 and all(len(label) == 1 for label in labels[:32]):
             address = address_of(b"".join(labels[31::-1]).decode("ascii"))
-            return address if isinstance(address, IPv6Address) else None
+            return None if address is None else IPv6Address(address)
     except ValueError:
         return None
     return None

@@ -209,6 +209,8 @@ class DNSServer:
         """Read the instances that a query is about, unless they are known, and make its response."""
         subject = self._responder.subject(query.decoded) if entry is None else entry.subject
         if subject.request is None:
+            if entry is None and (entry := self._entry_of_address(query, subject)):
+                return entry.response(query.question, query.form) or self._make_response(query, subject, None, entry)
             return self._make_response(query, subject, None, entry)
         if entry is not None and entry.instances is not None:
             return self._make_response(query, subject, entry.instances, entry)
@@ -220,6 +222,16 @@ class DNSServer:
             return result.addBoth(self._on_instances, query, subject, self._reader)
         may_watch = self._watches and subject.request.datacenter == self._settings.datacenter
         return self._on_instances(result, query, subject, self._reader, may_watch)
+
+    def _entry_of_address(self, query: DNSQuery, subject: DNSSubject) -> CachedQuestion | None:
+        """Add the entry of a question whose name contains its answer; None for other questions."""
+        address = None if subject.lookup is None else self._responder.encoded_address(query.decoded, subject.lookup)
+        if address is None:
+            return None
+        entry = CachedQuestion(query.question, subject, None, address)
+        entry.watches = ()  # no read has made it
+        self.cache.put(entry)
+        return entry
 
     def _on_instances(
         self,
