@@ -79,8 +79,16 @@ class Budget:
         self._is_trimming = True
         try:
             for _ in range(EVICTIONS_MAX):
-                caches = [cache for cache in caches if cache._may_shrink(reserved)]
-                if self.size <= limit or not caches:
+                if self.size <= limit:
+                    return
+                caches = [
+                    cache
+                    for cache in caches
+                    if (cache.size > reserved or not cache._is_reserved)
+                    and cache.size > cache._bytes_min
+                    and cache._slots
+                ]
+                if not caches:
                     return
                 oldest = min(caches, key=SizedCache._oldest_use)
                 if not oldest.evict_oldest():
@@ -283,9 +291,6 @@ class SizedCache(Generic[K, V]):
     def _is_too_large(self, value: V, size: int) -> bool:
         is_large = size > max(self.budget.limit * LARGEST_SHARE, self._bytes_min)
         return is_large and not (self._is_in_use is not None and self._is_in_use(value))
-
-    def _may_shrink(self, reserved: float) -> bool:
-        return bool(self._slots) and self.size > self._bytes_min and (self.size > reserved or not self._is_reserved)
 
     def _oldest_use(self) -> int:
         return next(iter(self._slots.values())).use
