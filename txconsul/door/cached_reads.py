@@ -95,7 +95,8 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
         raise TypeError("a cached read of imported services is declared with of_peer")
 
     def filter_readable(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
-        readable = [row for row in rows if visible(self, row)]
+        authorizer = self.token if self.is_limited else self
+        readable = [row for row in rows if visible(authorizer, row)]
         if len(readable) != len(rows):
             self.filtered = True
         return readable

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from math import inf
+from operator import attrgetter
 from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
 
@@ -42,8 +43,6 @@ class _Distances(dict[str, float]):
         self._source = source
 
     def __missing__(self, node: str) -> float:
-        if not self._coordinates.has(node):
-            return inf
         here, there = closest_segment(self._source, self._coordinates.positions(node))
         comparable = here is not None and there is not None and have_same_dimensions(here, there)
         self[node] = rtt = distance(here, there) if comparable else inf  # type: ignore[arg-type]
@@ -95,7 +94,10 @@ def distance_of(store: Store, source: QuerySource, datacenter: str) -> Callable[
     if cache is None:
         cache = _CACHES[coordinates] = _DistanceCache()
     distances = cache.distances(Coordinates(store.tables), source.node.lower())
-    return None if distances is None else lambda node: distances[node.lower()]
+    if distances is None:
+        return None
+    placed = coordinates.nodes()
+    return lambda node: distances[key] if (key := node.lower()) in placed else inf
 
 
 def order(request: DCSpecificRequest) -> tuple[Key, ...]:
@@ -103,9 +105,8 @@ def order(request: DCSpecificRequest) -> tuple[Key, ...]:
     return (table("coordinates"),) if request.source.node else ()
 
 
-def node_name(row: Node | ServiceNode | HealthCheck) -> str:
-    """The name of a node, or of the node of an instance or a check."""
-    return row.node
+#: Returns the name of a node, or of the node of an instance or a check.
+node_name: Callable[[Node | ServiceNode | HealthCheck], str] = attrgetter("node")
 
 
 def instance_node(row: CheckServiceNode) -> str:

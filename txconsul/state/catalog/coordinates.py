@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Hashable, Iterable
 from typing import TYPE_CHECKING
 
 from txconsul.records.catalog.coordinates import Coordinate, Position
@@ -33,9 +33,9 @@ class Coordinates:
         keys = tables.coordinates_by_node.keys(node.lower())
         return self.index, [tables.coordinates.rows[key] for key in keys]
 
-    def has(self, node: str) -> bool:
-        """Whether a node, by its name in lower case, has a coordinate."""
-        return node in self._tables.coordinates_by_node
+    def nodes(self) -> Container[Hashable]:
+        """The names of the nodes that have a coordinate, in lower case. It shows later changes too."""
+        return self._tables.coordinates_by_node.names()
 
     def positions(self, node: str) -> dict[str, Position]:
         """

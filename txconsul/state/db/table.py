@@ -7,7 +7,7 @@ a store share. The journal is used to roll back a refused command and to find th
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Collection, Hashable, Iterable
 from typing import Any, Generic, Protocol, TypeVar
 
 from msgspec.structs import replace
@@ -78,7 +78,7 @@ class Index(Generic[K, R]):
         """The primary keys of the rows with this name, in an order that differs between servers."""
         return [*self._rows.get(name, _NONE)]
 
-    def names(self) -> Iterable[Hashable]:
+    def names(self) -> Collection[Hashable]:
         """All names."""
         return self._rows.keys()
 
