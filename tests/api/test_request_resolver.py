@@ -15,6 +15,7 @@ from txconsul.metrics.metrics import Metrics
 from txconsul.records.query import Context
 
 PARTS = [*b"a b self register / / . .. % %2F %2e %41 %00 \x7f \xff \xc3\xa4 + # ; ? secret".split(), b" ", b"\n"]
+PARTS += b"name name/ exact deregister/ maintenance /execute".split()  # routes below other routes
 QUERIES = [
     b"",
     b"",
@@ -65,5 +66,6 @@ class CacheTests(SynchronousTestCase):
         for number in range(10):
             outcome(resolver, b"GET", b"/v1/kv/%d/a.b?stale" % number)
             outcome(resolver, b"GET", b"/v1/health/service/web-%d?passing" % number)
+            outcome(resolver, b"GET", b"/v1/acl/role/%d" % number)
             outcome(resolver, b"GET", b"/v1/kv/a?" + b"x" * 1000)
-        self.assertEqual(len(resolver._cache), 2)
+        self.assertEqual(len(resolver._cache), 3)

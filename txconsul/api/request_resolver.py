@@ -10,7 +10,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from itertools import pairwise
 from urllib.parse import unquote_to_bytes
 
 from txconsul.api import responses
@@ -245,14 +244,14 @@ class RequestResolver:
 
 def _name_matcher(paths: list[bytes]) -> Callable[[bytes], re.Match[bytes] | None]:
     """
-    Make a function that splits a target into a route's prefix, a plain name and the query. It knows the prefixes
-    without other routes below them: there, no name can lead to another route.
+    Make a function that splits a target into a route's prefix, a plain name and the query. It does not match a
+    name that starts like another route below the prefix.
     """
-    prefixes = [
-        re.escape(path.removeprefix(b"/v1/"))
-        for path, following in pairwise([*sorted(paths), b""])
-        if path.startswith(b"/v1/") and path.endswith(b"/") and not following.startswith(path)
-    ]
+    prefixes = []
+    for prefix in paths:
+        if prefix.startswith(b"/v1/") and prefix.endswith(b"/"):
+            below = [path[len(prefix) :].rstrip(b"/") for path in paths if path.startswith(prefix) and path != prefix]
+            prefixes.append(re.escape(prefix[4:]) + b"".join(b"(?!%b)" % re.escape(name) for name in below))
     return re.compile(rb"(/v1/(?:%b))(%b)(\?.*|)" % (b"|".join(prefixes) or b"(?!)", PLAIN_NAME)).fullmatch
 
 
