@@ -42,6 +42,8 @@ class Kind(Enum):
     MAP = "map"
     ANY = "any"
 
+    __hash__ = object.__hash__  # shapes are keys, and an enum's own hash runs Python code
+
 
 class Shape(NamedTuple):
     """@ivar of: the record class, the shape of a list's or map's values, or the scalar type."""

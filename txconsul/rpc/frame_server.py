@@ -173,7 +173,7 @@ class _ServerConnection(FrameConnection):
         except Exception:
             self._fail(Failure(), number, method)
             return
-        if isinstance(response, Deferred):
+        if type(response) is Deferred:
             self._calls[number] = response
             server.add_pending()
             response.addBoth(self._on_result, number, method, response)
