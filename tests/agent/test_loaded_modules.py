@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 import txconsul
 from txconsul.agent.server.endpoint_modules import MODULES
+from txconsul.endpoints.methods import NOT_IMPORTED
 
 
 def loaded_by(*modules):
@@ -37,6 +38,8 @@ class LoadedModulesTests(SynchronousTestCase):
         """A client agent with a data directory loads neither the state, nor Raft's stores, nor unused options."""
         code = """
 import sys
+from txconsul.system.twisted_imports import import_twisted
+import_twisted()
 from twisted.internet import reactor
 from txconsul.agent.configuration import AgentFlags, load
 from txconsul.agent.startup import assemble
@@ -49,6 +52,10 @@ print(*sys.modules)
         self.assertIn("txconsul.storage.directory", loaded)
         unwanted = {
             *MODULES,
+            *NOT_IMPORTED,
+            "asyncio",
+            "http.cookiejar",
+            "ssl",
             "twisted.internet.endpoints",
             "txconsul.agent.auto_config",
             "txconsul.agent.certificates.auto_encrypt",
@@ -56,14 +63,42 @@ print(*sys.modules)
             "txconsul.agent.configuration.host.sockaddr",
             "txconsul.agent.external_checks",
             "txconsul.agent.remote_exec",
+            "txconsul.connect.discovery_chain",
             "txconsul.door.server_context",
             "txconsul.raft.autopilot",
+            "txconsul.state.schema.gateways",
             "txconsul.state.schema.tables",
             "txconsul.state.store",
             "txconsul.storage.segments",
             "txconsul.watches.plan",
         }
         self.assertEqual(loaded & unwanted, set())
+
+    def test_substitutes(self):
+        """After Twisted is imported without asyncio and cookies, both libraries work, also with Twisted."""
+        code = """
+from txconsul.system.twisted_imports import import_twisted
+import_twisted()
+from twisted.internet.defer import Deferred, maybeDeferred, succeed
+from twisted.python import compat
+import warnings; warnings.simplefilter("ignore")
+async def double(number):
+    return 2 * await succeed(number)
+async def main():
+    loop = asyncio.get_running_loop()
+    print(await Deferred.fromFuture(loop.create_task(asyncio.sleep(0, 3))).asFuture(loop))
+maybeDeferred(double, 1).addCallback(print)
+import asyncio, http.cookiejar
+asyncio.run(main())
+print(issubclass(asyncio.Task, asyncio.Future), compat.cookielib.Cookie is http.cookiejar.Cookie)
+"""
+        self.assertEqual(output_of(code).split(), ["2", "3", "True", "True"])
+
+    def test_all_methods(self):
+        """The modules that the table of methods leaves out declare none."""
+        code = f"from txconsul.endpoints.methods import METHODS as m; print(len(m)); import {', '.join(NOT_IMPORTED)}"
+        before, after = output_of(f"{code}; print(len(m))").split()
+        self.assertEqual(before, after)
 
     def test_oidc(self):
         """A server without such an auth method loads none of its provider, nor does a login with a bearer token."""

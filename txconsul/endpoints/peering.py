@@ -37,7 +37,6 @@ from txconsul.records.peering import (
 from txconsul.records.query import ITSELF, Context
 from txconsul.state.catalog.metadata_validation import check_service_metadata
 from txconsul.state.db.watches import Key, table
-from txconsul.state.mesh.exported_chains import exported_to, is_in_mesh, peers_reaching, reaching_keys
 from txconsul.state.mesh.exported_services import EXPORTED, peers_by_service
 from txconsul.state.peerings import BUNDLES
 
@@ -173,6 +172,8 @@ def trust_bundle(store: Store, request: PeeringQuery, authorizer: Authorizer) ->
 
 def _chain_keys_with_peers(store: Store, request: TrustBundleListByServiceRequest) -> list[Key]:
     """Every sidecar has this query. Without peers, config entries do not wake it."""
+    from txconsul.state.mesh.exported_chains import reaching_keys  # loaded by servers at their start
+
     return reaching_keys(store, request.service_name) if store.tables.trust_bundles.rows else []
 
 
@@ -188,6 +189,8 @@ def trust_bundles_of_service(
     store: Store, request: TrustBundleListByServiceRequest, authorizer: Authorizer
 ) -> tuple[int, list[PeeringTrustBundle]]:
     """The trust bundles of the peers that can reach a service, for its proxies. A mesh gateway gets all."""
+    from txconsul.state.mesh.exported_chains import peers_reaching  # loaded by servers at their start
+
     authorizer.require("write", "service", request.service_name)
     if not request.service_name:
         raise InvalidRequest("missing service name")
@@ -214,6 +217,8 @@ def exported_chains(
     store: Store, request: DCSpecificRequest, authorizer: Authorizer
 ) -> tuple[int, dict[str, list[str]]]:
     """The services in the mesh that are exported to each peer, for mesh gateways."""
+    from txconsul.state.mesh.exported_chains import exported_to, is_in_mesh  # loaded by servers at their start
+
     peerings, services = store.peerings.all(), {}
     for peering in peerings:
         names = [name for name in exported_to(store, peering.name) if is_in_mesh(store, name)]

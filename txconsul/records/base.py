@@ -10,6 +10,7 @@ are int nanoseconds and times the 15 bytes of Go's C{time.MarshalBinary}, as on 
 
 from __future__ import annotations
 
+from functools import cache
 from typing import Annotated
 
 import msgspec
@@ -66,6 +67,7 @@ Duration = int
 DurationText = Annotated[int, DURATION_TEXT]
 
 
+@cache
 def wire_name(field: str) -> str:
     """
     Convert a field name to its wire name: C{node_id} is C{NodeID}.

@@ -93,11 +93,10 @@ def fields_of(record: type[Record]) -> tuple[Field, ...]:
 
     @raise TypeError: a field has an unsupported type.
     """
-    hints = typing.get_type_hints(record, include_extras=True)
     fields = []
     for info in msgspec.structs.fields(record):
         remarks: tuple[object, ...] = ()
-        hint = hints[info.name]
+        hint = info.type
         if typing.get_origin(hint) is typing.Annotated:
             hint, *extra = typing.get_args(hint)
             remarks = tuple(extra)

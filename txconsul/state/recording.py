@@ -21,7 +21,8 @@ from txconsul.state.db.sorted_rows import after
 from txconsul.state.db.table import Index, Table
 from txconsul.state.db.watches import GLOBAL_TOKENS, LINKED_NAMES, Key, peer_key, table
 from txconsul.state.schema import upstream_names
-from txconsul.state.schema.gateways import TERMINATING, Gateways
+from txconsul.state.schema.gateway_kinds import TERMINATING
+from txconsul.state.schema.gateways import Gateways
 from txconsul.state.schema.service_tags import ServiceTags
 from txconsul.state.schema.tables import Pair, Tables
 from txconsul.state.store import Store

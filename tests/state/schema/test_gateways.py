@@ -14,7 +14,7 @@ from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
 from txconsul.state.catalog.list_cache import Listings
 from txconsul.state.db.watches import mesh
-from txconsul.state.schema.gateways import INGRESS
+from txconsul.state.schema.gateway_kinds import INGRESS
 
 
 class GatewayTests(SynchronousTestCase):

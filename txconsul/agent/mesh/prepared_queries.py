@@ -26,7 +26,7 @@ from txconsul.records.catalog.services import Upstream
 from txconsul.records.health import WARNING, HealthCheck
 from txconsul.records.mesh.discovery_chain import DiscoveryTarget
 from txconsul.records.query import Context, QueryOptions
-from txconsul.state.schema.gateways import TERMINATING
+from txconsul.state.schema.gateway_kinds import TERMINATING
 from txconsul.xds.builders.endpoints import Instances
 from txconsul.xds.builders.upstreams import (
     ResolvedUpstream,

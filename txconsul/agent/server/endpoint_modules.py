@@ -10,10 +10,16 @@ from __future__ import annotations
 from importlib import import_module
 
 MODULES = (
+    "txconsul.acl.ignored_restrictions",
+    "txconsul.connect.chain_targets",
+    "txconsul.connect.compiled_chain",
     "txconsul.connect.envoy_validation",
     "txconsul.connect.key_pair_validation",
+    "txconsul.endpoints.acl.binding_rule_evaluation",
+    "txconsul.endpoints.mesh.unused_fields",
     "txconsul.language.query_template",
     "txconsul.records.config_entry.envoy.extensions",
+    "txconsul.state.mesh.exported_chains",
 )
 
 

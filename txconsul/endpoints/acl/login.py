@@ -18,7 +18,6 @@ from txconsul.acl.name_validation import is_auth_method
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rule, server
 from txconsul.door.token_resolver import ACLNotFound
-from txconsul.endpoints.acl.binding_rule_evaluation import apply_binding_rules, validate_binding_rule
 from txconsul.endpoints.acl.oidc_metadata import ensure_key
 from txconsul.endpoints.acl.redirects import require_tokens
 from txconsul.endpoints.acl.token_preparation import TTL_MIN, fresh_token_id, prepare_create
@@ -62,6 +61,8 @@ if TYPE_CHECKING:
 )
 async def set_rule(server: ServerContext, request: ACLBindingRuleSetRequest, authorizer: Authorizer) -> ACLBindingRule:
     """Write a binding rule: a new one, if it has no id."""
+    from txconsul.endpoints.acl.binding_rule_evaluation import validate_binding_rule  # loaded by servers at their start
+
     authorizer.require("write", "acl")
     rule, logins = request.binding_rule, server.store.acl_logins
     if not rule.id:
@@ -197,6 +198,8 @@ def token_for(
 
     @raise PermissionDenied: no rule gives it anything.
     """
+    from txconsul.endpoints.acl.binding_rule_evaluation import apply_binding_rules  # loaded by servers at their start
+
     if find_method(server, method.name).create_index != method.create_index:  # the rules are another method's now
         raise ACLNotFound(f"ACL not found: auth method {quote(method.name)} not found")
     token = apply_binding_rules(server.store, method.name, identity, server.status.datacenter)

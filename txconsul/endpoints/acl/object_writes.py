@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
-from txconsul.acl.ignored_restrictions import ignored_restrictions
 from txconsul.acl.name_validation import check_policy_name, is_role
 from txconsul.acl.resource_types import Policy
 from txconsul.acl.rules import read_rules
@@ -53,6 +52,8 @@ def _find_existing(kind: str, requested: R, find: Callable[[str], tuple[int, R |
 
 def _refuse_ignored_restrictions(rules: str, parsed: Policy, default: bool) -> None:
     """@raise InvalidRequest: the policy would allow more than its text says."""
+    from txconsul.acl.ignored_restrictions import ignored_restrictions  # loaded by servers at their start
+
     restriction = next(ignored_restrictions(rules, parsed, default=default), None)
     if restriction is not None:
         raise InvalidRequest(f"Invalid Policy: a restriction would be ignored: {restriction}")

@@ -33,7 +33,7 @@ from txconsul.records.health import ANY, CRITICAL, PASSING, HealthCheck
 from txconsul.state.db import watches
 from txconsul.state.db.uuid_keys import digits_of_id
 from txconsul.state.db.watches import Key, table
-from txconsul.state.schema.gateways import API, INGRESS, ROUTE_KINDS
+from txconsul.state.schema.gateway_kinds import API, INGRESS, ROUTE_KINDS
 from txconsul.steps import Steps
 
 if TYPE_CHECKING:

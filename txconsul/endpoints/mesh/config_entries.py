@@ -22,7 +22,6 @@ from txconsul.door.method_registry import NoCommit, Rows, Rule, read, server, wr
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.endpoints.mesh.envoy_customizations import of_entry, require_for_changes
 from txconsul.endpoints.mesh.required_release import for_older_agent, gateway_entries, require_upgraded_servers
-from txconsul.endpoints.mesh.unused_fields import log_unused_fields
 from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
@@ -97,6 +96,8 @@ def apply(
     store: Store, request: ConfigEntryRequest, authorizer: Authorizer, leader: LeaderContext
 ) -> Steps[ConfigEntryRequest | NoCommit]:
     """Write an entry. Returns false if C{?cas} prevented that. An entry that is there already is not written again."""
+    from txconsul.endpoints.mesh.unused_fields import log_unused_fields  # loaded by servers at their start
+
     entry = yield from _entry_to_store(store, request.entry, authorizer, leader)
     if entry is None:
         return NoCommit(True)

@@ -12,8 +12,6 @@ from msgspec.structs import replace
 
 from txconsul.caching.entry import CachedType
 from txconsul.connect.chain_config_entries import entries_of_chain
-from txconsul.connect.chain_targets import ChainParameters
-from txconsul.connect.compiled_chain import compile_chain
 from txconsul.connect.spiffe import trust_domain
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import read
@@ -48,6 +46,9 @@ def chain_of(store: Store, request: DiscoveryChainRequest) -> CompiledDiscoveryC
 
     @raise InvalidRequest: old config entries, from before they were checked, lead to no target.
     """
+    from txconsul.connect.chain_targets import ChainParameters  # loaded by servers at their start
+    from txconsul.connect.compiled_chain import compile_chain  # loaded by servers at their start
+
     if max(len(request.override_protocol), len(request.override_mesh_gateway.mode)) > OVERRIDE_CHARACTERS_MAX:
         raise InvalidRequest(f"An override has more than {OVERRIDE_CHARACTERS_MAX} characters")
     authority = store.tables.ca_config.rows.get("")

@@ -36,7 +36,7 @@ from txconsul.state.db.watches import (
     table,
     virtual_ip,
 )
-from txconsul.state.schema.gateways import ANY, INGRESS, ROUTE_KINDS, TERMINATING, linked_services
+from txconsul.state.schema.gateway_kinds import ANY, INGRESS, ROUTE_KINDS, TERMINATING, linked_services
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext

@@ -25,7 +25,7 @@ from txconsul.state.catalog.registrations import (
 )
 from txconsul.state.db.sorted_rows import Range
 from txconsul.state.db.uuid_keys import digits_of_id
-from txconsul.state.schema.gateways import ROUTE_KINDS
+from txconsul.state.schema.gateway_kinds import ROUTE_KINDS
 from txconsul.state.schema.names import PEER
 from txconsul.state.schema.tables import Pair, Tables
 

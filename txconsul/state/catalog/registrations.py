@@ -28,7 +28,7 @@ from txconsul.records.health import CRITICAL, SERF_HEALTH, HealthCheck
 from txconsul.state.catalog.metadata_validation import check_service_metadata
 from txconsul.state.catalog.virtual_ips import TAG, VirtualIPs
 from txconsul.state.kv.sessions import SessionStore
-from txconsul.state.schema.gateways import TERMINATING
+from txconsul.state.schema.gateway_kinds import TERMINATING
 from txconsul.state.schema.names import PEER, mesh_name
 from txconsul.state.schema.tables import NAMELESS_CHECK, Pair, Tables, kinds_and_names
 

@@ -25,7 +25,7 @@ from txconsul.records.mesh.virtual_ip import (
     virtual_ipv4,
     virtual_ipv6,
 )
-from txconsul.state.schema.gateways import TERMINATING
+from txconsul.state.schema.gateway_kinds import TERMINATING
 from txconsul.state.schema.tables import Tables
 
 #: The system metadata entry that enables virtual addresses.

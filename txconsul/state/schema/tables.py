@@ -37,7 +37,8 @@ from txconsul.state.schema.acl_tables import ACLTables
 from txconsul.state.schema.chain_summaries import ChainSummaries
 from txconsul.state.schema.chunked_commands import Chunks
 from txconsul.state.schema.expiring_keys import ExpiringKeys
-from txconsul.state.schema.gateways import ANY, TERMINATING, Gateways, linked_services, routed_services
+from txconsul.state.schema.gateway_kinds import ANY, TERMINATING, linked_services, routed_services
+from txconsul.state.schema.gateways import Gateways
 from txconsul.state.schema.names import PEER, mesh_name, reaches_all, upstream_names
 from txconsul.state.schema.service_tags import ServiceTags
 from txconsul.state.schema.upstream_names import UpstreamNames
