@@ -20,10 +20,10 @@ def loaded_by(*modules):
     return set(output_of(code).split())
 
 
-def output_of(code, *arguments):
+def output_of(code, *arguments, stderr=None):
     """Run code in a new process, and return what it prints."""
     root = Path(txconsul.__file__).parent.parent
-    return subprocess.check_output([sys.executable, "-c", code, *arguments], cwd=root, text=True)
+    return subprocess.check_output([sys.executable, "-c", code, *arguments], cwd=root, text=True, stderr=stderr)
 
 
 class LoadedModulesTests(SynchronousTestCase):
@@ -73,6 +73,13 @@ print(*sys.modules)
             "txconsul.watches.plan",
         }
         self.assertEqual(loaded & unwanted, set())
+
+    def test_agent_command(self):
+        """Nothing that the program imports for an agent loads Twisted with asyncio."""
+        code = "import sys; from txconsul.__main__ import run; run(); print(*sys.modules)"
+        loaded = set(output_of(code, "agent", "-no-such-flag", stderr=subprocess.DEVNULL).split())
+        self.assertIn("twisted.internet.defer", loaded)
+        self.assertNotIn("asyncio", loaded)
 
     def test_substitutes(self):
         """After Twisted is imported without asyncio and cookies, both libraries work, also with Twisted."""

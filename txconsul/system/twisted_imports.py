@@ -2,7 +2,7 @@
 Imports Twisted without two libraries that it does not need in an agent.
 
 Twisted imports C{asyncio} for one function and two annotations, and C{http.cookiejar} for a deprecated alias. With
-C{ssl}, C{logging} and C{urllib.request} below them, these are 45 modules in the memory of every agent.
+C{ssl} and C{urllib.request} below them, these would take several MB in every agent.
 
 The substitutes exist only while Twisted's modules are imported. Any later import gets the real library.
 """
@@ -37,6 +37,7 @@ def _is_coroutine(value: object) -> bool:
 def import_twisted() -> None:
     """Import the modules of Twisted that would load these libraries. Only for a process that has no threads yet."""
     asyncio = _Substitute("asyncio")
+    # Twisted names the two classes only in annotations.
     vars(asyncio).update(iscoroutine=_is_coroutine, Future=Awaitable, AbstractEventLoop=object)
     substitutes = [asyncio, _Substitute("http.cookiejar")]
     for substitute in substitutes:

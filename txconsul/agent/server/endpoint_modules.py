@@ -24,6 +24,6 @@ MODULES = (
 
 
 def load_endpoint_modules() -> None:
-    """Import L{MODULES}."""
-    for name in MODULES:
+    """Import L{MODULES}, and the largest library that PyJWT loads for the first auth method."""
+    for name in (*MODULES, "urllib.request"):
         import_module(name)

@@ -6,7 +6,6 @@ Source: Consul's "Agent CLI reference".
 
 from __future__ import annotations
 
-import gc
 from functools import partial
 
 from txconsul.agent.configuration.flags import AGENT_FLAGS, agent_flags
@@ -34,11 +33,11 @@ def run(call: Call) -> int:
         early = open_early(configuration) if configuration.transports.are_default else {}
 
         from txconsul.process import handle_signals, monotonic, stop_once
+        from txconsul.system.memory import collecting_new_garbage
         from txconsul.system.reactors import install_agent_reactor
 
-        install_agent_reactor()
-        # Loading Twisted leaves 0.5 MB of garbage. The modules below reuse that memory if it is freed now.
-        gc.collect()
+        with collecting_new_garbage():  # the modules below reuse that memory
+            install_agent_reactor()
 
         from twisted.internet import reactor
 
