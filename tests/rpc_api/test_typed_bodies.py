@@ -19,15 +19,19 @@ from tests.rpc_api.long_values import VALUES
 from txconsul.codec import typed_msgpack
 from txconsul.codec.config_entry import packer_for, read_entry, write_entry
 from txconsul.codec.gomsgpack import BadMessage, decode, pack, unpack
+from txconsul.codec.msgpack_pieces import StepReader
 from txconsul.door.read_responses import ReadResponse
+from txconsul.endpoints.acl.objects import stubs_of
 from txconsul.endpoints.methods import METHODS as ENDPOINTS
+from txconsul.records.acl.objects import ACLPolicy
+from txconsul.records.acl.requests import ACLPolicyListStub
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.field_declarations import Kind, Shape
 from txconsul.records.kv.keys import KeyRequest
 from txconsul.rpc.frames import BODY_BYTES_MAX, FEATURE
 from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply, RecordReply
-from txconsul.rpc_api.config_entry_bodies import ENTRIES
+from txconsul.rpc_api.config_entry_bodies import ALL_ENTRIES, ENTRIES, ENTRY
 from txconsul.rpc_api.methods import CALLED, SERVED
 from txconsul.steps import finish
 
@@ -60,7 +64,7 @@ class BodyTests(SynchronousTestCase):
         body = CALLED["KVS.Apply"].request.encode_typed(put(), "")
         for method in ("Catalog.Register", "ConfigEntry.Apply"):
             self.assertRaises(BadMessage, SERVED[method].request.decode_typed, body)
-        form: Any = SERVED["ACL.TokenList"].reply
+        form: Any = SERVED["ACL.AuthMethodList"].reply
         self.assertFalse(form.is_typed)
 
     @given(records(CheckServiceNode))
@@ -104,12 +108,29 @@ class BodyTests(SynchronousTestCase):
 
     @given(records(ConfigEntry, 2))
     def test_entries(self, entry: ConfigEntry) -> None:
-        """A list of stored config entries is the same in both formats."""
+        """Stored config entries are the same in both formats, also for the decoder of earlier releases."""
         kind = entry.KIND
         stored = read_entry(kind.encode(), unpack(packer_for(kind)(write_entry(entry))))
-        response = ReadResponse(7, [stored] * 2, 0.5, False, hidden=True)
-        for body in (ENTRIES.encode_typed(response), ENTRIES.encode(response, KeyRequest())):
-            self.assertEqual(ENTRIES.decode(body, KeyRequest()), response)
+        for form, value in ((ENTRIES, [stored] * 2), (ALL_ENTRIES, [stored] * 2), (ENTRY, stored), (ENTRY, None)):
+            response = ReadResponse(7, value, 0.5, False, hidden=True)
+            for body in (form.encode_typed(response), form.encode(response, KeyRequest())):
+                self.assertEqual(form.decode(body, KeyRequest()), response)
+        reader = StepReader(unpack(ENTRY.encode_typed(ReadResponse(7, stored))))
+        self.assertEqual(read_entry(reader.plain(), reader.plain()), stored)
+
+    def test_malformedEntries(self) -> None:
+        """An entry that is nil, of an unknown kind or incomplete is refused."""
+        rest = pack({"Index": 1, "LastContact": 0})
+        for content in (pack("mesh") + pack(None) + rest, pack("other") + pack({}) + rest, pack("mesh") + b"\x81", b""):
+            self.assertRaises(BadMessage, ENTRY.decode, pack(content), KeyRequest())
+            self.assertRaises(BadMessage, ALL_ENTRIES.decode, pack(pack(1) + content), KeyRequest())
+
+    def test_stubs(self) -> None:
+        """Neither format of a list has the rules of policies."""
+        form: Any = SERVED["ACL.PolicyList"].reply
+        response = ReadResponse(7, [*stubs_of(ACLPolicyListStub, [ACLPolicy(name="a", rules="hidden")])])
+        self.assertNotIn(b"Rules", form.encode(response, KeyRequest()))
+        self.assertEqual(form.decode(form.encode_typed(response), KeyRequest()).value, [ACLPolicyListStub(name="a")])
 
     def test_noHiddenFields(self) -> None:
         """A typed record would contain them."""

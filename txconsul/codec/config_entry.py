@@ -28,12 +28,17 @@ _BY_SERVICE = "bound-api-gateway"
 #: The only kind with floats; they have 32 bits.
 _SINGLE = "service-splitter"
 
+#: The type of an entry or nil, by kind. Kinds with an encoding of their own have none.
+TYPED_ENTRIES = {
+    kind: Shape(Kind.RECORD, record, True)
+    for kind, record in KINDS.items()
+    if kind not in (_PACKED_TWICE, _BY_SERVICE, _SINGLE)
+}
+
 
 def typed_list(kind: str) -> Shape | None:
     """The type of a list of a kind's entries; None if the kind is unknown, or has an encoding of its own."""
-    if kind not in KINDS or kind in (_PACKED_TWICE, _BY_SERVICE, _SINGLE):
-        return None
-    return Shape(Kind.LIST, Shape(Kind.RECORD, KINDS[kind], True), False)
+    return Shape(Kind.LIST, TYPED_ENTRIES[kind], False) if kind in TYPED_ENTRIES else None
 
 
 def packer_for(kind: str) -> Callable[[object], bytes]:

@@ -7,15 +7,24 @@ Source: docs/internals/wire/rpc.md, section 3.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from functools import partial
+from collections.abc import Callable, Iterable, Iterator
+from functools import cache, partial
 from itertools import chain, islice
 from typing import Any
 
+import msgpack
 from msgspec.structs import replace
 
 from txconsul.codec import typed_msgpack
-from txconsul.codec.config_entry import packer_for, read_entry, read_request, request_content, typed_list, write_entry
+from txconsul.codec.config_entry import (
+    TYPED_ENTRIES,
+    packer_for,
+    read_entry,
+    read_request,
+    request_content,
+    typed_list,
+    write_entry,
+)
 from txconsul.codec.gomsgpack import BadMessage, pack, unpack
 from txconsul.codec.msgpack_pieces import StepReader, list_header, map_header
 from txconsul.door.read_responses import ReadResponse
@@ -71,31 +80,65 @@ def _read_response(value: object, metadata: object) -> ReadResponse:
     return ReadResponse(index, value, contact / SECOND, fields.get(b"KnownLeader") is True, hidden=hidden)
 
 
-def _reader(body: bytes) -> StepReader:
-    """
-    The reader of the values in a string.
-
-    @raise BadMessage: it is not a string.
-    """
+def _content(body: bytes) -> bytes:
+    """@raise BadMessage: the body is not a string."""
     content = unpack(body)
     if type(content) is not bytes:
         raise BadMessage("expected packed configuration entries")
-    return StepReader(content, typed_msgpack.decoder)
+    return content
 
 
-class _Entry:
+def _values(body: bytes) -> Iterator[bytes]:
+    """
+    The values in a string, still encoded.
+
+    @raise BadMessage: one is malformed, or one more is requested than there are.
+    """
+    content, start = _content(body), 0
+    unpacker = msgpack.Unpacker(read_size=len(content) + 1, max_buffer_size=len(content) + 1)
+    unpacker.feed(content)
+    while True:
+        try:
+            unpacker.skip()
+        except (ValueError, msgpack.UnpackException) as error:
+            raise BadMessage(f"malformed msgpack: {error or type(error).__name__}") from None
+        yield content[start : (start := unpacker.tell())]
+
+
+def _pack_with_kind(entry: ConfigEntry, typed: bool) -> bytes:
+    kind = entry.KIND
+    shape = TYPED_ENTRIES.get(kind) if typed else None
+    return pack(kind) + (_pack_entry(entry, kind) if shape is None else typed_msgpack.encode(shape, entry))
+
+
+def _entry_decoder(packed_kind: bytes) -> Callable[[bytes], ConfigEntry]:
+    """The function that decodes the entries of a kind, in either format."""
+    kind = unpack(packed_kind)
+    shape = TYPED_ENTRIES.get(kind.decode("latin-1")) if type(kind) is bytes else None
+    if shape is None:
+        return lambda data: read_entry(kind, unpack(data))
+    decode = typed_msgpack.decoder(shape)
+    return lambda data: decode(data) or read_entry(kind, None)  # which refuses nil
+
+
+class _Entry(UnmarkedReply):
     """The encoding of a reply with one config entry, or none."""
 
     def encode(self, response: ReadResponse[ConfigEntry | None], request: Record) -> bytes:
-        entry = response.value
-        encoded = pack("") if entry is None else pack(entry.KIND) + _pack_entry(entry, entry.KIND)
+        return self._encode(response, typed=False)
+
+    def encode_typed(self, response: ReadResponse[ConfigEntry | None]) -> bytes:
+        return self._encode(response, typed=True)
+
+    def _encode(self, response: ReadResponse[ConfigEntry | None], *, typed: bool) -> bytes:
+        encoded = pack("") if response.value is None else _pack_with_kind(response.value, typed)
         return pack(encoded + pack(_metadata_fields(response)))
 
     def decode(self, body: bytes, request: Record) -> ReadResponse:
-        reader = _reader(body)
-        kind = reader.plain()
-        entry = None if kind == b"" else read_entry(kind, reader.plain())
-        return _read_response(entry, reader.plain())
+        values = _values(body)
+        kind = next(values)
+        entry = None if unpack(kind) == b"" else _entry_decoder(kind)(next(values))
+        return _read_response(entry, unpack(next(values)))
 
 
 def _pack_string(parts: Iterable[bytes], count: int) -> Body:
@@ -164,7 +207,7 @@ class _Entries(UnmarkedReply):
         return response
 
     def decode_in_steps(self, body: bytes) -> Steps[Any]:
-        reader = _reader(body)
+        reader = StepReader(_content(body), typed_msgpack.decoder)
         _, kind = reader.plain(), reader.plain()
         shape = typed_list(kind.decode("latin-1")) if type(kind) is bytes else None
 
@@ -181,12 +224,18 @@ class _Entries(UnmarkedReply):
         return _read_response(decoded.get(b"Entries", []), fields)
 
 
-class _AllEntries:
+class _AllEntries(UnmarkedReply):
     """Entries of several kinds."""
 
     def encode(self, response: ReadResponse[list[ConfigEntry]], request: Record) -> Body:
+        return self._encode(response, typed=False)
+
+    def encode_typed(self, response: ReadResponse[list[ConfigEntry]]) -> Body:
+        return self._encode(response, typed=True)
+
+    def _encode(self, response: ReadResponse[list[ConfigEntry]], *, typed: bool) -> Body:
         count = len(response.value)
-        entries = (pack(entry.KIND) + _pack_entry(entry, entry.KIND) for entry in response.value)
+        entries = (_pack_with_kind(entry, typed) for entry in response.value)
         return _pack_string(chain([pack(count)], entries, [pack(_metadata_fields(response))]), count)
 
     def decode(self, body: bytes, request: Record) -> ReadResponse:
@@ -194,15 +243,15 @@ class _AllEntries:
         return response
 
     def decode_in_steps(self, body: bytes) -> Steps[Any]:
-        reader = _reader(body)
-        count = reader.plain()
+        values = _values(body)
+        count = unpack(next(values))
         if type(count) is not int:
             raise BadMessage("expected the number of configuration entries")
-        entries = []
+        entries, decoder_for = [], cache(_entry_decoder)
         for _ in range(count):
-            entries.append(read_entry(reader.plain(), reader.plain()))
+            entries.append(decoder_for(next(values))(next(values)))
             yield
-        return _read_response(entries, reader.plain())
+        return _read_response(entries, unpack(next(values)))
 
 
 class _ServiceConfig:

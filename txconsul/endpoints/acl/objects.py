@@ -9,11 +9,11 @@ Source: Consul's documentation of the ACL HTTP API.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from functools import partial
+from collections.abc import Callable, Iterable, Iterator
+from functools import cache
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from txconsul.door import long_reads
 from txconsul.door.authorizer import Authorizer
@@ -29,6 +29,7 @@ from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES
 from txconsul.records.acl.oidc import hide_client_secrets
 from txconsul.records.base import Record
 from txconsul.records.command import Command
+from txconsul.records.field_declarations import fields_of
 from txconsul.records.query import ReadRequest
 from txconsul.state.db.watches import LINKED_NAMES, Key, table
 
@@ -158,9 +159,15 @@ AUTH_METHOD = ACLObject(
 )
 
 
-def stub_of(stub: type[R], record: Record) -> R:
-    """Convert an ACL object to the subclass that lists return, which hides some of its fields."""
-    return stub(*astuple(record))
+def stubs_of(stub: type[R], records: Iterable[Record]) -> Iterator[R]:
+    """Convert ACL objects to the subclass that lists return. The fields that it hides are emptied."""
+    emptied = _hidden_fields(stub)
+    return (replace(stub(*astuple(record)), **emptied) for record in records)
+
+
+@cache
+def _hidden_fields(stub: type[Record]) -> dict[str, object]:
+    return {field.attribute: field.default for field in fields_of(stub) if field.hide_json}
 
 
 def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]]]:
@@ -203,7 +210,7 @@ def _declare(kind: ACLObject) -> dict[str, Method[ReadRequest, ReadResponse[Any]
         """List the ACL objects of this kind that the request selects."""
         authorizer.require("read", "acl")
         index, records = kind.rows(store, request)
-        rows = records if kind.stub is None else map(partial(stub_of, kind.stub), records)
+        rows = records if kind.stub is None else stubs_of(kind.stub, records)
         return index, (yield from long_reads.gather(rows))
 
     @write(

@@ -19,7 +19,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Method, Result, Rows, Rule, call_method, read, server, write
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound, require_initial_objects
-from txconsul.endpoints.acl.objects import stub_of
+from txconsul.endpoints.acl.objects import stubs_of
 from txconsul.endpoints.acl.redirects import redirect_resolution, redirect_to_tokens, require_acls
 from txconsul.endpoints.acl.token_preparation import fresh_token_id, has_expired, prepare_create, prepare_update
 from txconsul.endpoints.acl.validation import failure_prefix, first_of
@@ -239,7 +239,7 @@ def list_tokens(
     authorizer.require("read", "acl")
     index, stored = store.acl_tokens.list(request)
     visible = stored if authorizer.may("write", "acl") else (replace(token, secret_id=HIDDEN) for token in stored)
-    stubs = yield from long_reads.gather(stub_of(ACLTokenListStub, token) for token in visible)
+    stubs = yield from long_reads.gather(stubs_of(ACLTokenListStub, visible))
     return index, (yield from long_reads.sort_rows(stubs, lambda stub: digits(stub.accessor_id)))
 
 

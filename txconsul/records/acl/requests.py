@@ -119,9 +119,9 @@ class ACLTokenListRequest(ReadRequest, frozen=True):
 
 
 class ACLTokenListStub(ACLToken, frozen=True):
-    """A token in a list."""
+    """A token in a list. As in all stubs, the fields that JSON hides are empty."""
 
-    expiration_ttl: Annotated[int, HIDE_JSON, HIDE_WIRE] = 0
+    expiration_ttl: Annotated[int, HIDE_JSON, OMIT_WIRE] = 0
 
 
 class ACLTokenSetRequest(WriteRequest, frozen=True):
@@ -174,7 +174,7 @@ class ACLPolicyListStub(ACLPolicy, frozen=True):
     """A policy in a list, without its rules."""
 
     datacenters: tuple[str, ...] | None = None
-    rules: Annotated[str, HIDE_JSON, HIDE_WIRE] = ""
+    rules: Annotated[str, HIDE_JSON, OMIT_WIRE] = ""
 
 
 class ACLPolicySetRequest(WriteRequest, frozen=True):
