@@ -1,14 +1,37 @@
-"""Intents of the same time."""
+"""Intents of the same time, and the index of servers."""
 
 from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.counting import at_most_lines
 from txconsul.serf.intents import Intents
 from txconsul.serf.members import Member, MemberStates
 from txconsul.serf.messages import LeaveIntent, MemberStatus
 from txconsul.serf.settings import Settings
 from txconsul.swim.timing import LAN
+
+
+class ServersTests(SynchronousTestCase):
+    """Each write of a global ACL object or config entry reads the servers."""
+
+    def test_servers(self) -> None:
+        """They follow changes of roles and states, and are found without reading the other members."""
+
+        def member(name: str, role: str) -> Member:
+            return Member(name, bytes(4), 8301, {"role": role}, MemberStatus.ALIVE, bytes(6))
+
+        members = MemberStates("me", 300)
+        for number in range(200):
+            members.mark_joined(member(str(number), "consul" if number < 4 else "node"))
+        members.erase("0")
+        members.update(member("1", "node"))
+        members.mark_joined(member("2", "node"))
+        failed = members.mark_gone("3", 0.0)
+        promoted = members.update(member("4", "consul"))
+        with at_most_lines(20):
+            servers = members.servers()
+        self.assertEqual(servers, [failed, promoted])
 
 
 class SameTimeTests(SynchronousTestCase):

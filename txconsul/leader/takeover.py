@@ -89,6 +89,8 @@ class PrimaryAgreement:
             names = self._voters(lambda server: server is None or server.primary_datacenter == own)
             return names and f"datacenter {own} is still the primary, since these voters may treat it as that: {names}"
         if self.primary == own and not is_changing:
+            if all(server.primary_datacenter in ("", own) for server in self._lan()):
+                return ""
             names = self._voters(lambda server: server is not None and server.primary_datacenter not in ("", own))
             return names and f"these voters of datacenter {own} have another primary_datacenter: {names}"
         if is_changing or self._voters(lambda server: server is not None and server.primary_datacenter == own):

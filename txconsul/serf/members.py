@@ -17,6 +17,8 @@ from txconsul.serf.messages import MemberStatus
 from txconsul.swim.members import Address
 from txconsul.swim.messages import MemberState
 
+#: The tag C{role} of a server.
+SERVER_ROLE = "consul"
 #: The status for each SWIM state, if no intent changes it.
 STATUS_OF = {
     MemberState.ALIVE: MemberStatus.ALIVE,
@@ -100,6 +102,7 @@ class MemberStates:
         """
         self._name = name
         self._known: dict[str, _Known] = {}
+        self._servers: dict[str, _Known] = {}
         self._intents: dict[str, tuple[Intent, int, float]] = {}
         self._intent_timeout = intent_timeout
         self.failed: dict[str, None] = {}
@@ -110,6 +113,16 @@ class MemberStates:
 
     def __iter__(self) -> Iterator[Member]:
         return iter([known.member for known in self._known.values()])
+
+    def servers(self) -> list[Member]:
+        """The members with the role of a server. The cost does not depend on the number of others."""
+        return [known.member for known in self._servers.values()]
+
+    def _index_role(self, known: _Known) -> None:
+        if known.member.tags.get("role") == SERVER_ROLE:
+            self._servers[known.member.name] = known
+        else:
+            self._servers.pop(known.member.name, None)
 
     def get(self, name: str) -> Member | None:
         """The member with this name, or None."""
@@ -140,6 +153,7 @@ class MemberStates:
             known.member = member
             self.failed.pop(member.name, None)
             self.left.pop(member.name, None)
+        self._index_role(known)
         return known.member
 
     def update(self, member: Member) -> Member | None:
@@ -152,6 +166,7 @@ class MemberStates:
         if known is None:
             return None
         known.member = replace(member, status=known.member.status)
+        self._index_role(known)
         return known.member
 
     def mark_gone(self, name: str, now: float) -> Member | None:
@@ -234,6 +249,7 @@ class MemberStates:
         """
         self.failed.pop(name, None)
         self.left.pop(name, None)
+        self._servers.pop(name, None)
         known = self._known.pop(name, None)
         return None if known is None else known.member
 

@@ -14,7 +14,7 @@ from ipaddress import ip_address
 import msgspec
 
 from txconsul.language.host_port import join_address
-from txconsul.serf.members import Member
+from txconsul.serf.members import SERVER_ROLE, Member
 from txconsul.serf.messages import MemberStatus
 
 _NUMBER = re.compile(r"[+-]?[0-9]+")
@@ -108,7 +108,7 @@ def server_of(member: Member) -> ServerParts | None:
 
     @return: None if it is not a server, or if its tags are invalid.
     """
-    if member.tags.get("role") != "consul":
+    if member.tags.get("role") != SERVER_ROLE:
         return None
     return _parse(member.name, member.addr, member.port, member.status, tuple(member.tags.items()))
 

@@ -29,7 +29,7 @@ _ACTIVITY = {MemberStatus.FAILED: 1, MemberStatus.LEAVING: 2, MemberStatus.ALIVE
 
 def servers_in(pool: GossipPool | None) -> list[ServerParts]:
     """The servers among the members of a pool."""
-    return [] if pool is None or pool.node is None else [*filter(None, map(server_of, pool.node.members))]
+    return [] if pool is None or pool.node is None else [*filter(None, map(server_of, pool.node.members.servers()))]
 
 
 def servers_without(pools: Iterable[GossipPool | None], feature: str) -> list[str]:
@@ -85,11 +85,11 @@ class ServersOfPool:
     def parts(self) -> Iterator[ServerParts]:
         """All servers of the datacenter. A renamed one is in the pool twice; its most active member counts."""
         servers: dict[str, ServerParts] = {}
-        for member in self.members():
-            server = server_of(member)
-            if server is not None and server.datacenter == self._datacenter:
-                other = servers.get(server.id, server)
-                servers[server.id] = max(other, server, key=lambda part: _ACTIVITY.get(part.status, 0))
+        for server in servers_in(self._pool):
+            if server.datacenter == self._datacenter:
+                other = servers.get(server.id)
+                if other is None or _ACTIVITY.get(server.status, 0) > _ACTIVITY.get(other.status, 0):
+                    servers[server.id] = server
         return iter(servers.values())
 
     def servers(self) -> list[Known]:
