@@ -8,7 +8,7 @@ Source: Consul's documentation of cluster peering and its HTTP API.
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -78,6 +78,11 @@ class Peering(Record, frozen=True):
     def is_active(self) -> bool:
         """Whether it is neither terminated by the peer nor marked for deletion."""
         return self.state != TERMINATED and self.deleted_at is None
+
+    @property
+    def role(self) -> Literal["dialing", "accepting", "ended"]:
+        """What this side does for the stream."""
+        return "ended" if not self.is_active else "dialing" if self.dials else "accepting"
 
 
 class PeeringTrustBundle(Record, frozen=True):

@@ -99,7 +99,7 @@ class PeerPort(StateWatcher):
         return [self._job] if self._is_needed() else []
 
     def _is_needed(self) -> bool:
-        return any(peering.is_active and not peering.dials for peering in self._store.tables.peerings.rows.values())
+        return "accepting" in self._store.tables.peerings_by_role
 
     def stopService(self) -> Deferred[None]:
         """Close the port."""

@@ -100,7 +100,7 @@ class Peers(StateWatcher):
         """Those of each active peering, and the deletion of data if there are others."""
         jobs = [link.job for link in self._links.values()]
         jobs += [job for link in self._links.values() if link.exchange for job in link.exchange.refusals.jobs]
-        return jobs if all(one.is_active for one in self._store.peerings.all()) else [*jobs, self._deletion_job]
+        return [*jobs, self._deletion_job] if "ended" in self._store.tables.peerings_by_role else jobs
 
     def _gauges(self) -> Iterator[Gauge]:
         for peering in self._store.peerings.all() if self.running else ():
@@ -130,9 +130,9 @@ class Peers(StateWatcher):
     def _check(self) -> None:
         """Start, keep or end the stream of every peering."""
         self._watch_keys(table("peering"), table("peering-secrets"), *DIAL_KEYS)
-        links, rows = self._links, self._store.tables.peerings.rows
-        due = [one for key, one in rows.items() if key not in links or one.dials or not one.is_active]
-        for peering in sorted(due, key=lambda one: one.name):
+        rows, by_role = self._store.tables.peerings.rows, self._store.tables.peerings_by_role
+        due = (rows.keys() - self._links.keys()).union(by_role.unsorted_keys("dialing"), by_role.unsorted_keys("ended"))
+        for peering in sorted([rows[key] for key in due], key=lambda one: one.name):
             if not peering.is_active:
                 self._end_peering(peering)
             elif peering.dials:

@@ -277,8 +277,12 @@ class Tables:
         self.acl = ACLTables(journal)
         #: By the digits of their ids.
         self.peerings_by_name: Index[str, Peering] = Index(lambda key, row: (row.name.lower(),))
+        self.peerings_by_role: Index[str, Peering] = Index(lambda key, row: (row.role,))
         self.peerings: Table[str, Peering] = Table(
-            "peering", journal, indexes=(self.peerings_by_name,), touches=lambda *_: (("table", "peering"),)
+            "peering",
+            journal,
+            indexes=(self.peerings_by_name, self.peerings_by_role),
+            touches=lambda *_: (("table", "peering"),),
         )
         #: By the names of their peers.
         self.trust_bundles: Table[str, PeeringTrustBundle] = Table(
