@@ -82,7 +82,6 @@ health/ingress/ Health.ServiceNodes
 health/node/ Health.NodeChecks
 health/service/ Health.ServiceNodes
 health/state/ Health.ChecksInState
-internal/acl/authorize ACL.Authorize
 internal/federation-state/ FederationState.Get
 internal/federation-states FederationState.List
 internal/federation-states/mesh-gateways FederationState.ListMeshGateways

@@ -250,6 +250,7 @@ REQUESTS: dict[str, Any] = {
 FREE = {
     "ACL.Authorize": "it says what the asker may do",
     "ACL.AuthorizeAny": "it says what the asker may do",
+    "ACL.AuthorizeHere": "it says what the asker may do",
     "ACL.BootstrapTokens": "it makes the first token, once",
     "ACL.CachedToken": "it shows what the asker's own token stands for",
     "ACL.Login": "who logs in has no token yet",

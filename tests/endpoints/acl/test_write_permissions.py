@@ -40,7 +40,7 @@ NOT_SAMPLED = {
         *("Agent.ExposedMetrics", "Agent.Host", "Agent.Members", "Agent.Metrics", "Agent.MetricsStream"),
         *("Agent.Monitor", "Agent.Profile", "Agent.Self", "Agent.Service", "Agent.ServiceHealth", "Agent.Services"),
         *("Agent.ServicesHealth", "Agent.Version", "Event.List", "Operator.Diagnose", "Operator.RequestCounts"),
-        *("ACL.Explain", "Agent.AuthorizeLarge", "UI.MayReadMetrics", "UI.Versions"),
+        *("ACL.AuthorizeHere", "ACL.Explain", "Agent.AuthorizeLarge", "UI.MayReadMetrics", "UI.Versions"),
         "Operator.CheckPromotion",
         "Operator.Timeline",
         "Agent.RPCMethods",

@@ -66,6 +66,8 @@ def _serve_authorize(
         return json_value(api.settings, [], call.pretty)
     dc = datacenter(api, call.target)
     record = RemoteACLAuthorizationRequest(datacenter=dc, requests=requests, options=QueryOptions(allow_stale=True))
+    if method is queries.authorize and dc in ("", api.settings.datacenter):  # as in Consul, no server is asked
+        method = queries.authorize_here
     return respond(api, call, method, record, render_value)
 
 

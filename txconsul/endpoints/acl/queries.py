@@ -125,6 +125,14 @@ def authorize(
     return _decisions(request, authorizer.may)
 
 
+@server("ACL.AuthorizeHere", RemoteACLAuthorizationRequest, Rule.AGENT, redirect=require_acls)
+def authorize_here(
+    server: DoorContext, request: RemoteACLAuthorizationRequest, authorizer: Authorizer
+) -> list[ACLAuthorizationResponse]:
+    """Like L{authorize}, with the token as this agent has resolved it."""
+    return _decisions(request, authorizer.may)
+
+
 @server("ACL.AuthorizeAny", RemoteACLAuthorizationRequest, Rule.READ, redirect=require_acls, reads_state=True)
 def authorize_any(
     server: ServerContext, request: RemoteACLAuthorizationRequest, authorizer: Authorizer
