@@ -14,7 +14,7 @@ from txconsul.codec.config_entry import entry_from
 from txconsul.errors import NoPathToDatacenter
 from txconsul.leader.mesh.config_entry_replication import ReplicatedConfigEntries
 from txconsul.leader.mesh.federation_state_replication import FederationStates
-from txconsul.leader.replication import PAUSE_SECONDS, RETRY, ReplicatedType, Replicator
+from txconsul.leader.replication import COMMAND_SECONDS, PAUSE_SECONDS, RETRY, ReplicatedType, Replicator
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.mesh.federation import FederationState, FederationStateRequest
 from txconsul.records.query import ITSELF, Context
@@ -100,6 +100,19 @@ class ReplicatorTests(SynchronousTestCase):
         self.assertEqual(self.here.clock.getDelayedCalls(), [])
         self.follow(ReplicatedConfigEntries(self.here.context))
         self.assertEqual(self.here.consensus.last_index, written + 2)
+
+    def test_groups(self) -> None:
+        """Changes are proposed in groups, with a pause for each command. Large ones are proposed sooner."""
+        large = {"Meta": {str(number): "x" * 500 for number in range(40)}}
+        self.write(*[HTTP | {"Name": f"web{number:02}"} | (large if number == 12 else {}) for number in range(15)])
+        duty = Replicator(self.here.context, ReplicatedConfigEntries(self.here.context))
+        duty.startService()
+        self.addCleanup(duty.stopService)
+        counts = []
+        for _ in range(14):
+            self.here.clock.advance(1.01 * COMMAND_SECONDS)
+            counts.append(len(self.entries(self.here)))
+        self.assertEqual(counts, [10] * 9 + [13] * 3 + [15] * 2)
 
     def test_order(self) -> None:
         """Entries that depend on each other are written in a valid order, whatever their names are."""

@@ -54,8 +54,10 @@ WAIT_SECONDS = 40
 INCOMPLETE_WAIT_SECONDS = 5
 #: So many of the records that would be deleted are named.
 NAMES_MAX = 10
-#: Seconds between two commands, so that other writes are not delayed.
+#: The pause for each command, so that other writes are not delayed.
 COMMAND_SECONDS = 0.01
+#: Commands are proposed together, and so share one sync, until there are so many of them or of their bytes.
+GROUP_COMMANDS, GROUP_BYTES = 10, 1 << 14
 #: Requests or commands that are in progress at the same time.
 REQUESTS_AT_ONCE = 64
 #: Only lists of config entries are filtered. A token that may list the other types may read all of them.
@@ -387,19 +389,22 @@ class Replicator(Replication, Generic[Item]):
 
     async def _carry_out(self, changes: Sequence[Change]) -> None:
         """
-        Write changes one after the other. A refused one is tried again after the others, because it may depend on them.
+        Write changes in their order. A refused one is tried again after the others, because it may depend on them.
 
         @raise InvalidRequest: the remaining ones are refused.
         """
         while changes:
             refused: list[Change] = []
-            for change in changes:
-                try:
-                    await self._propose(change)
-                except InvalidRequest as error:
-                    refused.append(change)
-                    reason = error
-                await deferLater(self._server.clock, COMMAND_SECONDS)
+            for group in _groups(changes):
+                proposed = [self._server.consensus.propose(data, record) for (_, record), data in group]
+                results = await DeferredList(proposed, consumeErrors=True)
+                for (change, _), (_, result) in zip(group, results, strict=True):
+                    if isinstance(result, Failure):
+                        if not isinstance(result.value, InvalidRequest):
+                            result.raiseException()
+                        refused.append(change)
+                        reason = result.value
+                await deferLater(self._server.clock, COMMAND_SECONDS * len(group))
             if len(refused) == len(changes):
                 await self._recover(refused, reason)
                 return
@@ -422,3 +427,15 @@ class Replicator(Replication, Generic[Item]):
 
     def _propose(self, change: Change) -> Deferred[object]:
         return self._server.consensus.propose(encode_command(*change), change[1])
+
+
+def _groups(changes: Sequence[Change]) -> Iterator[list[tuple[Change, bytes]]]:
+    """Encode changes, one group at a time."""
+    group: list[tuple[Change, bytes]] = []
+    for change in changes:
+        group.append((change, encode_command(*change)))
+        if len(group) == GROUP_COMMANDS or sum([len(data) for _, data in group]) >= GROUP_BYTES:
+            yield group
+            group = []
+    if group:
+        yield group
