@@ -91,8 +91,7 @@ def go_hash(entry: Record) -> int:
 
 def hash_in_steps(entry: Record) -> Steps[int]:
     """Compute Consul's hash of an entry in steps. Fields contribute independently; long lists are hashed in parts."""
-    _, parts = _layout(type(entry), True)
-    long = [part for part in parts if _is_long(part.field, getattr(entry, part.field.attribute))]
+    long = [part for part in _lists(type(entry)) if len(getattr(entry, part.field.attribute) or ()) > STEP_ELEMENTS]
     digest = go_hash(replace(entry, **{part.field.attribute: part.field.default for part in long}) if long else entry)
     for field, narrow, name, usual in long:
         rows, hashed = getattr(entry, field.attribute), 0
@@ -103,8 +102,10 @@ def hash_in_steps(entry: Record) -> Steps[int]:
     return digest
 
 
-def _is_long(field: Field, value: Any) -> bool:
-    return field.shape.kind is Kind.LIST and value is not None and len(value) > STEP_ELEMENTS
+@cache
+def _lists(type_: type[Record]) -> tuple[_Part, ...]:
+    """The fields of an entry that are lists."""
+    return tuple([part for part in _layout(type_, True)[1] if part.field.shape.kind is Kind.LIST])
 
 
 def _fnv(data: bytes) -> int:

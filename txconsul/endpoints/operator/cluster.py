@@ -198,12 +198,12 @@ async def usage(
     """
     context = Context(token=request.token, source="usage")
     by_datacenter: dict[str, ServiceUsage] = {}
-    others = server.other_datacenters() if request.global_ else []
-    requests = [OperatorUsageRequest(datacenter=name, token=request.token) for name in others]
-    calls = [call_method(server.ask, usage, usage_request, context) for usage_request in requests]
-    for succeeded, response in await DeferredList(calls, consumeErrors=True):
-        if succeeded:
-            by_datacenter |= response.value
+    if request.global_:
+        requests = [OperatorUsageRequest(datacenter=name, token=request.token) for name in server.other_datacenters()]
+        calls = [call_method(server.ask, usage, usage_request, context) for usage_request in requests]
+        for succeeded, response in await DeferredList(calls, consumeErrors=True):
+            if succeeded:
+                by_datacenter |= response.value
     here = await call_method(server.ask, usage_here, request, context)
     by_datacenter[server.status.datacenter] = here.value
     return here.with_value(by_datacenter)

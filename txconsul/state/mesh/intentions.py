@@ -67,12 +67,11 @@ class Intentions:
 
         @raise InvalidRequest: the id is not a UUID.
         """
-        entry = self._entry_with_id(uuid_key(id, _LOOKUP))
-        return (
-            None
-            if entry is None
-            else next(intention for intention in _intentions_of(entry) if digits(intention.id) == digits(id))
-        )
+        key = uuid_key(id, _LOOKUP)
+        entry = self._entry_with_id(key)
+        if entry is None:
+            return None
+        return _intention(entry, next(source for source in _sources(entry) if digits(source.legacy_id) == key))
 
     def _entry_with_id(self, id: str) -> ServiceIntentionsConfigEntry | None:
         keys = self._tables.intentions_by_id.keys(id)
@@ -80,11 +79,10 @@ class Intentions:
 
     def of(self, source: str, destination: str, peer: str = "") -> Intention | None:
         """The intention for exactly these names."""
-        intentions = _intentions_of(self.entry(destination))
-        return next(
-            (intention for intention in intentions if (intention.source_name, intention.source_peer) == (source, peer)),
-            None,
-        )
+        entry = self.entry(destination)
+        if entry is None:
+            return None
+        return next((_intention(entry, one) for one in _sources(entry) if (one.name, one.peer) == (source, peer)), None)
 
     def entry(self, destination: str) -> ServiceIntentionsConfigEntry | None:
         """The entry for exactly this destination."""
@@ -100,10 +98,11 @@ class Intentions:
         keys = {key for source in (name, ANY) for key in self._tables.intentions_by_source.keys(source)}
         entries = [self._tables.config_entries.rows[key] for key in keys]
         return _sort_by_precedence(
-            intention
+            _intention(entry, source)
             for entry in entries
-            for intention in _intentions_of(entry)
-            if intention.source_name in (name, ANY) and not intention.source_peer
+            if isinstance(entry, ServiceIntentionsConfigEntry)
+            for source in _sources(entry)
+            if source.name in (name, ANY) and not source.peer
         )
 
     def decision(self, source: str, destination: str, default: bool) -> IntentionDecision:
