@@ -11,6 +11,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from msgspec import Struct
+
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import CRITICAL, PASSING, WARNING
@@ -23,33 +25,26 @@ _EXTERNAL_SOURCE = "external-source"
 STEP_CHECKS = 1000
 
 
-class ServiceTotals:
-    """The collected data of one service."""
+class ServiceTotals(Struct, gc=False):
+    """
+    The collected data of one service.
 
-    __slots__ = (
-        "_checks",
-        "_datacenter",
-        "_native",
-        "_nodes",
-        "_opaque_proxies",
-        "_sources",
-        "_tags",
-        "count",
-        "has_proxy",
-        "kind",
-        "name",
-        "transparent_proxies",
-    )
+    A list of all services has tens of thousands of these. They use dicts instead of sets, because the garbage collector
+    skips a dict of strings.
+    """
 
-    def __init__(self, name: str) -> None:
-        self.name = name
-        self.kind = self._datacenter = ""
-        self.has_proxy = self._native = False
-        self.transparent_proxies = self._opaque_proxies = self.count = 0
-        self._checks: dict[tuple[str, str], str] = {}
-        self._nodes: set[str] = set()
-        self._sources: dict[str, None] = {}
-        self._tags: set[str] = set()
+    name: str
+    kind: str = ""
+    count: int = 0
+    has_proxy: bool = False
+    transparent_proxies: int = 0
+    _opaque_proxies: int = 0
+    _datacenter: str = ""
+    _native: bool = False
+    _checks: dict[tuple[str, str], str] = {}
+    _nodes: dict[str, None] = {}
+    _sources: dict[str, None] = {}
+    _tags: dict[str, None] = {}
 
     @property
     def size(self) -> int:
@@ -63,10 +58,11 @@ class ServiceTotals:
         self.kind = service.kind
         self._datacenter = node.datacenter
         self.count += 1
-        self._nodes.add(node.node)
+        self._nodes[node.node] = None
         self._native = self._native or service.connect.native
-        self._tags.update(service.tags or ())
-        if source := (service.meta or {}).get(_EXTERNAL_SOURCE):
+        for tag in service.tags or ():
+            self._tags[tag] = None
+        if service.meta and (source := service.meta.get(_EXTERNAL_SOURCE)):
             self._sources[source] = None
         self._add_checks(instance)
 
