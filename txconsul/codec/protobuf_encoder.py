@@ -73,7 +73,8 @@ def encoder(message: type[Message], record: type[Record]) -> Encoder:
     declared = {field.wire: field for field in fields_of(record)}
     names: dict[str, Any] = {"_indexes": _encode_indexes, "_with_length": with_length}
     parts = []
-    for field in sorted(message.DESCRIPTOR.fields, key=attrgetter("number")):
+    fields: list[Any] = sorted(message.DESCRIPTOR.fields, key=attrgetter("number"))
+    for field in fields:
         key = key_of(message, field.name)
         if field.name == "RaftIndex":
             parts.append(f"_with_length({key!r}, _indexes(r.create_index, r.modify_index))")
