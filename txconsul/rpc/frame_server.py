@@ -178,7 +178,7 @@ class _ServerConnection(FrameConnection):
             server.add_pending()
             response.addBoth(self._on_result, number, method, response)
         else:
-            self._reply(response, number, method)
+            self._reply(response, number, method)  # type: ignore[arg-type]  # no subclass of Deferred
 
     def _on_result(self, result: Body | Failure, number: int, method: str, response: Deferred[Body]) -> None:
         self._server.remove_pending()
