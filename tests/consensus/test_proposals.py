@@ -7,7 +7,7 @@ from random import Random
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.consensus.host import Host
-from txconsul.consensus.proposals import BATCH_BYTES
+from txconsul.consensus.proposals import BATCH_BYTES, GROUP_MAX, GROUP_MIN, GROUP_SECONDS
 from txconsul.errors import LeadershipLost, NoLeader
 from txconsul.simulation.network import Network
 from txconsul.testing.clock import SimulatedClock
@@ -52,6 +52,48 @@ class QueuedProposalTests(SynchronousTestCase):
         self.consensus.propose(b"x")
         self.clock.advance(0.2)
         self.assertEqual(self.leader.log.appends, [1, 2])
+
+    def sync_group(self, size: int, seconds: float = 0.03) -> None:
+        """Propose commands together, and advance to shortly after the end of their sync."""
+        self.leader.disk.sync_seconds = lambda: seconds
+        for _ in range(size):
+            self.consensus.propose(b"x")
+        self.clock.advance(seconds + GROUP_SECONDS / 100)
+        self.leader.log.appends.clear()
+
+    def write_again(self, count: int) -> list[int]:
+        """Propose commands in turns of their own, within the time of a wait. Return the sizes of the appends."""
+        for _ in range(count):
+            self.consensus.propose(b"again")
+            self.clock.advance(GROUP_SECONDS / 100)
+        return self.leader.log.appends
+
+    def test_groupStaysTogether(self) -> None:
+        """Concurrent writers that return one after the other share a sync, which starts when the last one is back."""
+        self.sync_group(GROUP_MIN)
+        self.assertEqual(self.write_again(GROUP_MIN), [GROUP_MIN])
+
+    def test_groupDoesNotReturn(self) -> None:
+        """The wait for other writers has a limit."""
+        self.sync_group(GROUP_MIN)
+        self.assertEqual(self.write_again(1), [])
+        self.clock.advance(GROUP_SECONDS)
+        self.assertEqual(self.leader.log.appends, [1])
+
+    def test_largeGroup(self) -> None:
+        """A large group does not wait for more writers."""
+        self.sync_group(GROUP_MAX * 2)
+        self.assertEqual(self.write_again(GROUP_MAX), [GROUP_MAX])
+
+    def test_fewWriters(self) -> None:
+        """Few writers never wait for each other."""
+        self.sync_group(GROUP_MIN - 1)
+        self.assertEqual(self.write_again(1), [1])
+
+    def test_cheapSync(self) -> None:
+        """Writers do not wait if a sync takes no time."""
+        self.sync_group(GROUP_MIN, 0.0)
+        self.assertEqual(self.write_again(1), [1])
 
     def test_manyBytes(self) -> None:
         """A full batch does not wait."""

@@ -5,7 +5,8 @@ They are appended together: at the end of the turn or, while the disk is syncing
 append, one message to each follower, and one commit.
 
 After a sync, the sockets are polled once more. Clients that get their responses often write again at once. Without
-this, they would form two groups that wait for each other's syncs.
+this, they would form two groups that wait for each other's syncs. Clients behind another agent need longer than one
+poll. So after a sync of several commands, the next append waits briefly for as many new ones.
 """
 
 from __future__ import annotations
@@ -24,6 +25,14 @@ from txconsul.records.raft.log import EntryType
 
 #: So many bytes of commands do not wait for a sync, because appending many more would make a long turn.
 BATCH_BYTES = 128 * 1024
+#: The longest time after a sync for which commands wait for others.
+GROUP_SECONDS = 0.001
+#: They do so only after a sync of at least so many commands.
+GROUP_MIN = 4
+#: So many commands do not wait for more.
+GROUP_MAX = 16
+#: After a shorter sync, as of a log in memory, waiting costs more than it saves.
+_CHEAP_SYNC_SECONDS = 0.0001
 
 
 class Proposals:
@@ -48,8 +57,10 @@ class Proposals:
         self._queued: list[tuple[bytes, object, Waiter]] = []
         self._bytes = 0
         self._first_queued_at = 0.0
-        self._awaits_poll = False
-        self._poll_alarm = Alarm(clock, self._drain_after_poll)
+        self._syncing = 0  # commands that were appended since the last sync ended
+        self._group_size = 0  # of the group that is awaited; 0 if only a poll is
+        self._is_waiting = False
+        self._wait_alarm = Alarm(clock, self._end_wait)
 
     def add(self, data: bytes, record: object, waiter: Waiter) -> None:
         """Queue a command; see L{Consensus.submit<txconsul.consensus.Consensus.submit>}."""
@@ -58,7 +69,9 @@ class Proposals:
         self._bytes += len(data)
         if is_first:
             self._first_queued_at = self._seconds()
-        if (is_first or self._bytes >= BATCH_BYTES) and self._is_due():
+        if len(self._queued) == self._group_size:
+            self._end_wait()
+        elif (is_first or self._bytes >= BATCH_BYTES) and self._is_due():
             self._schedule_drain()
 
     def records(self) -> list[object]:
@@ -67,13 +80,20 @@ class Proposals:
 
     def synced(self) -> None:
         """A sync has ended, with or without success."""
-        if self._queued:
-            self._awaits_poll = True
-            self._poll_alarm.start(0)
+        synced, self._syncing = self._syncing, 0
+        queued, syncs = len(self._queued), self._measures.syncs
+        if synced >= GROUP_MIN and queued < GROUP_MAX and syncs and syncs[-1][1] > _CHEAP_SYNC_SECONDS:
+            self._is_waiting, self._group_size = True, min(synced + queued, GROUP_MAX)
+            self._wait_alarm.start(GROUP_SECONDS)
+        elif queued:
+            self._is_waiting, self._group_size = True, 0
+            self._wait_alarm.start(0)
 
-    def _drain_after_poll(self) -> None:
-        self._awaits_poll = False
-        self._schedule_drain()  # a delayed call that another one makes runs in the next turn
+    def _end_wait(self) -> None:
+        self._is_waiting, self._group_size = False, 0
+        self._wait_alarm.cancel()
+        if self._queued:
+            self._schedule_drain()  # a delayed call that another one makes runs in the next turn
 
     def append_if_due(self) -> None:
         """Append the commands, unless they wait for a sync. Each drain starts with this."""
@@ -82,7 +102,7 @@ class Proposals:
 
     def _is_due(self) -> bool:
         log = self._core.log
-        is_synced = log.durable == log.last and not self._awaits_poll
+        is_synced = log.durable == log.last and not self._is_waiting
         return is_synced or self._bytes >= BATCH_BYTES or log.refused_from > 0
 
     def append(self) -> None:
@@ -96,13 +116,13 @@ class Proposals:
             self.refuse(partial(type(error), *error.args))
             return
         self._queued, self._bytes = [], 0
+        self._syncing += len(commands)
         self._measures.record_dispatch(first, len(commands), self._first_queued_at)
         self._applier.add_proposals(first, EntryType.COMMAND, commands, records, waiters)
 
     def refuse(self, error: Callable[[], Exception]) -> None:
         """Fail the queued commands. None of them will be applied."""
-        self._awaits_poll = False
-        self._poll_alarm.cancel()
         queued, self._queued, self._bytes = self._queued, [], 0
+        self._end_wait()
         for _, _, waiter in queued:
             waiter.errback(error())
