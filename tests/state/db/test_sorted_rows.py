@@ -121,6 +121,17 @@ class OrderedRowsTests(SynchronousTestCase):
         self.assertEqual([*found], ["xxx", "yy"])
         self.assertEqual(rows.range().bytes_replaced, 0)
 
+    def test_smallPrefixes(self) -> None:
+        """The deletion of a few rows by their prefix neither splits their block nor searches it for its newest row."""
+        asked: list[int] = []
+        rows: OrderedRows[int] = OrderedRows(lambda row: asked.append(row) or row)  # type: ignore[func-returns-value]
+        for number in range(2 * BLOCK_ROWS):
+            rows.put(b"%06d" % number, number)
+        asked.clear()
+        self.assertEqual([*rows.discard_prefix(b"00001")], [*range(10, 20)])
+        self.assertEqual((len(rows.range().blocks), rows.range().newest()), (2, 2 * BLOCK_ROWS - 1))
+        self.assertLessEqual(len(asked), 10)
+
     def test_newestAfterSplitsAndDeletions(self) -> None:
         """After a split, blocks know their newest row; after its deletion, it is searched for in steps."""
         asked: list[int] = []

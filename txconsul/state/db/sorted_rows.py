@@ -315,7 +315,8 @@ class OrderedRows(Generic[R]):
         @return: the deleted rows.
         """
         matching = self.range(prefix)
-        if not matching:
+        if len(matching) < MANY_OF_BLOCK:  # the rest would copy their block, and leave it split
+            self.discard_all(matching.names())
             return matching
         parts = [*matching.parts()]
         if len(parts) == 1:
