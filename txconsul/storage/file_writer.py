@@ -43,8 +43,10 @@ class Content(NamedTuple):
     in_place: bool = False
 
 
+#: A string costs less than a C{Path}. All changes of one file must name it in the same way.
+FileName = str | Path
 #: The new contents of files; None to delete one.
-Changes = Mapping[Path, Content | None]
+Changes = Mapping[FileName, Content | None]
 
 
 class FileWriter:
@@ -55,9 +57,9 @@ class FileWriter:
     def __init__(self, worker: Worker | None = None) -> None:
         """@param worker: does the blocking work; None to do it in the caller's thread."""
         self._worker = worker or Inline()
-        self._queued: dict[Path, Content | None] = {}
+        self._queued: dict[FileName, Content | None] = {}
         #: The Deferreds of the queued changes, with the paths that each one waits for.
-        self._waiting: dict[Deferred[None], tuple[Path, ...]] = {}
+        self._waiting: dict[Deferred[None], tuple[FileName, ...]] = {}
         self._busy = False
 
     def write(self, changes: Changes) -> Deferred[None]:
@@ -91,7 +93,9 @@ class FileWriter:
         waiting, self._waiting = self._waiting, {}
         self._worker.run(_make_changes, changes).addBoth(self._on_written, waiting)
 
-    def _on_written(self, errors: dict[Path, str] | Failure, waiting: dict[Deferred[None], tuple[Path, ...]]) -> None:
+    def _on_written(
+        self, errors: dict[FileName, str] | Failure, waiting: dict[Deferred[None], tuple[FileName, ...]]
+    ) -> None:
         if isinstance(errors, Failure):
             self._log.failure("Cannot write files", errors)
             errors = {path: errors.getErrorMessage() for paths in waiting.values() for path in paths}
@@ -109,16 +113,16 @@ class FileWriter:
         self._write_queued_if_idle()
 
 
-def _make_changes(changes: Changes) -> dict[Path, str]:
+def _make_changes(changes: Changes) -> dict[FileName, str]:
     """Write and delete files, and return the reason for each change that failed."""
     errors = {}
     for path, content in changes.items():
         try:
             if content is None:
                 with suppress(FileNotFoundError, NotADirectoryError):
-                    path.unlink()
+                    os.unlink(path)
             elif not (content.in_place and _overwrite(str(path), content.data)):
-                _replace(path, content)
+                _replace(str(path), content)
         except OSError as error:
             errors[path] = error.strerror or str(error)
     return errors
@@ -134,12 +138,12 @@ def _overwrite(path: str, data: bytes) -> bool:
     return False
 
 
-def _replace(path: Path, content: Content) -> None:
+def _replace(path: str, content: Content) -> None:
     try:
-        _replace_in_directory(str(path), content)
+        _replace_in_directory(path, content)
     except (FileNotFoundError, NotADirectoryError):
-        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        _replace_in_directory(str(path), content)
+        Path(path).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        _replace_in_directory(path, content)
 
 
 def _replace_in_directory(path: str, content: Content) -> None:

@@ -25,7 +25,7 @@ from txconsul.errors import Corrupt
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import CheckType, NodeService
 from txconsul.records.health import HealthCheck
-from txconsul.storage.file_writer import Content, FileWriter
+from txconsul.storage.file_writer import Content, FileName, FileWriter
 
 R = TypeVar("R", bound=Record)
 
@@ -75,7 +75,7 @@ class DefinitionFiles:
     def __init__(self, directory: str | None, writer: FileWriter | None = None) -> None:
         self._root = None if directory is None else Path(directory)
         self._writer = writer or FileWriter()
-        self._changes: dict[Path, Content | None] = {}
+        self._changes: dict[FileName, Content | None] = {}
 
     def store_service(self, persisted: PersistedService) -> None:
         """Store a service."""
@@ -128,7 +128,7 @@ class DefinitionFiles:
         """Return the stored state of a TTL check."""
         if self._root is None:
             return None
-        path = self._path("checks/state", id)
+        path = Path(self._path("checks/state", id))
         try:
             return self._read(path, CheckState)
         except OSError as error:
@@ -137,9 +137,9 @@ class DefinitionFiles:
 
     # ---- files ----
 
-    def _path(self, kind: str, id: str) -> Path:
-        assert self._root is not None
-        return self._root.joinpath(kind, hashlib.sha256(id.encode("utf-8", "surrogateescape")).hexdigest())
+    def _path(self, kind: str, id: str) -> str:
+        name = hashlib.sha256(id.encode("utf-8", "surrogateescape")).hexdigest()
+        return f"{self._root}/{kind}/{name}"
 
     def _queue_change(self, kind: str, id: str, record: Record | None) -> None:
         if self._root is not None:
