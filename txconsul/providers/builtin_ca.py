@@ -13,7 +13,8 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Awaitable, Callable, Mapping
-from functools import lru_cache
+from functools import lru_cache, partial
+from typing import cast
 
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
@@ -23,7 +24,14 @@ from zope.interface import implementer
 
 from txconsul.connect import signing
 from txconsul.connect.ca_settings import settings_for
-from txconsul.connect.certificate_parsing import BadCertificate, PrivateKey, hex_text, read_certificate, read_key
+from txconsul.connect.certificate_parsing import (
+    BadCertificate,
+    PrivateKey,
+    PublicKey,
+    hex_text,
+    read_certificate,
+    read_key,
+)
 from txconsul.connect.intermediate_certificates import check_intermediate
 from txconsul.connect.spiffe import AuthorityID, trust_domain
 from txconsul.errors import InvalidRequest
@@ -34,6 +42,8 @@ from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CAR
 
 #: Size of random serial numbers: RFC 5280 allows 20 bytes, with the first bit clear.
 _SERIAL_BYTES = 16
+#: The default key, on the curve P-256, signs in less time than the call of a thread takes.
+_QUICK_KEY_BITS = 256
 
 _read_key = lru_cache(4)(read_key)
 _read_certificate = lru_cache(4)(read_certificate)
@@ -128,7 +138,8 @@ class BuiltinCA:
     async def _sign_leaf(self, public: PublicKeyTypes, names: x509.SubjectAlternativeName, serial: int) -> str:
         key, issuer = self._signing_key_and_issuer()
         lifetime = self._settings.leaf_cert_ttl / SECOND
-        pem = await self._worker.run(signing.leaf, names, public, issuer, key, serial, self._now(), lifetime)
+        sign = partial(signing.leaf, names, cast("PublicKey", public), issuer, key, serial, self._now(), lifetime)
+        pem = sign() if key.key_size == _QUICK_KEY_BITS else await self._worker.run(sign)
         return pem if self._primary else pem + issuer.public_bytes(Encoding.PEM).decode()
 
     async def cross_sign(self, root: x509.Certificate) -> str:

@@ -450,10 +450,13 @@ class LeafCertificates(Service):
 
     def _save_all(self) -> Steps[None]:
         """Store the certificates that came before the registration of their service, or before their root."""
+        assert self._stored is not None
+        names = self._stored.service_names()
         for subject, leaf in [*self._cached.items()]:
-            self._discard_if_too_old(leaf)
-            self._save(subject, leaf)
-            yield
+            if subject.service in names or subject.is_mesh_gateway or leaf.is_loaded:
+                self._discard_if_too_old(leaf)
+                self._save(subject, leaf)
+                yield
 
     def _discard_if_too_old(self, leaf: _CachedLeaf) -> None:
         if leaf.is_loaded and self._stored is not None and self._stored.is_too_old:

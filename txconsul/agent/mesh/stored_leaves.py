@@ -33,7 +33,7 @@ class StoredLeaves:
     def __init__(self, stored: StoredItems, owners: ItemOwners, unconfirmed: UnconfirmedItems) -> None:
         self.when_loaded = stored.when_loaded
         self.listen, self.call_listeners = owners.listen, owners.call_listeners
-        self.add_link = owners.add_link
+        self.add_link, self.service_names = owners.add_link, owners.service_names
         self._stored = stored
         self._owners = owners
         self._unconfirmed = unconfirmed

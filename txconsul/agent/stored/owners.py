@@ -107,6 +107,10 @@ class ItemOwners(Service):
         """The tokens that services use."""
         return [value for key, value in self._current_index() if key == "token"]
 
+    def service_names(self) -> set[str]:
+        """The names for which L{of_name} or L{of_link} may find a service."""
+        return {value for key, value in self._current_index() if key in ("name", "link")}
+
     def of_token(self, token: str) -> set[str]:
         """The services that use a token."""
         return self._find("token", token)

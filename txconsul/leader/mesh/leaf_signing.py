@@ -11,6 +11,7 @@ from collections.abc import Callable
 from math import inf
 
 from cryptography import x509
+from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
@@ -33,6 +34,8 @@ from txconsul.storage.disk_thread import Worker
 
 #: Leaf certificates that are signed at the same time.
 SIGNING_MAX = 16
+#: A signing request of up to so many characters is validated at once. That takes less time than the call of a thread.
+SHORT_REQUEST_CHARACTERS = 1024
 #: The longest time in seconds that a request waits because of the signing rate limit.
 TURN_SECONDS_MAX = 0.5
 #: The service in the certificate of a probe.
@@ -76,6 +79,8 @@ class LeafSigner:
 
     async def parse_request(self, csr: str) -> LeafSubject:
         """Validate the signing request for a leaf certificate, and return its subject."""
+        if len(csr) <= SHORT_REQUEST_CHARACTERS and self._state.active_root() is not None:
+            return read_leaf_subject(csr, self._datacenter, self._domain, self._state.trust_domain())
         await self._state.wait_until_initialized()
         async with self._parsing:
             trust_domain = self._state.trust_domain()
@@ -85,17 +90,24 @@ class LeafSigner:
         """Sign a leaf certificate, within the rate limit."""
         await self._rate_limit.wait(AuthoritySettings.read(self._state.configuration().config).csr_max_per_second)
         async with self._signing:
-            root = self._state.active_root()
-            try:
-                pem = await self._sign_leaf(subject.request, subject.names)
-            except InvalidRequest:
-                # A change of the CA may have replaced the provider's key, or deleted it.
-                await self._state.wait_for_changes()
-                if self._state.active_root() == root:
-                    raise
-                pem = await self._sign_leaf(subject.request, subject.names)
-            index = await self._state.next_leaf_index(self._datacenter)
+            signed = Deferred.fromCoroutine(self._sign_despite_change(subject))
+            if signed.called or self._state.configuration().provider != "consul":
+                pem = await signed
+                index = await self._state.next_leaf_index(self._datacenter)
+            else:  # the built-in CA has proposed a serial number, and both entries share one sync
+                pem, index = await _both(signed, Deferred.fromCoroutine(self._state.next_leaf_index(self._datacenter)))
         return issued_certificate(pem, subject, index)
+
+    async def _sign_despite_change(self, subject: LeafSubject) -> str:
+        root = self._state.active_root()
+        try:
+            return await self._sign_leaf(subject.request, subject.names)
+        except InvalidRequest:
+            # A change of the CA may have replaced the provider's key, or deleted it.
+            await self._state.wait_for_changes()
+            if self._state.active_root() == root:
+                raise
+            return await self._sign_leaf(subject.request, subject.names)
 
     async def _sign_leaf(self, request: x509.CertificateSigningRequest, names: x509.SubjectAlternativeName) -> str:
         configuration, root = self._state.configuration(), self._state.active_root()
@@ -170,6 +182,16 @@ class SigningRateLimit:
         self._next_turn = turn + 1 / rate
         if turn > now:
             await deferLater(self._clock, turn - now)
+
+
+async def _both(signed: Deferred[str], indexed: Deferred[int]) -> tuple[str, int]:
+    """Wait for a certificate and its index. If both fail, the error is that of the certificate."""
+    try:
+        pem = await signed
+    except BaseException:
+        indexed.addErrback(lambda _: None)
+        raise
+    return pem, await indexed
 
 
 def check_not_expired(root: CARoot, now: float) -> None:
