@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import gc
 import json
 from collections.abc import Callable
 from typing import Any
@@ -13,6 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.connected import Connected
 from tests.cli.invoking import invoke
+from txconsul.records.peering import PeeringGenerateTokenRequest
 from txconsul.testing import MemoryCluster
 
 SHARED = {"Kind": "exported-services", "Name": "default", "Services": [{"Name": "web", "Consumers": [{"Peer": "two"}]}]}
@@ -67,6 +69,18 @@ class UnusedPeeringTests(TwoClusters):
         self.assertEqual(self.ask("server1", "GET", "peerings"), [])
         for one in self.cluster.servers:
             self.assertEqual(one.agent.server.store.tables.imported, {})
+
+    def test_concurrentTokens(self) -> None:
+        """Requests for one name wait for each other, and so get one peering. Those for other names do not wait."""
+        leader = self.cluster.leader()
+        tokens, log = leader.agent.server.context.peering, leader.agent.server.consensus
+        calls = [tokens.generate_token(PeeringGenerateTokenRequest(peer_name=name)) for name in ("a", "a", "b", "a")]
+        self.assertEqual([request.peering.name for request in log.unapplied()], ["a", "b"])
+        gc.collect()
+        calls.append(tokens.generate_token(PeeringGenerateTokenRequest(peer_name="b")))
+        ids = [json.loads(base64.b64decode(self.cluster.result(call)))["PeerID"] for call in calls]
+        first, second = [peering["ID"] for peering in self.ask("server1", "GET", "peerings")]
+        self.assertEqual(ids, [first, first, second, first, second])
 
 
 class SlowDiskTests(TwoClusters):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import cycle
+from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, DeferredLock, TimeoutError
@@ -77,8 +78,8 @@ class PeeringTokens:
         self._new_id = new_id
         self._has_mesh = has_mesh
         self._has_port = has_port
-        #: Concurrent requests could create two peerings with one name.
-        self._lock = DeferredLock()
+        #: By the peer's name, while in use. Concurrent requests could create two peerings with one name.
+        self._locks: WeakValueDictionary[str, DeferredLock] = WeakValueDictionary()
         self.with_stream_status = peers.with_stream_status
 
     async def _own_identity(self) -> tuple[str, tuple[str, ...]]:
@@ -97,7 +98,8 @@ class PeeringTokens:
     # ---- creating a token ----
 
     def generate_token(self, request: PeeringGenerateTokenRequest) -> Deferred[str]:
-        return self._lock.run(lambda: Deferred.fromCoroutine(self._generate(request)))
+        lock = self._locks.setdefault(request.peer_name, DeferredLock())
+        return lock.run(lambda: Deferred.fromCoroutine(self._generate(request)))
 
     async def _generate(self, request: PeeringGenerateTokenRequest) -> str:
         if not self._has_mesh:
