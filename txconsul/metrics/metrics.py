@@ -13,7 +13,6 @@ Source: Consul's documentation of C{/v1/agent/metrics} and of C{telemetry}; go-m
 from __future__ import annotations
 
 import math
-from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 from typing import Any, NamedTuple, TypeVar
@@ -144,6 +143,8 @@ class Metrics:
         self._distributions = keep_values or self._is_scraped
         self._idle_max = max(IDLE_INTERVALS_MIN, int(retention_seconds // INTERVAL_SECONDS) + 1)
         self._instruments: dict[InstrumentName, _Registered] = {}
+        #: The same, by their names and then their labels.
+        self._by_name: dict[str, dict[Labels, _Registered]] = {}
         self._idle_intervals: dict[InstrumentName, int] = {}
         self._gauges: list[Callable[[], Iterable[Gauge]]] = []
         self._levels: dict[InstrumentName, Level] = {}
@@ -195,7 +196,7 @@ class Metrics:
 
     def count_of(self, name: str) -> int:
         """The number of events or values in the current interval, of all instruments with a name."""
-        return sum([entry.instrument.count for identity, entry in self._instruments.items() if identity.name == name])
+        return sum([entry.instrument.count for entry in self._by_name.get(name, {}).values()])
 
     def reports(self, name: str) -> bool:
         """Whether the present rules report a counter or sample with this name."""
@@ -206,8 +207,10 @@ class Metrics:
         return registered.instrument  # type: ignore[return-value]  # one identity is always of one kind
 
     def _register(self, instrument: Counter | Sample, forget: Callable[[], bool] | None = None) -> _Registered:
-        label_text = format_labels(instrument.identity.labels) if self._is_scraped else ""
+        name, labels = instrument.identity
+        label_text = format_labels(labels) if self._is_scraped else ""
         registered = self._instruments[instrument.identity] = _Registered(instrument, forget, label_text)
+        self._by_name.setdefault(name, {})[labels] = registered
         return registered
 
     # ---- intervals ----
@@ -231,7 +234,7 @@ class Metrics:
             instrument.end_interval()
             idle[identity] = before.get(identity, 0) + 1
             if forget is not None and idle[identity] >= self._idle_max and forget():
-                del self._instruments[identity], idle[identity]
+                del self._instruments[identity], self._by_name[identity.name][identity.labels], idle[identity]
         self._idle_intervals = idle
         return finished
 
@@ -296,10 +299,7 @@ class Metrics:
         rows = []
         for name, value, labels in self._read_gauges():
             rows.append(Exposed("gauge", self._gauge_prefix + name, labels, value, help=help_of(name) or ""))
-        by_name: defaultdict[str, list[_Registered]] = defaultdict(list)
-        for identity, entry in self._instruments.items():
-            by_name[identity.name].append(entry)
-        for name, entries in by_name.items():
+        for name, entries in self._by_name.items():
             if self.reports(name):
                 rows += _exposed(self._prefix + name, help_of(name) or "", entries)
         return rows
@@ -308,13 +308,13 @@ class Metrics:
     reported = FormerName("statsd_metrics")
 
 
-def _exposed(name: str, help: str, entries: list[_Registered]) -> list[Exposed]:
+def _exposed(name: str, help: str, entries: dict[Labels, _Registered]) -> list[Exposed]:
     rows = []
-    for entry in entries:
+    for labels, entry in entries.items():
         instrument = entry.instrument
         if type(instrument) is not Counter:  # there may be thousands of these, and they are always current
             instrument.refresh()
-        labels, count = instrument.identity.labels, instrument.total + instrument.count
+        count = instrument.total + instrument.count
         if isinstance(instrument, Counter):
             rows.append(Exposed("counter", name, labels, count, 0, (), help, entry.label_text))
         else:
