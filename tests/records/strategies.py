@@ -44,7 +44,11 @@ def records(record: type[Record], depth: int = 3) -> st.SearchStrategy[Any]:
 
 def _field(field: Field, depth: int) -> st.SearchStrategy[Any]:
     default = st.just(field.default)
-    return default if field.hide_wire else default | _shape(field.shape, depth, field)
+    if field.hide_wire:
+        return default
+    values = default | _shape(field.shape, depth, field)
+    # the decoder of users' input drops the empty values of such a field
+    return values.map(lambda value: field.default if field.is_empty(value) else value) if field.newer else values
 
 
 def _shape(shape: Shape, depth: int, field: Field) -> st.SearchStrategy[Any]:
