@@ -101,6 +101,30 @@ print(issubclass(asyncio.Task, asyncio.Future), compat.cookielib.Cookie is http.
 """
         self.assertEqual(output_of(code).split(), ["2", "3", "True", "True"])
 
+    def test_other_use_of_asyncio(self):
+        """If a Twisted uses asyncio's classes outside of annotations, that fails, during its import or later."""
+        code = """
+import sys
+from importlib.machinery import SourceFileLoader
+from txconsul.system.twisted_imports import import_twisted
+def attempt(module, *uses):
+    for use in uses:
+        try:
+            print(eval(use, vars(module)))
+        except Exception as error:
+            print(type(error).__name__)
+load = SourceFileLoader.exec_module
+def load_and_use(self, module):
+    load(self, module)
+    if module.__name__ == "twisted.internet.defer":
+        exec("def annotated(loop: AbstractEventLoop) -> Future[int]: ...", vars(module))
+        attempt(module, "isinstance(Deferred(), Future)", "issubclass(int, AbstractEventLoop)", "Future()")
+SourceFileLoader.exec_module = load_and_use
+import_twisted()
+attempt(sys.modules["twisted.internet.defer"], "int is Future", "int is AbstractEventLoop")
+"""
+        self.assertEqual(output_of(code).split(), ["TypeError"] * 3 + ["NameError"] * 2)
+
     def test_all_methods(self):
         """The modules that the table of methods leaves out declare none."""
         code = f"from txconsul.endpoints.methods import METHODS as m; print(len(m)); import {', '.join(NOT_IMPORTED)}"

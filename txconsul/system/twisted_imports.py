@@ -10,7 +10,7 @@ The substitutes exist only while Twisted's modules are imported. Any later impor
 from __future__ import annotations
 
 import sys
-from collections.abc import Awaitable, Coroutine
+from collections.abc import Coroutine
 from importlib import import_module
 from types import ModuleType
 
@@ -30,6 +30,13 @@ class _Substitute(ModuleType):
             del sys.modules[self.__name__]
 
 
+class _OnlyForAnnotations:
+    """Stands for a class in an annotation. It is no class, so C{isinstance}, a call or a subclass raises TypeError."""
+
+    def __getitem__(self, parameters: object) -> _OnlyForAnnotations:
+        return self
+
+
 def _is_coroutine(value: object) -> bool:
     return isinstance(value, Coroutine)
 
@@ -37,13 +44,16 @@ def _is_coroutine(value: object) -> bool:
 def import_twisted() -> None:
     """Import the modules of Twisted that would load these libraries. Only for a process that has no threads yet."""
     asyncio = _Substitute("asyncio")
-    # Twisted names the two classes only in annotations.
-    vars(asyncio).update(iscoroutine=_is_coroutine, Future=Awaitable, AbstractEventLoop=object)
+    classes = {"Future": _OnlyForAnnotations(), "AbstractEventLoop": _OnlyForAnnotations()}
+    vars(asyncio).update(classes, iscoroutine=_is_coroutine)
     substitutes = [asyncio, _Substitute("http.cookiejar")]
     for substitute in substitutes:
         sys.modules.setdefault(substitute.__name__, substitute)
     try:
-        import_module("twisted.internet.defer")
+        defer = import_module("twisted.internet.defer")
     finally:
         for substitute in substitutes:
             substitute.remove()
+    for name, placeholder in classes.items():
+        if vars(defer).get(name) is placeholder:
+            delattr(defer, name)  # any later use raises NameError, also a comparison
