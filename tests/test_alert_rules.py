@@ -126,6 +126,7 @@ PROBE_ALERTS = {
     "leader": "ConsulLeadersDiffer",
     "sign": "ConsulSigningFails",
     "datacenter": "ConsulDatacenterFails",
+    "tokens": "ConsulDatacenterCannotCheckTokens",
     "primary": "ConsulPrimariesDiffer",
     "login": "ConsulLoginFails",
 }

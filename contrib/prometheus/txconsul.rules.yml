@@ -130,6 +130,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Requests from {{ $labels.instance }} to the datacenter {{ $labels.subject }} fail.
+      - alert: ConsulDatacenterCannotCheckTokens
+        expr: consul_probe_failing{name="tokens"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The datacenter {{ $labels.subject }} cannot check the tokens of requests from {{ $labels.instance }}.
       - alert: ConsulPrimariesDiffer
         expr: consul_probe_failing{name="primary"} == 1
         for: 1m

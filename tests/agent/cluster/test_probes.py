@@ -158,6 +158,24 @@ class DiagnosisTests(ProbeTestCase):
         self.assertEqual(states(diagnosis)["datacenter"], "failed")
         self.assertEqual(diagnosis["Findings"][0]["Datacenters"], ["dc2"])
 
+    def test_tokensOfOtherSecondary(self):
+        """A secondary that is cut off from the primary still responds. It checks tokens only if it replicates them."""
+        for replicates, expected in ((False, "failed"), (True, "ok")):
+            acl = {**ACL, "enable_token_replication": replicates, "tokens": {**ACL["tokens"], "replication": ROOT}}
+            configuration = {"primary_datacenter": "dc1", "acl": acl}
+            cluster = self.start(1, datacenters=("dc1", "dc2", "dc3"), configuration=configuration)
+            asked = cluster["dc3-server1"]
+            self.assertEqual(states(self.diagnosis(asked))["tokens"], "ok")
+            cluster.wire.cuts.add(("server1", "dc2-server1"))
+            cluster.advance(15)
+            diagnosis = self.diagnosis(asked)
+            of_dc2 = {
+                one["Name"]: one["State"] for one in diagnosis["Summary"]["Probes"] if one.get("Subject") == "dc2"
+            }
+            self.assertEqual((of_dc2["datacenter"], of_dc2["tokens"]), ("ok", expected))
+            titles = [finding["Title"] for finding in diagnosis["Findings"]]
+            self.assertEqual("Datacenter dc2 cannot check tokens" in titles, not replicates, titles)
+
 
 class ReadinessTests(ProbeTestCase):
     def statuses(self, path, agents=None):

@@ -13,10 +13,12 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.doctor.commit_probe import CommitProbe
 from txconsul.agent.doctor.waiting import error_message, raise_own_class, within
+from txconsul.agent.requests.remote_token_resolver import UNKNOWN_ACCESSOR
 from txconsul.agent.requests.routing import Routing
 from txconsul.door.door_context import DoorContext, NextHop
 from txconsul.door.method_registry import as_server, call_method
 from txconsul.endpoints.catalog.reads import node_services
+from txconsul.endpoints.kv import keys
 from txconsul.endpoints.operator import status
 from txconsul.endpoints.operator.diagnosis_rules.primaries import NO_COMMON_PRIMARY, compare_primaries
 from txconsul.endpoints.operator.diagnosis_rules.wording import join_names
@@ -24,6 +26,7 @@ from txconsul.errors import (
     CallLost,
     LeadershipLost,
     NoLeader,
+    PermissionDenied,
     RetryLater,
     ServerUnreachable,
     TooManyRequests,
@@ -36,6 +39,7 @@ from txconsul.metrics.metrics import Gauge
 from txconsul.net.shared_results import SharedResults
 from txconsul.records.acl.oidc import OIDC
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest
+from txconsul.records.kv.keys import KeyRequest
 from txconsul.records.operator.doctor import PrimaryChoice
 from txconsul.records.operator.probes import (
     COMMIT,
@@ -49,6 +53,7 @@ from txconsul.records.operator.probes import (
     SAME_PRIMARY,
     SIGN,
     STORE,
+    TOKENS,
     CommittedEntry,
     ProbeResult,
     UnfinishedWork,
@@ -84,6 +89,8 @@ _LOOK_SECONDS = 0.02
 _BARRIER_RELEASE = (0, 3, 0)
 #: A consistent read of a node that does not exist. It needs no permission, and Consul's servers have it.
 _READ = NodeSpecificRequest(node="txconsul probe", options=QueryOptions(require_consistent=True))
+#: A token that does not exist, so that no server has it in a cache.
+_NO_SUCH_TOKEN = Context(token="txconsul-probe", source="probe")
 
 
 class _CannotProbe(Unavailable):
@@ -194,7 +201,7 @@ class Probes:
                 yield self._probe(LOGIN, partial(self._reach_provider, server.acl.methods, method), method.name)
         choices = self._primaries()
         for name in server.other_datacenters():
-            yield self._probe(DATACENTER, partial(self._read, name), name)
+            yield self._probe_datacenter(name)
             yield self._probe(SAME_PRIMARY, partial(self._compare_primaries, name, choices), name)
 
     async def _probe(
@@ -261,6 +268,15 @@ class Probes:
             stored = replace(stored, error=f"a committed entry was not stored within {HANGING_SECONDS:g} s")
         return [*results, stored]
 
+    async def _probe_datacenter(self, name: str) -> list[ProbeResult]:
+        """Read in another datacenter. A secondary that responds may still be unable to check tokens."""
+        reading = Deferred.fromCoroutine(self._probe(DATACENTER, partial(self._read, name), name))
+        if self._context.token_resolver is None or name == self._context.primary:
+            return await reading
+        tokens = await self._probe(TOKENS, partial(self._send_unknown_token, name), name)
+        [read] = await reading
+        return [read, *tokens] if read.state == PROBE_OK else [read]
+
     async def _commit_at_leader(self, consensus: Consensus) -> CommittedEntry:
         if consensus.is_leader:
             return await self.commit()
@@ -287,6 +303,15 @@ class Probes:
             await call_method(self._context.ask, node_services, request, ITSELF)
         else:
             raise NoLeader()
+
+    async def _send_unknown_token(self, datacenter: str) -> None:
+        """A server that can check tokens responds that there is no such token. Others apply C{down_policy}."""
+        request = KeyRequest(datacenter=datacenter, key=b"txconsul probe")
+        try:
+            await self._routing.forwarder.send(NextHop.DATACENTER, keys.get.name, request, _NO_SUCH_TOKEN)
+        except PermissionDenied as error:
+            if UNKNOWN_ACCESSOR in str(error):
+                raise Unavailable("it gets no response from the primary datacenter") from error
 
     async def _reach_provider(self, methods: AuthMethodTypes, method: ACLAuthMethod) -> None:
         await (await methods.browser_login(method)).probe()

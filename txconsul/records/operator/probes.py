@@ -8,7 +8,7 @@ from txconsul.records.base import OMIT_JSON, TIME, Duration, Record, Uint
 
 #: The names of the probes.
 COMMIT, STORE, READ, SAME_LEADER, SIGN = "commit", "store", "read", "leader", "sign"
-DATACENTER, SAME_PRIMARY, LOGIN = "datacenter", "primary", "login"
+DATACENTER, TOKENS, SAME_PRIMARY, LOGIN = "datacenter", "tokens", "primary", "login"
 #: What each probe shows if it succeeds. The subject is another datacenter, or an auth method.
 PROBE_TITLES = {
     COMMIT: "Writes are committed",
@@ -17,6 +17,7 @@ PROBE_TITLES = {
     SAME_LEADER: "All servers have the same leader",
     SIGN: "The mesh's authority signs certificates",
     DATACENTER: "Datacenter {} responds",
+    TOKENS: "Datacenter {} can check tokens",
     SAME_PRIMARY: "Datacenter {} has the same primary",
     LOGIN: "The OIDC provider of the auth method {} responds",
 }

@@ -36,6 +36,7 @@ from txconsul.records.operator.probes import (
     SAME_PRIMARY,
     SIGN,
     STORE,
+    TOKENS,
     ProbeResult,
     ProbeSummary,
 )
@@ -66,6 +67,11 @@ _FAILURES = {
         "Requests for datacenter {subject} fail",
         "Ask an agent of {subject} itself whether it has a leader. If so, check that {nodes} can reach the port for "
         "servers there, or the mesh gateways.",
+    ),
+    TOKENS: (
+        "Datacenter {subject} cannot check tokens",
+        "Check that the servers of {subject} reach the primary datacenter, and that it has a leader. Until then, "
+        "acl.down_policy decides there. With acl.enable_token_replication, {subject} would not need the primary.",
     ),
     SAME_PRIMARY: (
         "Datacenter {subject} has another primary",
@@ -181,6 +187,9 @@ def _with_conditions(finding: Finding, probe: ProbeSummary, examination: Examina
         return replace(finding, breaks=(conditions.SIGNING,), needs=(conditions.SIGNING, conditions.PRIMARY))
     if probe.name == LOGIN:
         return replace(finding, severity=WARNING)
+    if probe.name == TOKENS:
+        needs = (conditions.COMMITS, *map(conditions.responds, (probe.subject, examination.primary)))
+        return replace(finding, severity=WARNING, datacenters=(probe.subject,), needs=needs)
     if probe.name == SAME_PRIMARY:
         return replace(finding, severity=WARNING, datacenters=(probe.subject,), needs=(conditions.ONE_PRIMARY,))
     needs = conditions.connected(dict.fromkeys([*servers, *probe.nodes]))
