@@ -101,6 +101,7 @@ class CatalogSync(ReportingMultiService):
                 members,
                 network.clock,
                 rng,
+                is_stopping=lambda: delegate.context.closing,
             )
             sender.setServiceParent(self)
 

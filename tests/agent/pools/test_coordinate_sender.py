@@ -7,11 +7,13 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
+from twisted.logger import LogLevel, capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.pools.coordinate_sender import CoordinateSender, interval
 from txconsul.records.catalog.coordinates import Position
 from txconsul.serf.coordinate import ORIGIN
+from txconsul.testing.memory_cluster import MemoryCluster
 
 
 class TellPositionTests(SynchronousTestCase):
@@ -24,7 +26,7 @@ class TellPositionTests(SynchronousTestCase):
         self.answer: Any = None
         self.members = 1
         self.service = CoordinateSender(
-            self, "dc1", "n1", lambda: self.position, lambda: self.members, self.clock, Random(1)
+            self, "dc1", "n1", lambda: self.position, lambda: self.members, self.clock, Random(1), lambda: False
         )
         self.service.startService()
 
@@ -63,3 +65,25 @@ class TellPositionTests(SynchronousTestCase):
         self.service.stopService()
         self.assertTrue(waiting.called)
         self.assertEqual(self.clock.getDelayedCalls(), [])
+
+
+class StoppingTests(SynchronousTestCase):
+    def test_pendingUpdate(self) -> None:
+        """An agent that stops while its update waits for a leader logs no error."""
+        cluster = MemoryCluster(2, 1)
+        self.addCleanup(cluster.stop)
+        cluster.start().advance(12)
+        cluster["server2"].kill()
+        cluster.advance(5)
+        senders: list[str] = []
+        send = CoordinateSender._send
+        self.patch(CoordinateSender, "_send", lambda sender: (senders.append(sender._node), send(sender)))
+        for agent in (cluster["client1"], cluster["server1"]):
+            senders.clear()
+            for _ in range(400):
+                if agent.node_name not in senders:
+                    cluster.advance(0.2)
+            self.assertIn(agent.node_name, senders)
+            with capturedLogs() as events:
+                cluster.result(agent.stop())
+            self.assertEqual([event for event in events if event["log_level"] is LogLevel.error], [])

@@ -14,6 +14,7 @@ from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
+from twisted.python.failure import Failure
 
 from txconsul.agent.timers import cancel
 from txconsul.door.method_registry import call_method
@@ -53,10 +54,12 @@ class CoordinateSender(Service):
         members: Callable[[], int],
         clock: IReactorTime,
         rng: Random,
+        is_stopping: Callable[[], bool],
     ) -> None:
         """
         @param position: returns the coordinates; None if they are not known.
         @param members: returns the number of members in the pool.
+        @param is_stopping: whether the agent stops. That ends a pending update, which is no error.
         """
         self._door = door
         self._datacenter = datacenter
@@ -65,6 +68,7 @@ class CoordinateSender(Service):
         self._members = members
         self._clock = clock
         self._rng = rng
+        self._is_stopping = is_stopping
         self._call: IDelayedCall | None = None
         self._sending: Deferred[None] | None = None
         self._job = Job("coordinates_send", clock.seconds)
@@ -96,5 +100,8 @@ class CoordinateSender(Service):
         request = CoordinateUpdateRequest(coord=position, datacenter=self._datacenter, node=self._node)
         self._sending = sending = call_method(self._door.call, coordinates.update, request, Context())
         self._job.track(sending)
-        sending.addErrback(lambda reason: self._log.error("Coordinate update error: error={error}", error=reason.value))
-        sending.addBoth(self._schedule_next)
+        sending.addErrback(self._on_failure).addBoth(self._schedule_next)
+
+    def _on_failure(self, reason: Failure) -> None:
+        if not self._is_stopping():
+            self._log.error("Coordinate update error: error={error}", error=reason.value)
