@@ -56,6 +56,11 @@ class SampleTests(SynchronousTestCase):
         """A server has its vote, also for a client agent whose gossip still has its former ID."""
         self.assertIsNone(simulate(22, kind="datacenters"))
 
+    @long_search
+    def test_thirdDatacenter(self):
+        """Its requests for a secondary fail, since that cannot check tokens without the primary."""
+        self.assertIsNone(simulate(seed_of("datacenters/one_way_link", 13), kind="doctor"))
+
 
 @long_search
 class EveryFaultTests(SynchronousTestCase):
