@@ -90,7 +90,11 @@ class Connection:
 
 
 class SecuredAgent(Process):
-    """An agent with a configuration file. The constructor starts it. All its runs log to the file C{log}."""
+    """
+    An agent with a configuration file. The constructor starts it. All its runs log to the file C{log}.
+
+    @ivar program: that of the next start; see L{program_command}.
+    """
 
     def __init__(self, directory: Path, settings: dict[str, Any], program: str) -> None:
         self.name: str = settings["node_name"]
@@ -98,7 +102,7 @@ class SecuredAgent(Process):
         self.log = directory / f"{self.name}.log"
         self._file = directory / f"{self.name}.json"
         self._settings = settings
-        self._command = [*program_command(program), "agent", "-config-file", str(self._file)]
+        self.program = program
         self.write_settings()
         self.start()
 
@@ -108,8 +112,9 @@ class SecuredAgent(Process):
 
     def start(self) -> None:
         """Start the process."""
+        command = [*program_command(self.program), "agent", "-config-file", str(self._file)]
         with self.log.open("a") as log:
-            self.process = subprocess.Popen(self._command, env=ENVIRONMENT, stdout=log, stderr=subprocess.STDOUT)
+            self.process = subprocess.Popen(command, env=ENVIRONMENT, stdout=log, stderr=subprocess.STDOUT)
 
 
 class Datacenter:
