@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import pstats
+from collections.abc import Sequence
 from pathlib import Path
+from statistics import median
 
 #: The exit status of a benchmark that ran to its end, but measured a figure above its limit.
 ABOVE_LIMIT = 3
@@ -17,6 +19,12 @@ def format_row(*cells: object) -> str:
 def format_header(*titles: str) -> str:
     """The first two lines of a Markdown table."""
     return f"{format_row(*titles)}\n|{'---|' * len(titles)}"
+
+
+def format_spread(ratios: Sequence[float]) -> list[str]:
+    """The cells for the median of ratios, and for their range."""
+    spread = f"{min(ratios):.2f} to {max(ratios):.2f}" if len(ratios) > 1 else "-"
+    return [f"{median(ratios):.2f}" if ratios else "-", spread]
 
 
 def print_header(*titles: str) -> None:

@@ -22,7 +22,7 @@ from statistics import geometric_mean, median
 
 from benchmarks.agents import raise_file_limit
 from benchmarks.load import Load
-from benchmarks.report import print_header, print_row
+from benchmarks.report import format_spread, print_header, print_row
 from benchmarks.routes_cluster import CONNECTIONS, Cluster
 from benchmarks.routes_workloads import REPLICATION_SECONDS, Workload, workloads
 from benchmarks.secured import RequestFailed, empty_datacenter
@@ -62,11 +62,6 @@ async def measure(clusters: Sequence[Cluster], workload: Workload, first: int, r
         for cluster, loads in list(zip(clusters, results, strict=True))[:: -1 if number % 2 else 1]:
             loads.append(await run_round(cluster, workload, numbers))
     return results
-
-
-def format_spread(values: Sequence[float]) -> list[str]:
-    """The cells for the median of ratios, and for their range."""
-    return [f"{median(values):.2f}", f"{min(values):.2f} to {max(values):.2f}"]
 
 
 async def measure_all(clusters: Sequence[Cluster], chosen: Sequence[Workload], rounds: int) -> int:

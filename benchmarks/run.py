@@ -1,11 +1,12 @@
 """
 Run the benchmarks of RESULTS.md, one after the other. Use an idle machine.
 
-    python -m benchmarks.run [--consul PATH] [--only lifelike,failover,...] [--output build/benchmarks] [--quick]
+    python -m benchmarks.run [--consul PATH] [--only lifelike,failover,...] [--rounds 3] [--output DIRECTORY] [--quick]
 
-The directory gets the output of each benchmark in NAME.txt, that for Consul in NAME-consul.txt, and error messages in
-files that end with .log. NAME.md has the tables with Consul's figures beside ours. If a benchmark fails, the others
-still run, and the exit status is 1.
+A benchmark that compares with Consul runs in rounds, in which the programs take turns. The directory, by default
+build/benchmarks, gets the output in NAME-ROUND.txt and NAME-consul-ROUND.txt, and error messages in files that end with
+.log. NAME.md has the tables, with the median and the range of each ratio. If a benchmark fails, the others still run,
+and the exit status is 1.
 """
 
 from __future__ import annotations
@@ -21,12 +22,14 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import defaultdict
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.agents import ENVIRONMENT, ROOT, program_command
-from benchmarks.report import ABOVE_LIMIT, format_header, format_row
+from benchmarks.report import ABOVE_LIMIT, format_header, format_row, format_spread
 from txconsul import __version__
 
 
@@ -50,7 +53,7 @@ class Benchmark(NamedTuple):
 
 
 BENCHMARKS = (
-    Benchmark("routes", "", "--rounds 1 --keys 100 --services 20 --copies 20 --only kv/|DNS", 900, takes_turns=True),
+    Benchmark("routes", "", "--keys 100 --services 20 --copies 20 --only kv/|DNS", 900, takes_turns=True),
     Benchmark("lifelike", "", "--seconds 1 --keys 100 --services 20 --only kv-client,dns-client", 150, compares=True),
     Benchmark(
         "lifelike-large",
@@ -90,35 +93,42 @@ def parse_tables(output: str) -> list[Table]:
     ]
 
 
-def format_ratio(numerator: str, denominator: str) -> str:
-    """The ratio of two cells of a table; a dash if one of them is not a number."""
+def figure(row: list[str]) -> float:
+    """The number in the second cell of a row; 0 if there is none."""
     try:
-        return f"{float(numerator.replace(',', '')) / float(denominator.replace(',', '')):.1f}"
-    except (ValueError, ZeroDivisionError):
-        return "-"
+        return float(row[1].replace(",", ""))
+    except ValueError:
+        return 0.0
 
 
-def compare_tables(ours: Table, consul: Table) -> str:
+def compare_tables(ours: Sequence[Table], consul: Sequence[Table]) -> str:
     """
-    Merge the tables of both programs. The second column gets Consul's figure and the ratio beside it.
+    Merge a table's rounds of both programs. The second column gets Consul's figure and the ratio beside it.
 
-    Latencies and failures are shown for both programs, any other column only for txconsul.
+    Each program's cells are those of its round with the median figure. Latencies and failures are shown for both
+    programs, any other column only for txconsul.
     """
-    titles, consul_rows = ours[0], {row[0]: row for row in consul}
+    titles = ours[0][0]
     for_both = [column for column, title in enumerate(titles) if title in ("p99 ms", "failed")]
     other_titles = [f"{title}: txconsul / Consul" if n in for_both else title for n, title in enumerate(titles)][2:]
-    lines = [format_header(titles[0], f"{titles[1]}: txconsul", "Consul", "ratio", *other_titles)]
-    for row in ours[1:]:
-        consul_row = consul_rows.get(row[0], ["-"] * len(row))
+    lines = [format_header(titles[0], f"{titles[1]}: txconsul", "Consul", "ratio", "range", *other_titles)]
+    for name, *_ in ours[0][1:]:
+        own_rows, consul_rows = (
+            [next((row for row in table[1:] if row[0] == name), ["-"] * len(titles)) for table in tables]
+            for tables in (ours, consul)
+        )
+        pairs = [(figure(own), figure(other)) for own, other in zip(own_rows, consul_rows, strict=True)]
+        ratios = [other / own for own, other in pairs if own and other]
+        row, consul_row = (sorted(rows, key=figure)[len(rows) // 2] for rows in (own_rows, consul_rows))
         cells = [f"{cell} / {consul_row[n]}" if n in for_both else cell for n, cell in enumerate(row)]
-        lines.append(format_row(*row[:2], consul_row[1], format_ratio(consul_row[1], row[1]), *cells[2:]))
+        lines.append(format_row(name, row[1], consul_row[1], *format_spread(ratios), *cells[2:]))
     return "\n".join(lines)
 
 
-def format_results(output: str, consul_output: str) -> str:
-    """The output of a benchmark as Markdown, with Consul's figures if there are any."""
-    pairs = zip(parse_tables(output), parse_tables(consul_output), strict=False)
-    return "\n\n".join(compare_tables(*pair) for pair in pairs) or output.strip()
+def format_results(outputs: Sequence[str], consul_outputs: Sequence[str]) -> str:
+    """The rounds of a benchmark as Markdown, with Consul's figures if there are any."""
+    ours, consul = (zip(*map(parse_tables, texts), strict=False) for texts in (outputs, consul_outputs))
+    return "\n\n".join(compare_tables(*pair) for pair in zip(ours, consul, strict=False)) or outputs[0].strip()
 
 
 def describe_machine(consul: str) -> str:
@@ -170,23 +180,27 @@ def run_module(words: list[str], path: Path, timeout: float) -> str:
     return "" if status in (0, ABOVE_LIMIT) else f"exit status {status}"
 
 
-def run_benchmark(benchmark: Benchmark, consul: str, directory: Path, quick: bool) -> bool:
+def run_benchmark(benchmark: Benchmark, consul: str, directory: Path, quick: bool, rounds: int) -> bool:
     """Run a benchmark for txconsul and for Consul, and store and print its tables. @return: whether it succeeded."""
     module = benchmark.name.partition("-")[0]
     words = [f"benchmarks.{module}", *(benchmark.quick_arguments if quick else benchmark.arguments).split()]
-    runs = {benchmark.name: [*words, "--beside", consul] if consul and benchmark.takes_turns else words}
+    if consul and benchmark.takes_turns:
+        words += ["--beside", consul, "--rounds", str(rounds)]
+    runs = [(benchmark.name, words)]
     if consul and benchmark.compares:
-        runs[f"{benchmark.name}-consul"] = [*words, "--program", consul]
-    outputs, succeeded = [], True
-    for name, command in runs.items():
+        pair = [*runs, (f"{benchmark.name}-consul", [*words, "--program", consul])]
+        runs = [run for number in range(rounds) for run in pair[:: -1 if number % 2 else 1]]
+    outputs: dict[str, list[str]] = defaultdict(list)
+    succeeded = True
+    for name, command in runs:
         print(f"{time.strftime('%X')} python -m {' '.join(command)}", flush=True)
-        path, started = directory / f"{name}.txt", time.monotonic()
+        path, started = directory / f"{name}-{len(outputs[name]) + 1}.txt", time.monotonic()
         if problem := run_module(command, path, 2 * benchmark.seconds + 60):
             succeeded = False
             print(f"{name} FAILED: {problem}; see {path.with_suffix('.log')}")
         print(f"{name} took {time.monotonic() - started:.0f} s", flush=True)
-        outputs.append(path.read_text("utf-8"))
-    results = format_results(outputs[0], "".join(outputs[1:]))
+        outputs[name].append(path.read_text("utf-8"))
+    results = format_results(outputs[benchmark.name], outputs[f"{benchmark.name}-consul"])
     (directory / f"{benchmark.name}.md").write_text(f"{results}\n", "utf-8")
     print(f"\n{results}\n", flush=True)
     return succeeded
@@ -197,6 +211,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--consul", metavar="PATH", default="", help="Consul's program, to compare with")
     parser.add_argument("--only", default=",".join(by_name), help="default: %(default)s")
+    parser.add_argument("--rounds", type=int, default=3, help="of each comparison with Consul")
     parser.add_argument("--output", metavar="DIRECTORY", type=Path, default=ROOT / "build" / "benchmarks")
     parser.add_argument("--quick", action="store_true", help="tiny sizes: only see that the benchmarks work")
     options = parser.parse_args()
@@ -212,7 +227,8 @@ def main() -> int:
     (options.output / "machine.md").write_text(f"{machine}\n")
     print(f"{machine}\n")
     compileall.compile_dir(ROOT / "txconsul", quiet=1)  # as pip does; or each start might include the compiler
-    failed = [name for name in names if not run_benchmark(by_name[name], consul, options.output, options.quick)]
+    rounds = 1 if options.quick else options.rounds
+    failed = [name for name in names if not run_benchmark(by_name[name], consul, options.output, options.quick, rounds)]
     print(f"FAILED: {','.join(failed)}" if failed else f"Done. The results are in {options.output}.")
     return int(bool(failed))
 
