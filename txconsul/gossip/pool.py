@@ -515,7 +515,7 @@ def _coalescers(
         cores[serf.UserEventReceived] = UserEventCoalescer(
             settings.user_coalesce_period, settings.user_quiescent_period
         )
-    carry_out = {serf.MembersChanged: deliver, serf.UserEventReceived: deliver}
+    carry_out: dict[type, Callable[[Any], object]] = {serf.MembersChanged: deliver, serf.UserEventReceived: deliver}
     return {kind: (core, Driver(core, clock, carry_out)) for kind, core in cores.items()}
 
 

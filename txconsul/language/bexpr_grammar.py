@@ -14,7 +14,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from enum import Enum
-from typing import NamedTuple, TypeVar
+from typing import TypeVar
+
+import msgspec
 
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import unquote
@@ -49,7 +51,7 @@ class Operator(Enum):
     NOT_MATCHES = "Not Matches"
 
 
-class Match(NamedTuple):
+class Match(msgspec.Struct, frozen=True):
     """One match. C{value} is the text in the expression, None where the operator takes no value."""
 
     selector: tuple[str, ...]
@@ -57,19 +59,19 @@ class Match(NamedTuple):
     value: str | None
 
 
-class And(NamedTuple):
+class And(msgspec.Struct, frozen=True):
     """All of the operands."""
 
     parts: tuple[Expression, ...]
 
 
-class Or(NamedTuple):
+class Or(msgspec.Struct, frozen=True):
     """At least one of the operands."""
 
     parts: tuple[Expression, ...]
 
 
-class Not(NamedTuple):
+class Not(msgspec.Struct, frozen=True):
     """The negation of the operand."""
 
     part: Expression
@@ -87,7 +89,7 @@ def parse(text: str) -> Expression:
     return _Parser(text).parse()
 
 
-class _Class(NamedTuple):
+class _Class(msgspec.Struct, frozen=True):
     """A class of characters: the pattern that errors show, and a function that matches one or more of them."""
 
     name: str

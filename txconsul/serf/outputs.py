@@ -8,6 +8,8 @@ from __future__ import annotations
 from enum import Enum
 from typing import NamedTuple
 
+import msgspec
+
 from txconsul.serf.members import Member
 from txconsul.swim.members import Address
 
@@ -29,7 +31,7 @@ class MemberEvent(NamedTuple):
     member: Member
 
 
-class MembersChanged(NamedTuple):
+class MembersChanged(msgspec.Struct, frozen=True):
     """
     Coalesced events of one kind.
 
@@ -40,7 +42,7 @@ class MembersChanged(NamedTuple):
     members: tuple[Member, ...]
 
 
-class UserEventReceived(NamedTuple):
+class UserEventReceived(msgspec.Struct, frozen=True):
     """
     A user event, possibly from this node.
 
@@ -53,7 +55,7 @@ class UserEventReceived(NamedTuple):
     coalesce: bool
 
 
-class QueryReceived(NamedTuple):
+class QueryReceived(msgspec.Struct, frozen=True):
     """
     A query that this node should respond to, with L{SerfNode.answer<txconsul.serf.node.SerfNode.answer>} and C{key}.
 
@@ -67,7 +69,7 @@ class QueryReceived(NamedTuple):
     deadline: float
 
 
-class QueryAck(NamedTuple):
+class QueryAck(msgspec.Struct, frozen=True):
     """
     A member has acknowledged a query of this node.
 
@@ -78,7 +80,7 @@ class QueryAck(NamedTuple):
     sender: str
 
 
-class QueryAnswer(NamedTuple):
+class QueryAnswer(msgspec.Struct, frozen=True):
     """A member has responded to a query of this node."""
 
     key: tuple[int, int]
@@ -86,13 +88,13 @@ class QueryAnswer(NamedTuple):
     payload: bytes
 
 
-class QueryEnded(NamedTuple):
+class QueryEnded(msgspec.Struct, frozen=True):
     """A query has timed out: no more responses will follow."""
 
     key: tuple[int, int]
 
 
-class Joined(NamedTuple):
+class Joined(msgspec.Struct, frozen=True):
     """
     An attempt to join at one address has ended.
 
@@ -104,21 +106,21 @@ class Joined(NamedTuple):
     problem: str
 
 
-class Left(NamedTuple):
+class Left(msgspec.Struct, frozen=True):
     """This node has left the pool and may be stopped."""
 
 
-class BroadcastSent(NamedTuple):
+class BroadcastSent(msgspec.Struct, frozen=True):
     """The broadcast with this token was sent to the other members."""
 
     token: object
 
 
-class NameLost(NamedTuple):
+class NameLost(msgspec.Struct, frozen=True):
     """Another node has the same name, and a majority of the members knows that node. This node must stop."""
 
 
-class RingChanged(NamedTuple):
+class RingChanged(msgspec.Struct, frozen=True):
     """
     A query has changed the keyring. Save it, then call L{txconsul.serf.node.SerfNode.keyring_saved}
     with C{key}, which responds to the query.

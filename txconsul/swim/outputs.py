@@ -8,6 +8,8 @@ from __future__ import annotations
 from enum import Enum
 from typing import NamedTuple
 
+import msgspec
+
 from txconsul.swim.members import Address, SwimMember
 from txconsul.swim.stream import StreamMessage
 
@@ -21,7 +23,7 @@ class MemberChange(Enum):
     GONE = "gone"
 
 
-class SendPacket(NamedTuple):
+class SendPacket(msgspec.Struct, frozen=True):
     """
     Send one packet.
 
@@ -36,7 +38,7 @@ class SendPacket(NamedTuple):
     name: str = ""
 
 
-class StreamRequest(NamedTuple):
+class StreamRequest(msgspec.Struct, frozen=True):
     """
     Open a stream, send the message, and pass the response back with C{number}: L{answered} or L{failed}.
 
@@ -51,7 +53,7 @@ class StreamRequest(NamedTuple):
     name: str = ""
 
 
-class MemberChanged(NamedTuple):
+class MemberChanged(msgspec.Struct, frozen=True):
     """
     A member joined, changed, failed or left.
 
@@ -62,20 +64,20 @@ class MemberChanged(NamedTuple):
     member: SwimMember
 
 
-class NameConflict(NamedTuple):
+class NameConflict(msgspec.Struct, frozen=True):
     """An alive message has the name of a known member but another address. It was ignored."""
 
     known: SwimMember
     other: SwimMember
 
 
-class UserMessage(NamedTuple):
+class UserMessage(msgspec.Struct, frozen=True):
     """A user message arrived, by packet or by stream."""
 
     payload: bytes
 
 
-class UserState(NamedTuple):
+class UserState(msgspec.Struct, frozen=True):
     """
     The user state of a push/pull.
 
@@ -87,7 +89,7 @@ class UserState(NamedTuple):
     number: int | None = None
 
 
-class Ponged(NamedTuple):
+class Ponged(msgspec.Struct, frozen=True):
     """
     A probed member responded directly.
 
@@ -99,7 +101,7 @@ class Ponged(NamedTuple):
     payload: bytes | None
 
 
-class Probed(NamedTuple):
+class Probed(msgspec.Struct, frozen=True):
     """
     A probe has ended, with or without success.
 
@@ -121,7 +123,7 @@ class Exchanged(NamedTuple):
     problem: str
 
 
-class Sent(NamedTuple):
+class Sent(msgspec.Struct, frozen=True):
     """
     A broadcast was sent often enough, or replaced.
 
@@ -131,7 +133,7 @@ class Sent(NamedTuple):
     token: object
 
 
-class LogLine(NamedTuple):
+class LogLine(msgspec.Struct, frozen=True):
     """
     A message for the log.
 

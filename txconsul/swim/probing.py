@@ -7,7 +7,7 @@ Sources: SWIM sections 4.1 and 4.3; Lifeguard, section IV-A; docs/internals/wire
 from __future__ import annotations
 
 from math import floor
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -60,7 +60,7 @@ class Probe(msgspec.Struct, eq=False):
         return self.nacks_expected - self.nacks if self.nacks_expected else 1
 
 
-class Relay(NamedTuple):
+class Relay(msgspec.Struct, frozen=True):
     """
     An indirect ping for another member.
 

@@ -12,7 +12,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Mapping
 from struct import Struct
-from typing import NamedTuple
+
+import msgspec
 
 from txconsul.yamux.stream import INITIAL_WINDOW, TRANSITIONS, StreamEvent, StreamState, YamuxStream
 
@@ -40,49 +41,49 @@ _WINDOW_MAX = 0xFFFFFFFF
 _STREAM_ID_MAX = 0xFFFFFFFD
 
 
-class SendBytes(NamedTuple):
+class SendBytes(msgspec.Struct, frozen=True):
     """Output: send bytes on the connection."""
 
     data: bytes
 
 
-class StreamOpened(NamedTuple):
+class StreamOpened(msgspec.Struct, frozen=True):
     """Output: the other side opened a stream. The user calls L{YamuxSession.accept} or L{YamuxSession.reset}."""
 
     stream: YamuxStream
 
 
-class Received(NamedTuple):
+class Received(msgspec.Struct, frozen=True):
     """Output: a stream received data. The user calls L{YamuxSession.consumed} for it, to open the window again."""
 
     stream: YamuxStream
     data: bytes
 
 
-class Ended(NamedTuple):
+class Ended(msgspec.Struct, frozen=True):
     """Output: the other side ended its direction of a stream."""
 
     stream: YamuxStream
 
 
-class Flushed(NamedTuple):
+class Flushed(msgspec.Struct, frozen=True):
     """Output: the unsent data of a stream has been sent."""
 
     stream: YamuxStream
 
 
-class Broken(NamedTuple):
+class Broken(msgspec.Struct, frozen=True):
     """Output: a stream was aborted."""
 
     stream: YamuxStream
     why: str
 
 
-class GoneAway(NamedTuple):
+class GoneAway(msgspec.Struct, frozen=True):
     """Output: the other side accepts no new streams. Open ones continue."""
 
 
-class SessionClosed(NamedTuple):
+class SessionClosed(msgspec.Struct, frozen=True):
     """
     Output: the session and all its streams have ended, and the connection must be closed. It is the last output.
 

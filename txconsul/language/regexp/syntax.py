@@ -15,8 +15,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection
-from typing import NamedTuple
 from unicodedata import category
+
+import msgspec
 
 from txconsul.errors import TxconsulError
 
@@ -33,7 +34,7 @@ class BadRegexp(TxconsulError):
         super().__init__(f"error parsing regexp: {what}: `{part}`")
 
 
-class ClassMembers(NamedTuple):
+class ClassMembers(msgspec.Struct, frozen=True):
     """
     A part of a character class: ranges (first and last character, inclusive) or a general category.
 
@@ -54,7 +55,7 @@ class ClassMembers(NamedTuple):
         return False
 
 
-class Chars(NamedTuple):
+class Chars(msgspec.Struct, frozen=True):
     """
     One character of a class.
 
@@ -74,25 +75,25 @@ class Chars(NamedTuple):
         return self.negated
 
 
-class Anchor(NamedTuple):
+class Anchor(msgspec.Struct, frozen=True):
     """A position: C{^} and C{$} (text), C{<} and C{>} (line), C{b} and C{B} (word)."""
 
     kind: str
 
 
-class Concat(NamedTuple):
+class Concat(msgspec.Struct, frozen=True):
     """Parts one after the other. Without parts, the empty string."""
 
     parts: tuple[Node, ...]
 
 
-class Alternate(NamedTuple):
+class Alternate(msgspec.Struct, frozen=True):
     """One of several alternatives."""
 
     parts: tuple[Node, ...]
 
 
-class Repeat(NamedTuple):
+class Repeat(msgspec.Struct, frozen=True):
     """
     A repetition. C{most} is -1 without a maximum; C{counted} is true for the form C{{n,m}}.
 
@@ -106,7 +107,7 @@ class Repeat(NamedTuple):
     lazy: bool = False
 
 
-class CaptureGroup(NamedTuple):
+class CaptureGroup(msgspec.Struct, frozen=True):
     """A capturing group. Numbers start at 1."""
 
     part: Node
@@ -150,7 +151,7 @@ _OCTAL = re.compile(r"\\(?:0[0-7]{0,2}|[1-7][0-7]{1,2})")
 _FLAGS = "imsU"
 
 
-class _Flags(NamedTuple):
+class _Flags(msgspec.Struct, frozen=True):
     fold: bool = False
     lines: bool = False
     dot_all: bool = False
