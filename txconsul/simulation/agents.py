@@ -121,6 +121,9 @@ class AgentsWorld:
         #: Stopped agents, which will be restarted.
         self._down: set[str] = set()
         self.cluster.start()
+        for server in self.cluster.servers if is_wide else ():
+            # For restarts. This replaces the snapshot file of the WAN pool, which agents in memory do not have.
+            server.configuration["retry_join_wan"] = [other.name for other in self.cluster.servers]
         self.until = self.clock.now + rng.uniform(8.0, 40.0)
         kinds = [kind for kind in WORKLOADS if rng.random() < 0.6] or [WORKLOADS[0]]
         self.histories = {kind: History() for kind in kinds}
