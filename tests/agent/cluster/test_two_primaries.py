@@ -59,6 +59,20 @@ class PrimaryTests(LoggingTestCase):
         self.assertEqual(*[(one["TrustDomain"], one["ActiveRootID"]) for one in roots])
         self.assertEqual(ask(self.cluster["dc2-server1"], "GET", "agent/connect/ca/leaf/web").status, 200)
 
+    def test_lostPrimary(self):
+        """A lost primary is no second one, even before gossip marks it as failed. It is one again if it returns."""
+        self.federate({"dc1": "dc1", "dc2": "dc2"}, acl=acl())
+        self.cluster["server1"].kill(silent=True)
+        self.cluster.advance(15)
+        diagnosis = ask(self.cluster["dc2-server1"], "GET", "txconsul/diagnosis").json()
+        self.assertIsNone(self.finding("dc2-server1"))
+        self.assertNotIn("another primary", str(diagnosis["Findings"]))
+        members = ask(self.cluster["dc2-server1"], "GET", "agent/members?wan=1").json()
+        self.assertEqual([member["Status"] for member in members], [1, 1])
+        self.cluster["server1"].start()
+        self.cluster.advance(15)
+        self.assertEqual(self.finding("dc2-server1")["Problem"], "two-primaries")
+
     def test_default(self):
         """Datacenters without ACLs and without the setting only get a warning. A client agent shows it too."""
         self.federate({"dc1": "", "dc2": ""})

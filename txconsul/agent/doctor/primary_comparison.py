@@ -21,6 +21,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.doctor import PrimaryChoice
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
+from txconsul.swim.messages import MemberState
 
 #: Seconds between two comparisons.
 COMPARE_SECONDS = 5.0
@@ -93,8 +94,12 @@ class PrimaryComparison(PeriodicService):
         )
 
     def _living_servers(self) -> list[ServerParts]:
+        """Without those that gossip suspects: after a promotion, a lost primary can be in that state for minutes."""
         wan = self._pools.wan
-        servers = map(server_of, () if wan is None or wan.node is None else wan.node.members)
+        if wan is None or wan.node is None:
+            return []
+        suspected = {member.name for member in wan.node.swim.members if member.state is MemberState.SUSPECT}
+        servers = (server_of(member) for member in wan.node.members if member.name not in suspected)
         return [server for server in servers if server is not None and server.status is MemberStatus.ALIVE]
 
     def _act(self) -> None:
