@@ -139,6 +139,8 @@ class RefusalTests(SynchronousTestCase):
             ),
             ("ACL not found", PermissionDenied, 403),
             ("No cluster leader", NoLeader, 500),
+            ("leadership transfer in progress", NoLeader, 500),
+            ("raft apply failed: leadership transfer in progress", NoLeader, 500),
             (RetryElsewhere.text, RetryElsewhere, 429),
             (RetryLater.text, RetryLater, 503),
             ("something new", InvalidRequest, 500),

@@ -55,6 +55,8 @@ _ERROR_CLASSES: tuple[tuple[str, type[errors.TxconsulError]], ...] = (
 
 #: The errors of a lost connection between two other servers.
 _LOST = ("stream closed", "session shutdown")
+#: The end of the error with which a leader of Consul or txconsul 0.2.0 refuses a write while it hands over.
+_TRANSFERRING = ": leadership transfer in progress"
 
 
 def is_not_carried_out(message: str) -> bool:
@@ -75,4 +77,6 @@ def error_from_message(message: str) -> errors.TxconsulError:
             return error_class(message)
     if message.endswith(f": {errors.CallLost.text}") or any(part in message for part in _LOST):
         return errors.CallLost(message)
+    if message.endswith(_TRANSFERRING):
+        return errors.NoLeader(message)
     return errors.InvalidRequest(message)
