@@ -32,6 +32,7 @@ class AuthorityTests(SynchronousTestCase):
     def setUp(self) -> None:
         """Create a leader whose CA is not initialized."""
         self.served = Served()
+        self.is_restoring = lambda: False
         self.authority = self.make()
 
     def make(self) -> CertificateAuthority:
@@ -49,6 +50,7 @@ class AuthorityTests(SynchronousTestCase):
             new_id=lambda: CLUSTER,
             now=lambda: NOW + clock.seconds(),
             clock=clock,
+            is_restoring=lambda: self.is_restoring(),
         )
         self.addCleanup(lambda: made.running and made.stopService())
         return made
@@ -88,6 +90,15 @@ class AuthorityTests(SynchronousTestCase):
         found = self.roots()
         self.assertEqual((found.trust_domain, len(found.roots)), (f"{CLUSTER}.consul", 1))
         self.assertEqual(found.active_root_id, found.roots[0].id)
+
+    def test_restoreBegins(self) -> None:
+        """A change writes nothing more once a restore has begun, since its earlier writes may be undone."""
+        self.is_restoring = lambda: len(self.ops()) == 4
+        self.authority.startService()
+        self.assertNotIn("set-roots-config", self.ops())
+        self.is_restoring = lambda: False
+        self.served.clock.advance(60)
+        self.assertEqual(self.ops()[4], "set-roots-config")
 
     def test_state(self) -> None:
         """The value of C{test_state} is stored as the provider's state, and kept when other settings change."""

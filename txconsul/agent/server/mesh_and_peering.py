@@ -59,6 +59,7 @@ def make_mesh(
     metrics: Metrics,
     dial_peer: Dial,
     agreement: PrimaryAgreement,
+    is_restoring: Callable[[], bool],
 ) -> Mesh:
     """
     Create the certificate authority and the parts for cluster peering, as far as they are enabled.
@@ -87,6 +88,7 @@ def make_mesh(
             new_id=environment.new_id,
             now=environment.now_utc,
             clock=clock,
+            is_restoring=is_restoring,
         )
     if settings.peering:
         service = settings.registration.service

@@ -216,6 +216,7 @@ class ServerService(ReportingMultiService, Observer):
             metrics,
             dial_peer,
             agreement,
+            lambda: self.consensus.holds_writes,
         )
         kv_events = None
         if stores.kv_events is not None:

@@ -31,7 +31,7 @@ from txconsul.endpoints.mesh.ca import StateReadOnly
 from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
 from txconsul.interfaces import ICAProvider
 from txconsul.language.duration import SECOND, format_duration
-from txconsul.leader.mesh.ca_state import CAState, propose_change
+from txconsul.leader.mesh.ca_state import CAChanges, CAState
 from txconsul.leader.mesh.leaf_signing import LeafSigner
 from txconsul.leader.mesh.provider_maintenance import ProviderMaintenance
 from txconsul.leader.proposals import Propose
@@ -76,6 +76,7 @@ class CertificateAuthority(Service):
         new_id: Callable[[], str],
         now: Callable[[], float],
         clock: IReactorTime,
+        is_restoring: Callable[[], bool] = lambda: False,
     ) -> None:
         """
         @param domain: of DNS.
@@ -84,6 +85,7 @@ class CertificateAuthority(Service):
         @param entropy: returns this many unpredictable bytes.
         @param new_id: returns a random UUID as a string.
         @param now: the time of day, in seconds since 1970.
+        @param is_restoring: whether a proposal would be applied to a snapshot that is being restored.
         """
         self._first = first
         self._new_id = new_id
@@ -91,18 +93,19 @@ class CertificateAuthority(Service):
         self._clock = clock
         self._job = Job("ca_maintenance", clock.seconds)
         provider_job = Job("ca_provider", clock.seconds)
+        changes = CAChanges(store, propose, is_restoring)
         providers = CAProviders(
             plugins,
             datacenter=datacenter,
             is_primary=self._is_primary,
             rows=lambda: store.tables.ca_builtin.rows,
-            change=partial(propose_change, propose),
+            change=changes.write,
             worker=worker,
             entropy=entropy,
             now=now,
             report=lambda error: provider_job.succeeded() if error is None else provider_job.failed(error),
         )
-        self._state = CAState(store, propose, providers)
+        self._state = CAState(store, propose, providers, changes)
         self._signer = LeafSigner(
             self._state,
             datacenter=datacenter,

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from twisted.internet.defer import Deferred, DeferredLock
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from twisted.internet.defer import Deferred, DeferredLock, fail
 
 from txconsul.connect.root_records import intermediate_of, is_of_secondary
 from txconsul.connect.spiffe import trust_domain
 from txconsul.endpoints.mesh.ca import NotInitialized
+from txconsul.errors import Unavailable
 from txconsul.interfaces import ICAProvider
 from txconsul.leader.proposals import Propose
 from txconsul.providers.ca_providers import CAProviders
@@ -15,26 +19,69 @@ from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration, CALeafRequest, CARequest, CARoot
 from txconsul.state.commands import encode_command
 from txconsul.state.mesh.ca import ROOTS
+from txconsul.state.schema.tables import Tables
 from txconsul.state.store import Store
 
+T = TypeVar("T")
 
-def propose_change(propose: Propose, request: CARequest) -> Deferred[object]:
-    """Write a change of the CA to the log."""
-    return propose(encode_command(Command.CONNECT_CA, request), request)
+
+class CAChanges:
+    """
+    Runs the changes of the CA, one at a time.
+
+    A change has several writes. Once a restore has begun, its remaining ones are refused: they could activate a root
+    whose private key is gone, or delete the restored key.
+    """
+
+    def __init__(self, store: Store, propose: Propose, is_restoring: Callable[[], bool]) -> None:
+        self._is_restoring = is_restoring
+        self._store = store
+        self._propose = propose
+        self._lock = DeferredLock()
+        #: The tables with which the running change has begun; a restore replaces them.
+        self._tables: Tables | None = None
+
+    @property
+    def locked(self) -> bool:
+        """Whether a change is running."""
+        return self._lock.locked
+
+    def run(self, change: Callable[..., Awaitable[T]], *arguments: object) -> Deferred[T]:
+        """Run a change after those that have begun."""
+
+        async def begin() -> T:
+            self._tables = self._store.tables
+            try:
+                return await change(*arguments)
+            finally:
+                self._tables = None
+
+        return self._lock.run(begin)
+
+    def wait(self) -> Deferred[None]:
+        """Wait for the changes that have begun."""
+        return self._lock.run(lambda: None)
+
+    def write(self, request: CARequest) -> Deferred[object]:
+        """Write to the log. Leaf certificates get their serial numbers beside a change."""
+        is_outdated = self._tables is not None and (self._is_restoring() or self._tables is not self._store.tables)
+        if is_outdated and request.op != "increment-provider-serial":
+            return fail(Unavailable("the restore of a snapshot has interrupted the change of the CA"))
+        return self._propose(encode_command(Command.CONNECT_CA, request), request)
 
 
 class CAState:
     """
     Reads and changes it.
 
-    @ivar changing: held during each change of the CA.
+    @ivar changing: runs each change of the CA.
     """
 
-    def __init__(self, store: Store, propose: Propose, providers: CAProviders) -> None:
+    def __init__(self, store: Store, propose: Propose, providers: CAProviders, changing: CAChanges) -> None:
         self._store = store
         self._propose = propose
         self._providers = providers
-        self.changing = DeferredLock()
+        self.changing = changing
 
     def stored_configuration(self) -> CAConfiguration | None:
         """The configuration; None in a new cluster."""
@@ -99,7 +146,7 @@ class CAState:
 
     def change(self, request: CARequest) -> Deferred[object]:
         """Write a change to the log."""
-        return propose_change(self._propose, request)
+        return self.changing.write(request)
 
     async def next_leaf_index(self, datacenter: str) -> int:
         """The index for a new leaf certificate."""
@@ -110,7 +157,7 @@ class CAState:
 
     async def wait_for_changes(self) -> None:
         """Wait for the changes that have begun."""
-        await self.changing.run(lambda: None)
+        await self.changing.wait()
 
     async def wait_until_initialized(self) -> None:
         """@raise NotInitialized: the attempt to initialize the CA has failed, or has not begun."""
