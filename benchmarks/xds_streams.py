@@ -189,7 +189,9 @@ def main() -> None:
     parser.add_argument("--profile", action="store_true")
     options = parser.parse_args()
     raise_file_limit()
-    limits = f"rpc_max_conns_per_client = {CONNECTIONS} grpc_max_conns_per_client = 0"
+    limits = f"rpc_max_conns_per_client = {CONNECTIONS}"
+    if not options.program:  # Consul 1.21 refuses this key
+        limits += " grpc_max_conns_per_client = 0"
     settings = f"ports {{ grpc = {GRPC_PORT} }} limits {{ {limits} }}"
     with tempfile.NamedTemporaryFile() as file:
         agent = Server(f"-hcl={settings}", program=options.program, profile=file.name if options.profile else "")
