@@ -1,1 +1,0 @@
-The alert rules in `contrib/prometheus` cover absent servers, full disks and every background job.

@@ -1,1 +1,0 @@
-API gateways have Consul 2's listeners for `grpc` and `http2`, limits, SDS certificates, TLS with the mesh's certificate, `Invert` for headers and names in DNS, and an `http-route` to a `grpc` or `http2` service is now bound.

@@ -1,1 +1,0 @@
-Every background job, such as a backup, a replication or a peer's stream, reports its last success and last error, also in the metrics `job.failing` and `job.last_success`; a failed scheduled snapshot is repeated after 5 seconds.

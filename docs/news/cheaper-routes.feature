@@ -1,1 +1,0 @@
-Many requests cost less CPU: `?node-meta=` and filters by node or service use indexes, and metrics, `/v1/agent/self` and heartbeats of TTL checks take a fraction of the time. `prometheus-client` is no longer needed.

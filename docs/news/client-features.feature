@@ -1,1 +1,0 @@
-The Python client has transactions, semaphores, keys that expire, pages and events of keys, and named ports; a held lock can change its value, and `like_command=True` makes it exclude `txconsul lock`.

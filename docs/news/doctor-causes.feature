@@ -1,1 +1,0 @@
-The doctor gives one finding for one cause, with its machine or link, its start and its consequences; the primary's doctor names datacenters that do not replicate, and `GET /v1/txconsul/datacenters` lists all with their links.

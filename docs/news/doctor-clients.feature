@@ -1,1 +1,0 @@
-The doctor names the problems of all client agents, such as a deleted token, an expiring certificate, a full disk or a wrong clock, and gossip keys that some agents lack; an agent without a server names its own expired certificate or wrong gossip key.

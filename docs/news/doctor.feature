@@ -1,1 +1,0 @@
-`txconsul operator doctor` names failing backups, peers, replication and other jobs, failed clients and datacenters, an expiring authority, and servers that autopilot has removed; it lists what it has checked, takes `-datacenter`, and responds within about 5 seconds in an outage.

@@ -1,1 +1,0 @@
-`addresses.http`, `.https`, `.grpc`, `.grpc_tls` and `.dns` take Twisted's endpoint strings: `systemd:` for restarts that refuse no connection, and `haproxy:` to see the real client behind a load balancer in `allow_proxy_protocol_from`.

@@ -1,1 +1,0 @@
-`connect envoy` has all of Consul's flags and labels of metrics, and applies `envoy_bootstrap_json_tpl`, the `envoy_extra_..._json` settings, `envoy_stats_config_json`, `envoy_stats_flush_interval` and `envoy_tracing_json`.

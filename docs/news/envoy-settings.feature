@@ -1,1 +1,0 @@
-Envoy applies `balance_inbound_connections`, `balance_outbound_connections`, `xds_fetch_timeout_ms`, `max_request_headers_kb`, `ValidateClusters`, and the timeouts, keepalives and limits of gateways; the log names every key of `Config` that has no effect.

@@ -1,1 +1,0 @@
-New values that can reveal a proxy's environment or files need `mesh:write`: variables such as `%ENVIRONMENT(...)%` in the headers of routers and splitters and in a registration's access logs, the `Path` of these logs, and `$VARIABLE` as an address for metrics; stored ones keep working.

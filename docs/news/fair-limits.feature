@@ -1,1 +1,0 @@
-`limits.request_limits` and `limits.rpc_rate` are shared fairly among tokens and refuse session renewals and anti-entropy last; one client can use four fifths of a server's burst; `token_read_rate` and `token_write_rate` limit each token; the log and `txconsul top` name the limited tokens.

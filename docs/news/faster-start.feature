@@ -1,1 +1,0 @@
-Commands and agents start faster.

@@ -1,1 +1,0 @@
-The config entries `rate-limit` and `control-plane-request-limit` change the rate limits of all servers while they run: in all, for each token and for each address. `GET /v1/internal/rpc/methods` lists the methods that can be excluded.

@@ -1,1 +1,0 @@
-Rate limits for each instance of a service and its paths (`RateLimits`), and locality-aware routing (`PrioritizeByLocality`, the failover policy `order-by-locality`), with the syntax of Consul Enterprise.

@@ -1,1 +1,0 @@
-Tests can make a secured cluster with `MemoryCluster(secure=True)`.

@@ -1,1 +1,0 @@
-New commands: `connect expose`, `connect envoy pipe-bootstrap`, `troubleshoot ports`, `troubleshoot proxy` and `troubleshoot upstreams`.

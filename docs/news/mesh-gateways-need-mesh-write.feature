@@ -1,1 +1,0 @@
-Registering a mesh gateway needs `mesh:write`, except under the name `mesh-gateway` and for an instance that is in the catalog already; before the upgrade, add `mesh = "write"` to the tokens of gateways with other names, since an agent that leaves and joins again registers them anew.

@@ -1,1 +1,0 @@
-Cluster peering works through mesh gateways: servers use them with `PeerThroughMeshGateways`, upstreams of peers with the mode `local`, and the gateways apply the routers, splitters and resolvers of exported services; for exported HTTP services, a gateway's token now needs `mesh = "write"`.

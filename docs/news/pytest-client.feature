@@ -1,1 +1,0 @@
-The fixture `consul_client` for pytest is a blocking client of `consul_server`.

@@ -1,1 +1,0 @@
-Read replicas (`read_replica = true`) are servers without a vote that serve default and consistent reads from their own state, with a read index from the leader; `performance.follower_reads` does the same on followers.

@@ -1,1 +1,0 @@
-`/livez` and `/readyz` respond without a token, for Kubernetes and load balancers.

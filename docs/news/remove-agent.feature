@@ -1,1 +1,0 @@
-In a secured cluster, `operator remove-agent` shuts out a lost machine, `operator rotate-authority` replaces the agents' root, a snapshot can be restored on new machines, and `operator export-for-consul` writes an agent's files for Consul.

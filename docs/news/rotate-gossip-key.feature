@@ -1,1 +1,0 @@
-`txconsul operator rotate-gossip-key` replaces the gossip keys of all datacenters of a secured cluster, also for agents that are off.

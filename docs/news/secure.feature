@@ -1,1 +1,0 @@
-`-secure`, `txconsul invite` and `txconsul env` set up a cluster with TLS, encrypted gossip and access control by one command on each machine, also across datacenters, and the cluster renews its own certificates.

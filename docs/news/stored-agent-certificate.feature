@@ -1,1 +1,0 @@
-A client agent with `auto_encrypt` keeps its certificate across restarts, so it opens its ports while no server runs; a stored certificate, also of `auto_config`, is replaced when the servers refuse it or its settings have changed.

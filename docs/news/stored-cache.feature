@@ -1,1 +1,0 @@
-A client agent stores the certificates, intentions and instances that its services need in `cache/` of its data directory, so that the machine can reboot while no server runs; private keys are therefore now on the disk (mode 0600), unless `cache.persist` is `false`.

@@ -1,1 +1,0 @@
-Agents (`tls_ecdh_curves`) and the `mesh` entry (`ECDHCurves`) can limit the curves of TLS, also to the post-quantum `X25519MLKEM768`; with TLS 1.3 as the minimum version, only that one and `X25519` are allowed by default, as in Consul 2.1.

@@ -1,1 +1,0 @@
-Envoy sidecars can be transparent proxies, with virtual addresses, directly dialed instances, destinations behind terminating gateways, and permissive mTLS.

@@ -1,1 +1,0 @@
-The block `transports` and the flag `-transport` choose a transport plugin for LAN gossip, the server port, the WAN and clients. `txconsul info` shows them, `txconsul plugins` lists all installed plugins, and a WAN link without TLS gets a warning and a finding of the doctor.

@@ -1,1 +1,0 @@
-The web UI works behind a reverse proxy with a path prefix, and browsers keep its files until an upgrade.

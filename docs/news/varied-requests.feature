@@ -1,1 +1,0 @@
-HTTP requests for many different keys or services, or with many different tokens, take about half the CPU time.

@@ -1,1 +1,0 @@
-Datacenters can be federated through mesh gateways (`connect.enable_mesh_gateway_wan_federation`, `primary_gateways`), also with Consul's; the setting now takes effect on a server with a certificate and a CA.

@@ -1,1 +1,0 @@
-txconsul no longer needs the package `h2`.
