@@ -72,7 +72,7 @@ class AccessTests(SynchronousTestCase):
         cluster.advance(10)
         said = {line for line in logged if "acl.enabled" in line}
         self.assertEqual(
-            {line.partition(":")[0] for line in said},
+            {line.partition(":")[0].replace(".dc1", "") for line in said},
             {
                 f"acl.enabled is false at server {other.name}, and true here",
                 "acl.enabled is true at server server1, and false here",

@@ -29,6 +29,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.gossip.pool import GossipPool
 from txconsul.language.duration import SECOND
 from txconsul.records.operator.client_problems import (
+    ACLS_OFF,
     FAILING_JOB,
     REFUSED_CERTIFICATE,
     REFUSED_TOKEN,
@@ -50,7 +51,7 @@ from txconsul.steps import Steps
 MISSED_MAX = 2.5
 #: The members that are looked at in one step.
 MEMBERS_PER_STEP = 50
-_OBSTACLES = (REFUSED_TOKEN, REFUSED_CERTIFICATE, UNREACHABLE_SERVERS)
+_OBSTACLES = (ACLS_OFF, REFUSED_TOKEN, REFUSED_CERTIFICATE, UNREACHABLE_SERVERS)
 #: What stands for a problem that only a newer release knows.
 _UNKNOWN = ClientProblem(code=FAILING_JOB)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
+from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.agent.local_state import LocalState
 from txconsul.endpoints.operator.diagnosis_rules.agents import is_nearly_full
@@ -46,6 +47,7 @@ class OwnProblems:
         certificates: Callable[[], Iterable[CertificateLife]],
         disk_usage: DiskUsage,
         now_utc: Callable[[], float],
+        warnings: AgentWarnings,
     ) -> None:
         """@param refused: see L{txconsul.records.operator.doctor.AgentReport}."""
         self._local = local
@@ -54,6 +56,7 @@ class OwnProblems:
         self._certificates = certificates
         self.disk_usage = disk_usage
         self._now_utc = now_utc
+        self.warnings = warnings
 
     def find(self, ahead: float) -> tuple[list[ClientProblem], int]:
         """
@@ -65,7 +68,8 @@ class OwnProblems:
         """
         now = self._now_utc()
         jobs = [job for job in self._jobs() if job.state in (RETRYING, FAILING) and NoLeader.text not in job.last_error]
-        problems = [*self._of_disk(), *self._of_certificates(now - ahead), *self._of_tokens()]
+        problems = [ClientProblem(code=code) for code in self.warnings.codes]
+        problems += [*self._of_disk(), *self._of_certificates(now - ahead), *self._of_tokens()]
         problems += [self._of_job(job, now) for job in jobs if job.is_failing and not self._is_explained(job)]
         first = {(problem.code, problem.name): problem for problem in reversed(problems)}
         failed_at = max([job.last_error_time for job in jobs if job.area == CATALOG], default=0)

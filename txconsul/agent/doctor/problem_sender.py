@@ -28,6 +28,7 @@ from txconsul.errors import CallLost, CallTimedOut, PermissionDenied, ServerUnre
 from txconsul.language.duration import SECOND
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.client_problems import (
+    ACLS_OFF,
     CLOCK_SKEW,
     PROBLEMS_MAX,
     REFUSED_CERTIFICATE,
@@ -208,7 +209,8 @@ class ProblemSender(Service):
             1 if is_refused and is_confirmed else RETRY_SHARE
         )
         if is_confirmed:
-            self._pools.set_lan_tag(UNREPORTED_TAG, obstacle)
+            lacks_acls = obstacle == REFUSED_TOKEN and ACLS_OFF in self._own.warnings.codes
+            self._pools.set_lan_tag(UNREPORTED_TAG, ACLS_OFF if lacks_acls else obstacle)
 
     def _repeat_seconds(self) -> float:
         return repeat_seconds(len(self._pools.lan.core.members))

@@ -19,6 +19,7 @@ from txconsul.agent.doctor.own_obstacle import find_obstacle
 from txconsul.agent.doctor.own_problems import HANGING_SECONDS
 from txconsul.agent.doctor.port_probes import PortProbes
 from txconsul.agent.doctor.probes import Probes
+from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.agent.pools.pools import Pools
@@ -106,6 +107,7 @@ class Reporter:
         writer: FileWriter,
         stored: StoredItems,
         clients: ClientReports | None,
+        warnings: AgentWarnings,
     ) -> None:
         """
         @param listener_certificates: returns those that nothing renews by itself.
@@ -129,6 +131,7 @@ class Reporter:
         self._primaries = primaries
         self._jobs = jobs
         self._stored = stored
+        self._warnings = warnings
         self.clients = clients
         self.history = MemberHistory(pools.lan, wall_ns, self._group, self._zone_tag, directory, writer)
         pools.listen(self.history.on_event)
@@ -208,6 +211,7 @@ class Reporter:
             unadmitted=tuple(islice(self._unadmitted(authorizer), ROWS_MAX)),
             members=members,
             obstacle=obstacle,
+            warnings=self._warnings.codes,
         )
         return self._with_raft(self.with_stored_data(report))
 
@@ -269,6 +273,7 @@ class Reporter:
         }
         return [
             *[(name,) for name, is_present in states.items() if is_present],
+            *[("warning", code) for code in self._warnings.codes],
             *[("client", node) for node in islice(reversed(self.history.failed_clients), ROWS_MAX)],
             *[("server", lost.node) for lost in self.history.lost_servers() if not lost.dismissed],
             *[("job", job.name, job.subject) for job in self._jobs() if job.is_failing],

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from twisted.python.failure import Failure
 
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.environment import Environment
 from txconsul.agent.introspection.host_info import DiskUsage, host_gauges
 from txconsul.agent.listeners.limited_network import LimitedNetwork
@@ -61,6 +62,7 @@ class BasicParts:
         self.clock = clock = self.network.clock
         self.environment = environment
         self.failed = failed
+        self.warnings = AgentWarnings()
         self.servers_back = ServersBack(clock)
         self.file_writer = FileWriter(stores.files)
         self.disk_usage = DiskUsage(configuration.data_dir, stores.files, clock)

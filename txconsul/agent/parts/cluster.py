@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from txconsul.agent.certificates.expiry import CertificateExpiry
 from txconsul.agent.certificates.internal_tls import InternalTLS
+from txconsul.agent.doctor.acl_comparison import ServersWithACLs
 from txconsul.agent.doctor.primary_comparison import PrimaryComparison
 from txconsul.agent.joining.server_search import AddressSource
 from txconsul.agent.links import Links, make_links
@@ -62,6 +63,8 @@ class ClusterParts:
         )
         if pools.wan is not None:
             pools.listen(lambda pool, event: wan_servers.on_event(event) if pool is pools.wan else None)
+        if not configuration.acl.enabled:
+            pools.listen(ServersWithACLs(basic.warnings).on_event)
         self.wan_encryption = WANEncryption(configuration, unlimited, pools, self.tls)
         pools.setServiceParent(basic.parent)
         PoolMetrics(pools, basic.metrics, configuration.datacenter, basic.clock).setServiceParent(basic.parent)

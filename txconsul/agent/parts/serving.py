@@ -241,6 +241,7 @@ class ServingParts:
             writer=basic.file_writer,
             stored=basic.stored,
             clients=self._make_client_reports(),
+            warnings=basic.warnings,
         )
         if server is None:
             self._send_problems(reporter)
@@ -258,7 +259,9 @@ class ServingParts:
     def _send_problems(self, reporter: Reporter) -> None:
         basic, cluster, environment = self._basic, self._cluster, self._basic.environment
         refused, jobs = self._local.catalog.anti_entropy.refused, basic.job_registry.statuses
-        own = OwnProblems(basic.local, refused, jobs, reporter.certificates, basic.disk_usage, environment.now_utc)
+        own = OwnProblems(
+            basic.local, refused, jobs, reporter.certificates, basic.disk_usage, environment.now_utc, basic.warnings
+        )
 
         def token() -> str:
             return basic.tokens.agent if basic.configuration.acl.sends_tokens else ""

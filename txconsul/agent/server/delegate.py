@@ -229,21 +229,13 @@ class ServerDelegate(ReportingMultiService):
             self._replica.member_changed(event.member)
 
     def _check_acl_setting(self, event: MemberEvent) -> None:
-        """Log an error if only some servers have ACLs enabled: the others permit everything."""
-        tags = event.member.tags
-        has_acls = tags.get("acls") == "1"
-        if (
-            event.kind is not EventKind.JOIN
-            or tags.get("role") != "consul"
-            or has_acls is self._configuration.acl.enabled
-        ):
-            return
-        self._log.error(
-            "acl.enabled is {there} at server {name}, and {here} here: the server without it asks for no tokens",
-            there=str(has_acls).lower(),
-            name=event.member.name,
-            here=str(not has_acls).lower(),
-        )
+        """Log an error if this server has ACLs, and another one has none: that may be a server that cannot warn."""
+        member = event.member
+        is_open_server = member.tags.get("role") == "consul" and member.tags.get("acls") != "1"
+        if event.kind is EventKind.JOIN and is_open_server and self._configuration.acl.enabled:
+            self._log.error(
+                "acl.enabled is false at server {name}, and true here: that server asks for no tokens", name=member.name
+            )
 
     def register(self, registration: RegisterRequest) -> None:
         self.server.duties.reconcile.change(registration)

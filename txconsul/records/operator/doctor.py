@@ -199,6 +199,7 @@ class AgentReport(Record, frozen=True):
     @ivar stored_age: the time since its last contact with a server then, and C{stored_max_age} the limit for that.
     @ivar members: what a server knows of the other members; None if it takes no reports.
     @ivar obstacle: the code for why gossip with the servers fails, if they refuse this agent's key or certificate.
+    @ivar warnings: the codes of what it warns of.
     """
 
     node: str = ""
@@ -247,6 +248,7 @@ class AgentReport(Record, frozen=True):
     refusing_limits: Annotated[tuple[RefusingLimit, ...], OMIT_JSON, OMIT_WIRE] = ()
     unimplemented_gates: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
     not_run: Annotated[ChecksNotRun | None, OMIT_JSON, OMIT_WIRE] = None
+    warnings: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
 
 
 class SilentServer(Record, frozen=True):

@@ -15,6 +15,7 @@ from txconsul.endpoints.operator.diagnosis_rules import conditions
 from txconsul.endpoints.operator.diagnosis_rules.agents import service_token_advice
 from txconsul.endpoints.operator.diagnosis_rules.certificates import check_certificates
 from txconsul.endpoints.operator.diagnosis_rules.network import witnesses_of_clients
+from txconsul.endpoints.operator.diagnosis_rules.warnings import WARNINGS, warning_finding
 from txconsul.endpoints.operator.diagnosis_rules.wording import format_size, join_names
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
@@ -101,7 +102,7 @@ def is_known_problem(problem: ClientProblem) -> bool:
         return problem.name in CERTIFICATE_NAMES and 0 <= problem.figure <= FIGURE_MAX
     if problem.code == codes.FAILING_JOB:
         return problem.name in KINDS
-    if problem.code in (codes.CLOCK_SKEW, codes.FULL_DISK, codes.HANGING_DISK):
+    if problem.code in (codes.CLOCK_SKEW, codes.FULL_DISK, codes.HANGING_DISK, *WARNINGS):
         return not problem.name
     return problem.code in codes.OF_SERVICES
 
@@ -204,6 +205,8 @@ def _to_finding(group: ProblemGroup, now: int, datacenter: str) -> Finding:
         finding = _token(group, only or counted, names, f"{only or 'NODE'}:{datacenter}")
     elif group.code == codes.FAILING_JOB:
         finding = _job(group, only or counted, names)
+    elif group.code in WARNINGS:
+        finding = warning_finding(group.code, only or counted, names, group.nodes)
     else:
         finding = _other(group, only or counted, names)
     return replace(

@@ -31,6 +31,7 @@ from txconsul.endpoints.operator.diagnosis_rules.probes import check_probes, com
 from txconsul.endpoints.operator.diagnosis_rules.request_limits import check_request_limits
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import failure_tolerance, summarize_servers
 from txconsul.endpoints.operator.diagnosis_rules.servers import START_MISSING_SERVERS, START_SERVERS, check_servers
+from txconsul.endpoints.operator.diagnosis_rules.warnings import check_warnings
 from txconsul.endpoints.operator.diagnosis_rules.zones import check_zones
 from txconsul.language.go.time import pack_time
 from txconsul.records.operator.doctor import (
@@ -60,6 +61,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         probes=tuple(summarize_probes(examination)),
     )
     findings = [
+        *check_warnings(examination),
         *check_tls(examination),
         *check_servers(examination, servers),
         *check_zones(examination, servers),

@@ -1,0 +1,34 @@
+"""Compares this agent's C{acl.enabled} with that of the servers, which gossip shows."""
+
+from __future__ import annotations
+
+from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.records.operator.client_problems import ACLS_OFF
+from txconsul.serf.outputs import Event, EventKind, MemberEvent
+
+
+class ServersWithACLs:
+    """At an agent without ACLs, warns for as long as a server has them. A server that has failed still counts."""
+
+    def __init__(self, warnings: AgentWarnings) -> None:
+        self._warnings = warnings
+        self._servers: set[tuple[object, str]] = set()
+
+    def on_event(self, pool: object, event: Event) -> None:
+        """Follow the members of a gossip pool. In the WAN pool, these are the servers of all datacenters."""
+        if not isinstance(event, MemberEvent):
+            return
+        member, was_known = event.member, bool(self._servers)
+        has_acls = member.tags.get("role") == "consul" and member.tags.get("acls") == "1"
+        if has_acls and event.kind not in (EventKind.LEAVE, EventKind.REAP):
+            self._servers.add((pool, member.name))
+        else:
+            self._servers.discard((pool, member.name))
+        if not self._servers:
+            self._warnings.remove(ACLS_OFF)
+        elif not was_known:
+            self._warnings.add(
+                ACLS_OFF,
+                f"acl.enabled is true at server {member.name}, and false here: this agent asks for no tokens."
+                " Set it here too, and restart the agent",
+            )

@@ -1,0 +1,62 @@
+"""What agents warn of by themselves. They send only a code, and the words are from here."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from txconsul.endpoints.operator.diagnosis_rules.wording import join_names
+from txconsul.records.operator import client_problems as codes
+from txconsul.records.operator.doctor import AGENT, CRITICAL, WARNING, Examination, Finding
+
+
+class WarningWords(NamedTuple):
+    """
+    The words of a finding. In C{title} and C{cause}, C{{}} stands for the names of the agents.
+
+    @ivar breaks: for the name of an agent, returns the conditions of L{conditions} that the fault breaks.
+    """
+
+    title: str
+    cause: str
+    action: str
+    severity: str = WARNING
+    breaks: Callable[[str], Sequence[str]] = lambda node: ()
+
+
+WARNINGS: Mapping[str, WarningWords] = {
+    codes.ACLS_OFF: WarningWords(
+        "ACLs are off at {}",
+        "ACLs are off at {}, although servers have them. Anyone who reaches such an agent can control it, and a server "
+        "without ACLs gives all data to anyone.",
+        "Set acl.enabled = true there, and restart the agent.",
+        CRITICAL,
+    ),
+}
+
+
+def check_warnings(examination: Examination) -> Iterator[Finding]:
+    """Report each warning of the servers once, and each one of the asked client agent."""
+    nodes: dict[tuple[str, bool], list[str]] = {}
+    for report in examination.reports:
+        for code in report.warnings:
+            nodes.setdefault((code, bool(report.address)), []).append(report.node)
+    for (code, _), names in nodes.items():
+        finding = warning_finding(code, join_names(names), join_names(names), names)
+        yield replace(finding, nodes=tuple(names), subject=names[0] if len(names) == 1 else "", area=AGENT)
+
+
+def warning_finding(code: str, who: str, names: str, nodes: Sequence[str]) -> Finding:
+    """Return the finding for a warning. C{who} names the agents in its title, and C{names} in its cause."""
+    unknown = WarningWords("A warning at {}", "A newer release at {} warns of a problem.", "Read the log there.")
+    words = WARNINGS.get(code, unknown)
+    return Finding(
+        problem=code,
+        title=words.title.format(who),
+        cause=words.cause.format(names),
+        action=words.action,
+        severity=words.severity,
+        breaks=tuple([condition for node in nodes for condition in words.breaks(node)]),
+    )
