@@ -26,7 +26,7 @@ from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.net.direct import DirectNetwork
 from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import Configuration, Server
-from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.dialer import Dialer, Peer, no_tls
 from txconsul.rpc.raft.transport import RaftTransport
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
 from txconsul.storage.disk_thread import DiskThread
@@ -41,7 +41,7 @@ DATA = b"\x02" + bytes(180)
 async def start_servers(reactor: Any, directory: Path) -> list[Consensus]:
     """Start three servers with their logs in a directory."""
     network = DirectNetwork(reactor)
-    dialer = Dialer(network)
+    dialer = Dialer(network, no_tls)
     ports, servers = [], []
     for id in "abc":
         port = ServerPort(reactor)
@@ -56,6 +56,7 @@ async def start_servers(reactor: Any, directory: Path) -> list[Consensus]:
             server.address,
             dial=lambda address, protocol: dialer.dial(Peer(address, address), FirstByte.RAFT, protocol),
             clock=reactor,
+            accepts=lambda sender: True,
         )
         port.protocols[FirstByte.RAFT] = transport.factory.buildProtocol
         log_directory = directory / server.id

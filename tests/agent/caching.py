@@ -14,6 +14,7 @@ from txconsul.caching.entry import FetchLimits
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.query import Context, QueryOptions
+from txconsul.sized_cache import Budget
 
 
 class Counting:
@@ -51,7 +52,17 @@ class CachedServer(Served):
     def __init__(self, limits: FetchLimits | None = None) -> None:
         super().__init__()
         self.counting = Counting(self.door)
-        self.cache = AgentCache(self.counting, CACHED, self.clock, Random(1), limits or FetchLimits(), 300.0, 600.0)
+        self.cache = AgentCache(
+            self.counting,
+            CACHED,
+            self.clock,
+            Random(1),
+            limits or FetchLimits(),
+            300.0,
+            600.0,
+            Budget(),
+            lambda token: False,
+        )
 
     def register(self, node: str, service: str = "web", port: int = 80, **more: Any) -> None:
         """Add an instance."""

@@ -37,7 +37,9 @@ class Source:
 
     def __init__(self, **more: Any) -> None:
         self.budget = Budget(more.pop("bytes_max", 1 << 30))
-        self.cache = Cache(more.pop("limits", FetchLimits()), Random(1), self.budget, **more)
+        self.cache = Cache(
+            more.pop("limits", FetchLimits()), Random(1), self.budget, **{"is_pinned": lambda entry: False, **more}
+        )
         self.fetches: list[Fetch] = []
         self.given: list[tuple[WaitingRequest, CachedResponse | Exception]] = []
         self.changed: list[Any] = []

@@ -25,7 +25,9 @@ class Guarded(Served):
     def __init__(self, *, default: bool = False) -> None:
         super().__init__()
         self.now = 0
-        self.context.token_resolver = StateTokenResolver(self.store, "dc1", "a", lambda: self.now, default=default)
+        self.context.token_resolver = StateTokenResolver(
+            self.store, "dc1", "a", lambda: self.now, default=default, is_leader=lambda: True, caught_up=lambda: True
+        )
         self.policy(1, 'key_prefix "a" { policy = "write" }')
         self.token("boss", 1, policies=(1,))
 

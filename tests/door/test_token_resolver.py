@@ -121,7 +121,13 @@ class TokensTests(SynchronousTestCase):
         served = Guarded()
         served.context.status = served.context.status._replace(is_leader=False, leader_known=False, caught_up=False)
         served.context.token_resolver = access = StateTokenResolver(
-            served.store, "dc1", "a", lambda: 0, default=False, caught_up=lambda: served.context.status.caught_up
+            served.store,
+            "dc1",
+            "a",
+            lambda: 0,
+            default=False,
+            is_leader=lambda: True,
+            caught_up=lambda: served.context.status.caught_up,
         )
         access.recover_with("rescue")
         served.context.own_name = "a"
@@ -138,7 +144,7 @@ class TokensTests(SynchronousTestCase):
             self.failureResultOf(one, PermissionDenied)
         late = Guarded()
         late.context.token_resolver = StateTokenResolver(
-            late.store, "dc1", "a", lambda: 0, default=False, caught_up=lambda: False
+            late.store, "dc1", "a", lambda: 0, default=False, is_leader=lambda: True, caught_up=lambda: False
         )
         answer = late.door.call("Agent.Self", DCSpecificRequest(), Context(token="boss"))
         late.clock.pump([1.0] * 8)
@@ -191,7 +197,14 @@ class NewTokensTests(SynchronousTestCase):
         served.context.status = served.context.status._replace(is_leader=False)
         tokens = NewTokens(served.context)
         served.context.token_resolver = StateTokenResolver(
-            served.store, "dc1", "a", lambda: 0, default=False, arrival=tokens.arrival
+            served.store,
+            "dc1",
+            "a",
+            lambda: 0,
+            default=False,
+            is_leader=lambda: True,
+            caught_up=lambda: True,
+            arrival=tokens.arrival,
         )
         self.asked: list[tuple[NextHop, str, str]] = []
         self.answer: Deferred[None] = Deferred()

@@ -9,6 +9,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 
+from txconsul.door.acl_context import ACLContext
 from txconsul.door.agent_context import AgentContext
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.dispatcher import Door
@@ -21,8 +22,10 @@ from txconsul.endpoints.methods import METHODS
 from txconsul.errors import RequestRefused
 from txconsul.records.kv.sessions import Session
 from txconsul.records.operator.raft import AutopilotHealthReply, AutopilotState
+from txconsul.records.operator.replication_sources import SourceConfirmation
 from txconsul.records.query import Context
 from txconsul.records.raft.log import Configuration, Server
+from txconsul.records.raft.status import ServerIdentity
 from txconsul.state.kv_events.history import EventHistory, HistoryLimits
 from txconsul.state.kv_events.publisher import Feed
 from txconsul.state.machine import StateMachine
@@ -210,6 +213,7 @@ class Served:
             positions=None,
             expiry=None,
             timers=self.timers,
+            servers_without=lambda feature: [],
         )
         self.context = ServerContext(
             ask=lambda *call: self.door.call(*call),
@@ -226,7 +230,17 @@ class Served:
             agent=AgentContext(introspection=NoIntrospection()),
             snapshots=None,
             autopilot=NobodyLooks(),
+            token_resolver=None,
+            acl=ACLContext("allow"),
+            acl_default_allow=True,
+            is_admitted=lambda member: True,
+            confirm_source=lambda datacenter, dry_run: succeed(SourceConfirmation()),
+            check_shared_write=lambda: None,
+            changes_role=lambda: False,
+            risks_promotion=lambda: False,
+            identity=ServerIdentity,
         )
+        self.context.secure = None
         self.door = Door(self.context, METHODS)
 
     def keep_events(self, limits: HistoryLimits | None = None) -> Feed:

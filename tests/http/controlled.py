@@ -23,7 +23,9 @@ class Controlled(Asking):
         super().__init__()
         served = self.served
         server, wall = served.context, served.leader.wall
-        server.token_resolver = StateTokenResolver(served.store, "dc1", "a", wall, default=False)
+        server.token_resolver = StateTokenResolver(
+            served.store, "dc1", "a", wall, default=False, is_leader=lambda: True, caught_up=lambda: True
+        )
         self.granting = server.acl
         self.api = APIDispatcher(served.door, self.api.settings, ROUTES_WITH_ACL)
         self.beginning = ACLInitialization(

@@ -10,6 +10,7 @@ from tests.leader.fake_raft import UP_TO_DATE, Raft
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.leader.autopilot import CHECK_SECONDS, Autopilot
+from txconsul.leader.guards import OpenAdmission
 from txconsul.leader.raft_membership import ACT_SECONDS, RaftMembership
 from txconsul.raft.autopilot import ChangeKind, Known, NodeStatus, ServerChange
 from txconsul.raft.stats import Stats
@@ -68,7 +69,7 @@ class AutopilotTests(SynchronousTestCase):
             silence,
         )
         autopilot.startService()
-        self.tending = RaftMembership(autopilot, raft, gossip, self.clock)  # type: ignore[arg-type]
+        self.tending = RaftMembership(autopilot, raft, gossip, self.clock, OpenAdmission())  # type: ignore[arg-type]
         self.tending.startService()
         self.addCleanup(lambda: autopilot.running and autopilot.stopService())
         self.addCleanup(lambda: self.tending.running and self.tending.stopService())

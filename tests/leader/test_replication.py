@@ -14,7 +14,14 @@ from txconsul.codec.config_entry import entry_from
 from txconsul.errors import NoPathToDatacenter
 from txconsul.leader.mesh.config_entry_replication import ReplicatedConfigEntries
 from txconsul.leader.mesh.federation_state_replication import FederationStates
-from txconsul.leader.replication import COMMAND_SECONDS, PAUSE_SECONDS, RETRY, ReplicatedType, Replicator
+from txconsul.leader.replication import (
+    COMMAND_SECONDS,
+    PAUSE_SECONDS,
+    RETRY,
+    ReplicatedType,
+    ReplicationSource,
+    Replicator,
+)
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.mesh.federation import FederationState, FederationStateRequest
 from txconsul.records.query import ITSELF, Context
@@ -54,7 +61,7 @@ class ReplicatorTests(SynchronousTestCase):
 
     def follow(self, copied: ReplicatedType) -> Replicator:
         """Start the replication."""
-        duty = Replicator(self.here.context, copied)
+        duty = Replicator(self.here.context, copied, ReplicationSource())
         duty.startService()
         self.addCleanup(lambda: duty.running and duty.stopService())
         self.wait()
@@ -105,7 +112,7 @@ class ReplicatorTests(SynchronousTestCase):
         """Changes are proposed in groups, with a pause for each command. Large ones are proposed sooner."""
         large = {"Meta": {str(number): "x" * 500 for number in range(40)}}
         self.write(*[HTTP | {"Name": f"web{number:02}"} | (large if number == 12 else {}) for number in range(15)])
-        duty = Replicator(self.here.context, ReplicatedConfigEntries(self.here.context))
+        duty = Replicator(self.here.context, ReplicatedConfigEntries(self.here.context), ReplicationSource())
         duty.startService()
         self.addCleanup(duty.stopService)
         counts = []

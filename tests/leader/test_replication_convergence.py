@@ -21,7 +21,7 @@ from txconsul.language.go.time import pack_time
 from txconsul.leader.acl import replication as acl_replication
 from txconsul.leader.acl.replication import ACLReplication
 from txconsul.leader.mesh.config_entry_replication import ReplicatedConfigEntries
-from txconsul.leader.replication import PAUSE_SECONDS, Replicator
+from txconsul.leader.replication import PAUSE_SECONDS, ReplicationSource, Replicator
 from txconsul.records.acl import objects as acl
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.acl.requests import ACLTokenListRequest
@@ -54,7 +54,7 @@ class Datacenters(SynchronousTestCase):
         """Both are empty."""
         self.primary, self.secondary = Served(), Served()
         self.secondary.context.ask = self.ask
-        self.secondary.context.acl = ACLContext()
+        self.secondary.context.acl = ACLContext("allow")
         self.secondary.context.acl.replication_token = lambda: "secret"
         self.secondary.context.acl.replicates_tokens = True
         self.primary.context.token_resolver = Permissive()
@@ -164,7 +164,10 @@ class ConfigEntryTestCase(Datacenters):
         self.secondary.context.primary = "dc0"  # from now on it would forward writes
         context, self.errors = self.secondary.context, []
         replicator = Replicator(
-            context, ReplicatedConfigEntries(context), lambda index, error: error and self.errors.append(error)
+            context,
+            ReplicatedConfigEntries(context),
+            ReplicationSource(),
+            lambda index, error: error and self.errors.append(error),
         )
         self.run_once(replicator, lambda: replicator.index > 0)
         return [request for _, request in self.secondary.consensus.proposed]
@@ -365,7 +368,7 @@ class ACLTests(Datacenters):
         """Run one round. @return: its error."""
         self.secondary.consensus.proposed.clear()
         self.secondary.context.primary = "dc0"
-        replication = ACLReplication(self.secondary.context, lambda: pack_time(0))
+        replication = ACLReplication(self.secondary.context, ReplicationSource(), lambda: pack_time(0))
         self.run_once(replication, lambda: all(replicator.index for replicator in replication))
         return replication.status.last_error_message
 

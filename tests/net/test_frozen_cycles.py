@@ -12,7 +12,7 @@ from txconsul.errors import ServerUnreachable
 from txconsul.grpc.client import SinglePing
 from txconsul.net.dialing import TLSHandshake
 from txconsul.net.tls.client import ClientTLS
-from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.dialer import Dialer, Peer, no_tls
 from txconsul.rpc.frame_link import FrameLink, _ClientConnection
 from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.server_port_protocols import FirstByte
@@ -65,7 +65,7 @@ class ConnectionTests(Files):
         """The connections of the pool to a server that refuses them, if they were frozen while they waited."""
         kinds = FrameLink, _ClientConnection, StreamLink, Multiplex
         before = [*map(count, kinds)]
-        pool = ConnectionPool(self.cluster.clock, Dialer(self.cluster.client))
+        pool = ConnectionPool(self.cluster.clock, Dialer(self.cluster.client, no_tls))
         peer = Peer("server1", f"{self.server.address}:1")
         calls = [pool.call(peer, "Status.Ping", b"", framed=framed) for framed in (False, True)]
         self.addCleanup(gc.unfreeze)

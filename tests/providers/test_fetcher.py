@@ -84,7 +84,7 @@ class FetcherTests(PeerCase):
     async def test_proxy(self) -> None:
         """A server of keys is reached through the proxy of the environment, unless it is excepted."""
         await self.publish(keys=page(b"[]"), clear=moved("http://keys.example/keys"))
-        options = server_options(pair(certificate_pem(KEYS[0]), key_pem(KEYS[1])))
+        options = server_options(pair(certificate_pem(KEYS[0]), key_pem(KEYS[1])), verify_incoming=False)
         factory: Any = Factory.forProtocol(Publisher)
         behind = await self.listen(wrap(options, factory, self.network.clock))
         self.patch(Proxy, "asked", [])

@@ -13,7 +13,7 @@ from txconsul.consensus import Consensus
 from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import Configuration, Server
-from txconsul.rpc.dialer import Dialer
+from txconsul.rpc.dialer import Dialer, no_tls
 from txconsul.rpc.dialer import Peer as RPCPeer
 from txconsul.rpc.raft.transport import RaftTransport
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
@@ -57,6 +57,7 @@ class RaftPeer:
             self.address,
             dial=self.dial,
             clock=clock,
+            accepts=lambda sender: True,
             heartbeat_timeout=self.timing.heartbeat,
         )
         self.transport.consensus = self.consensus = Consensus(
@@ -76,7 +77,7 @@ class RaftPeer:
 
     def dial(self, address: str, protocol: Any) -> Deferred[None]:
         """Connect to another server's port."""
-        return Dialer(self.network).dial(RPCPeer(address, address), FirstByte.RAFT, protocol)
+        return Dialer(self.network, no_tls).dial(RPCPeer(address, address), FirstByte.RAFT, protocol)
 
     def stop(self) -> None:
         """Stop like a killed process."""

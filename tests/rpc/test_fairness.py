@@ -7,7 +7,7 @@ from typing import Any
 
 from tests.rpc.wire import PEER, WireCase
 from txconsul.rpc.call import EMPTY
-from txconsul.rpc.dialer import Dialer
+from txconsul.rpc.dialer import Dialer, no_tls
 from txconsul.rpc.pool import CROWDED_CALLS, ConnectionPool
 
 
@@ -59,7 +59,7 @@ class PoolTests(WireCase):
 
     def setUp(self) -> None:
         super().setUp()
-        self.pool = ConnectionPool(self.clock, Dialer(self.client), urgent_methods={"Test.Source"})
+        self.pool = ConnectionPool(self.clock, Dialer(self.client, no_tls), urgent_methods={"Test.Source"})
 
     def crowd(self, count: int) -> None:
         """Send calls that stay pending."""

@@ -43,7 +43,7 @@ class SetupConnectionTests(SynchronousTestCase):
         self.identity = self.identity_of(self.cluster)
         self.expected = ExpectedServer("server.dc1.consul", {authority.fingerprint(self.cluster.authority.roots[0])})
         port = ServerPort(self.clock)
-        self.server = server.SetupServer(port, lambda: self.identity)
+        self.server = server.SetupServer(port, lambda: self.identity, lambda caller: False)
         self.server.handlers["redeem"] = self.serve
         self.received, self.respond = [], SetupResponse
         wire.host("server", "10.0.0.1").listen("tcp:8300", port)

@@ -17,7 +17,7 @@ from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.client import ClientTLS
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
 from txconsul.rpc import call
-from txconsul.rpc.dialer import DIAL_TIMEOUT, Dialer
+from txconsul.rpc.dialer import DIAL_TIMEOUT, Dialer, no_tls
 from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.rpc.snapshot.client import SnapshotClient
@@ -98,7 +98,7 @@ class TLSTests(WireCase):
         asking.send(call.request(1, "Test.Echo", b"\x80"))
         self.until(lambda: asking.received)
         self.assertEqual(self.calls, [("Test.Echo", b"\x80")])
-        self.failureResultOf(Dialer(self.client).dial(PEER, FirstByte.TLS_INSECURE, Raw()), ServerUnreachable)
+        self.failureResultOf(Dialer(self.client, no_tls).dial(PEER, FirstByte.TLS_INSECURE, Raw()), ServerUnreachable)
 
     def test_serversDoNotWait(self) -> None:
         """While handshakes are queued, that of a server is done at once."""
@@ -156,7 +156,7 @@ class TLSTests(WireCase):
 
     def test_withoutTls(self) -> None:
         """A client without TLS is refused."""
-        self.pool = ConnectionPool(self.clock, Dialer(self.client))
+        self.pool = ConnectionPool(self.clock, Dialer(self.client, no_tls))
         called = self.call("Test.Echo", b"\x80")
         self.failureResultOf(called, CallLost)
         self.assertEqual(self.calls, [])

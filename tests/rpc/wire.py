@@ -15,7 +15,7 @@ from txconsul.codec.gomsgpack import pack
 from txconsul.errors import UnknownMethod
 from txconsul.net.memory import MemoryNetwork, Wire
 from txconsul.rpc.call_server import CallServer
-from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.dialer import Dialer, Peer, no_tls
 from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.server_port_protocols import ServerPort
 
@@ -71,7 +71,7 @@ class WireCase(SynchronousTestCase):
         self.calling = CallServer(self.clock, self.serve, self.port.warnings)
         self.calling.register(self.port)
         self.listening: Any = self.successResultOf(self.server.listen("tcp:8300", self.port))
-        self.pool = ConnectionPool(self.clock, Dialer(self.client))
+        self.pool = ConnectionPool(self.clock, Dialer(self.client, no_tls))
 
     def serve(self, method: str, body: bytes, source: str) -> bytes | Deferred[bytes]:
         """Return the body or the address of the caller; wait; or fail."""

@@ -24,7 +24,7 @@ class SerfPool(Pool[SerfNode]):
 
     def make(self, name: str, address: Address, **options: Any) -> SerfNode:
         """Create a node."""
-        options.setdefault("tags", {"role": "web"})
+        options = {"tags": {"role": "web"}, "refuse": None, "allows": None, **options}
         random = Random(self.random.random())
         return SerfNode(name, address, settings=self.settings, random=random, now=self.now, **options)
 

@@ -150,7 +150,13 @@ class FreshCopy:
         context.consensus = _LeadingConsensus(context.consensus)
         context.forwarder, context.ask, context.other_datacenters = self, self.call, lambda: [*self.others]
         context.token_resolver = StateTokenResolver(
-            self._primary.store, context.status.datacenter, context.own_name, context.leader.wall, default=False
+            self._primary.store,
+            context.status.datacenter,
+            context.own_name,
+            context.leader.wall,
+            default=False,
+            is_leader=lambda: True,
+            caught_up=lambda: True,
         )
         return Door(context, METHODS)
 

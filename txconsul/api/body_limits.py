@@ -69,7 +69,7 @@ class Bodies:
 
     _log = Logger("txconsul.http")
 
-    def __init__(self, settings: HTTPSettings, authorize: Callable[[Request], object] = lambda _: None) -> None:
+    def __init__(self, settings: HTTPSettings, authorize: Callable[[Request], object]) -> None:
         """@param authorize: checks the token of a request with a large snapshot. It may return a Deferred."""
         self._settings = settings
         self._authorize = authorize

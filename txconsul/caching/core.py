@@ -98,7 +98,7 @@ class Cache:
         limits: FetchLimits,
         rng: Random,
         budget: Budget,
-        is_pinned: Callable[[CacheEntry], bool] = lambda entry: False,
+        is_pinned: Callable[[CacheEntry], bool],
         on_evicted: Callable[[], object] = lambda: None,
         entries_max: int = ENTRIES_MAX,
     ) -> None:

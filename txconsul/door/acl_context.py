@@ -140,7 +140,7 @@ class ACLContext:
     @ivar replication: returns the status of the replication from the primary datacenter.
     """
 
-    default_policy: str = "allow"
+    default_policy: str
     down_policy: str = "extend-cache"
     _: KW_ONLY
     is_primary: bool = True

@@ -125,9 +125,9 @@ class DoorContext:
     primary: str = ""
     forwarder: RequestForwarder | None = None
     other_datacenters: Callable[[], list[str]] = list
-    token_resolver: TokenResolver | None = None
+    token_resolver: TokenResolver | None
     token_uses: TokenUses | None = None
-    acl_default_allow: bool = True
+    acl_default_allow: bool
     agent: AgentContext = field(default_factory=AgentContext)
 
     def __post_init__(self) -> None:

@@ -102,7 +102,7 @@ class LeaderContext:
     positions: Positions
     expiry: ExpirySupport
     timers: SessionTimers
-    servers_without: Callable[[str], list[str]] = lambda feature: []
+    servers_without: Callable[[str], list[str]]
     pending: PendingWrites = field(default_factory=PendingWrites, init=False)
     since: float = field(default=0.0, init=False)
     first_index: int = field(default=0, init=False)

@@ -9,7 +9,7 @@ from dataclasses import InitVar, dataclass, field
 from typing import TYPE_CHECKING, Any, BinaryIO, ClassVar, Protocol
 
 import msgspec
-from twisted.internet.defer import Deferred, DeferredLock, succeed
+from twisted.internet.defer import Deferred, DeferredLock
 
 from txconsul.connect.leaf_signing_requests import LeafSubject
 from txconsul.connect.spiffe import SpiffeID
@@ -313,8 +313,7 @@ class SecureAccess(Protocol):
     datacenters: DatacenterAccess
     removal: RemovalAccess
     rotation: RotationAccess
-    #: Whether a member of the LAN pool has a record.
-    is_admitted: Callable[[Member], bool]
+    gossip_keys: StoredGossipKeys
     now: Callable[[], float]
     entropy: Callable[[int], bytes]
 
@@ -351,12 +350,13 @@ class ServerContext(DoorContext):
     @ivar peering: makes and uses peering tokens. While peering is disabled it is not set, and the door refuses its
         methods.
     @ivar kv_events: the events of the key-value store; None without C{kv_events.enabled}.
-    @ivar secure: None unless the cluster is secured by C{-secure} and invitations.
+    @ivar secure: None unless the cluster is secured by C{-secure} and invitations. It needs this context, so the
+        server's constructor sets it.
+    @ivar is_admitted: whether a member of the LAN pool belongs to the datacenter.
     @ivar key_replications: the state of C{kv_replication}, on the leader.
     @ivar check_assignments: on the leader, once an agent with C{external_checks} has asked for its share.
     @ivar new_check_assignments: loads their code, and makes empty ones.
     @ivar confirm_source: on the leader; see L{txconsul.leader.replication_sources.ReplicationSources.confirm}.
-    @ivar gossip_keys: None unless the cluster is secured.
     @ivar feature_gate_lock: held while the leader sets a feature gate.
     @ivar read_indexes: None if this server forwards reads while it does not lead.
     @ivar check_shared_write: raises an error while the servers disagree on the primary datacenter, so that a write of
@@ -379,21 +379,21 @@ class ServerContext(DoorContext):
     node_name: Callable[[str], str]
     snapshots: ArchiveAccess
     autopilot: AutopilotStatus
-    acl: ACLContext = field(default_factory=ACLContext)
+    acl: ACLContext
     kv_events: Feed | None = None
-    secure: SecureAccess | None = None
+    secure: SecureAccess | None = field(init=False)
+    is_admitted: Callable[[Member], bool]
     key_replications: Callable[[], Sequence[KeyReplicationStatus]] = list
     check_assignments: CheckAssignments | None = None
     new_check_assignments: Callable[[], Deferred[CheckAssignments]] = field(init=False)
-    confirm_source: Callable[[str, bool], Awaitable[SourceConfirmation]] = lambda *_: succeed(SourceConfirmation())
-    gossip_keys: StoredGossipKeys | None = None
+    confirm_source: Callable[[str, bool], Awaitable[SourceConfirmation]]
     feature_gate_lock: DeferredLock = field(default_factory=DeferredLock)
     read_indexes: ReadIndexWaiter | None = None
-    check_shared_write: Callable[[], None] = lambda: None
-    changes_role: Callable[[], bool] = lambda: False
-    risks_promotion: Callable[[], bool] = lambda: False
+    check_shared_write: Callable[[], None]
+    changes_role: Callable[[], bool]
+    risks_promotion: Callable[[], bool]
     refusing_limits: Callable[[], Iterable[RefusingLimit]] = tuple
-    identity: Callable[[], ServerIdentity] = ServerIdentity
+    identity: Callable[[], ServerIdentity]
     after_primary: Mapping[str, Callable[[Any, Any, str], Deferred[Any]]] = field(default_factory=dict)
     read_state: Callable[[str, ReadRequest, Authorizer], ReadResult | Deferred[ReadResult]] = field(init=False)
     mesh_authority: InitVar[MeshAuthority | None] = None

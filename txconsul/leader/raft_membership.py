@@ -9,7 +9,7 @@ Source: Consul's documentation of Autopilot.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Callable, Iterable
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -22,6 +22,7 @@ from twisted.logger import Logger
 from txconsul.consensus import Consensus
 from txconsul.errors import Unavailable
 from txconsul.leader.autopilot import Autopilot, ServerPool
+from txconsul.leader.guards import Admission
 from txconsul.metrics.jobs import Job
 from txconsul.raft.autopilot import ChangeKind, ServerChange, demotions, promotions, removals
 
@@ -33,16 +34,14 @@ ACT_SECONDS = 10.0
 
 
 class RaftMembership(Service):
-    """
-    While leading: change the group, one server at a time.
-
-    @ivar refusal: in a secured cluster: returns why a change that gossip suggests must not be made, or an empty string.
-    """
+    """While leading: change the group, one server at a time."""
 
     name = "raft-membership"
     _log = Logger("txconsul.leader")
 
-    def __init__(self, autopilot: Autopilot, consensus: Consensus, group: ServerPool, clock: IReactorTime) -> None:
+    def __init__(
+        self, autopilot: Autopilot, consensus: Consensus, group: ServerPool, clock: IReactorTime, admission: Admission
+    ) -> None:
         self._autopilot = autopilot
         self._consensus = consensus
         self._group = group
@@ -52,7 +51,7 @@ class RaftMembership(Service):
         self._changing = DeferredLock()
         self._job = Job("autopilot", clock.seconds)
         self.jobs = [self._job]
-        self.refusal: Callable[[ServerChange], Awaitable[str]] | None = None
+        self._admission = admission
         #: The tag in effect and the ignored one, as last logged.
         self._logged_tags = ("", "")
         autopilot.on_assessed = self._on_assessed
@@ -136,7 +135,7 @@ class RaftMembership(Service):
     async def _make(self, change: ServerChange, is_needed: bool = False) -> bool:
         """Make one change, and return whether it was made."""
         consensus = self._consensus
-        problem = await self.refusal(change) if self.refusal is not None and self.running else ""
+        problem = await self._admission.refusal(change) if self.running else ""
         if not problem and change.kind is ChangeKind.REMOVE:
             await self._replace_voter(change.id)
         if not self.running:

@@ -194,15 +194,17 @@ class Replication(Service, ABC):
     _log = Logger("txconsul.leader")
     omission = ""
     backoff = RETRY
-    source = ReplicationSource()
 
-    def __init__(self, server: ServerContext, subject: str, datacenter: str, job: Job) -> None:
+    def __init__(
+        self, server: ServerContext, subject: str, datacenter: str, source: ReplicationSource, job: Job
+    ) -> None:
         """@param subject: what is copied, for messages; no other replication has this name."""
         self.name = f"replication of {subject}"
         self.index = 0
         self._server = server
         self.subject = subject
         self.datacenter = datacenter
+        self.source = source
         self._copying: Deferred[None] | None = None
         self._job = job
         self.jobs = [job]
@@ -293,11 +295,15 @@ class Replicator(Replication, Generic[Item]):
     """While leading: copy records of one type from the primary datacenter."""
 
     def __init__(
-        self, server: ServerContext, replicated_type: ReplicatedType[Item], report: Report = lambda index, error: None
+        self,
+        server: ServerContext,
+        replicated_type: ReplicatedType[Item],
+        source: ReplicationSource,
+        report: Report = lambda index, error: None,
     ) -> None:
         """@param report: called after every round with its index, or with an error."""
         job = Job("replication", server.clock.seconds, replicated_type.name)
-        super().__init__(server, replicated_type.name, server.primary, job)
+        super().__init__(server, replicated_type.name, server.primary, source, job)
         self._type = replicated_type
         self._report = report
         self._records = 0

@@ -238,8 +238,8 @@ class ReplicationSources(Service):
         return self._sources[datacenter]
 
     def add(self, replication: Replication, token: str = "") -> None:
-        """Make a replication verify its source. @param token: its own one, if it has one."""
-        source = replication.source = self.of(replication.datacenter)
+        """Tell a source about a replication from it. @param token: the replication's own one, if it has one."""
+        source = self.of(replication.datacenter)
         source.replications.append(replication)
         source.token = source.token or token
 

@@ -53,9 +53,7 @@ class ConnectionLimit:
     @ivar count: the open connections.
     """
 
-    def __init__(
-        self, name: str, clock: IReactorTime, refusal: bytes = b"", has_spare: Callable[[], bool] = lambda: False
-    ) -> None:
+    def __init__(self, name: str, clock: IReactorTime, refusal: bytes = b"", *, has_spare: Callable[[], bool]) -> None:
         self.maximum = 0
         self.count = 0
         self._name = name

@@ -183,7 +183,7 @@ class BuiltinProxy(MultiService):
             name = port[1]
             description = f"tcp:{name.port}:interface=" + (name.address or ANY_IPV4).replace(":", r"\:")
             limit = self._limits.setdefault(
-                description, ConnectionLimit(f"port {name.port}", self._agent.network.clock)
+                description, ConnectionLimit(f"port {name.port}", self._agent.network.clock, has_spare=lambda: False)
             )
             # each accepted connection has an outgoing one
             limit.maximum = max(connections_allowed(self._files) // (2 * len(needed)), 1)

@@ -71,7 +71,7 @@ class Dialer:
     def __init__(
         self,
         network: INetwork,
-        secure: Secure = no_tls,
+        secure: Secure,
         *,
         bind_address: str = "",
         network_to: Callable[[str], INetwork] | None = None,

@@ -77,10 +77,10 @@ class SerfNode:
         settings: Settings,
         random: Random,
         now: float,
+        refuse: Callable[[list[Member]], str] | None,
+        allows: Callable[[bytes], bool] | None,
         keyring: Keyring | None = None,
         overhead_bytes: int = 0,
-        refuse: Callable[[list[Member]], str] | None = None,
-        allows: Callable[[bytes], bool] | None = None,
         base: Base | None = None,
         sent: Callable[[int], object] = lambda size: None,
     ) -> None:

@@ -95,7 +95,17 @@ class GossipWorld:
         random = Random(self.random.getrandbits(64))
         node: Node
         if self._serf is not None:
-            node = SerfNode(name, address, tags={}, settings=self._serf, random=random, now=self.now, base=base)
+            node = SerfNode(
+                name,
+                address,
+                tags={},
+                settings=self._serf,
+                random=random,
+                now=self.now,
+                refuse=None,
+                allows=None,
+                base=base,
+            )
         else:
             timing, now = self._timing, self.now
             node = SwimNode(

@@ -75,13 +75,15 @@ class SettingTests(ConfigurationTestCase, Files):
 
     def test_noOtherKeyExchange(self):
         """With a list, TLS 1.2 has no cipher suite that does without a curve."""
-        options = server_options(identity(**self.files(SERVER), ca_path=""), curves=("X25519",))
+        options = server_options(identity(**self.files(SERVER), ca_path=""), verify_incoming=False, curves=("X25519",))
         suites = SSL.Connection(options.getContext(), None).get_cipher_list()
         self.assertEqual({suite.replace("_", "-").partition("-")[0] for suite in suites}, {"TLS", "ECDHE"})
 
     def test_checks(self):
         """Checks offer only the agent's curves if they use its TLS settings."""
-        server = server_options(identity(**self.files(SERVER), ca_path=""), curves=("X25519",)).getContext()
+        server = server_options(
+            identity(**self.files(SERVER), ca_path=""), verify_incoming=False, curves=("X25519",)
+        ).getContext()
 
         def shake(hcl):
             configuration = self.load(hcl=hcl + ' tls { defaults { tls_ecdh_curves = "P-384" } }')

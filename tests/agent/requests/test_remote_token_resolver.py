@@ -70,6 +70,7 @@ class RemoteTokensTests(SynchronousTestCase):
             "node",
             self.clock.seconds,
             lambda: self.now,
+            is_proxy_token=lambda token: False,
         )
 
     def known(self, tokens: RemoteTokenResolver, token: str = "secret") -> Authorizer:

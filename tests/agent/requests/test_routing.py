@@ -22,7 +22,7 @@ from txconsul.records.catalog.coordinates import Position
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.query import Context
 from txconsul.rpc.call_server import CallServer
-from txconsul.rpc.dialer import Dialer
+from txconsul.rpc.dialer import Dialer, no_tls
 from txconsul.rpc.server_port_protocols import ServerPort
 from txconsul.rpc_api.endpoint import RPCEndpoint
 from txconsul.serf.members import Member
@@ -81,7 +81,9 @@ class RoutingTests(SynchronousTestCase):
         self.pools = FakePools()
         self.leader = ""
         pools: Any = self.pools
-        self.routing = Routing(configuration, here, Dialer(here), pools, Random(1), Metrics(), Inline(), Budget())
+        self.routing = Routing(
+            configuration, here, Dialer(here, no_tls), pools, Random(1), Metrics(), Inline(), Budget()
+        )
         self.routing.forwarder.leader_address = lambda: self.leader
         self.routing.startService()
 

@@ -12,11 +12,14 @@ from txconsul.agent.environment import Environment
 from txconsul.agent.server.server import ServerService
 from txconsul.agent.server.settings import ServerSettings
 from txconsul.agent.server.stores import Stores
+from txconsul.door.acl_context import ACLContext
 from txconsul.leader.catalog.member_registration import own_registration
+from txconsul.leader.guards import OpenGuards
 from txconsul.net.memory import Wire
 from txconsul.providers.ca_providers import CAPlugins
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.query import Context, QueryOptions
+from txconsul.records.raft.status import ServerIdentity
 from txconsul.simulation.network import Network, Transport
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
@@ -70,6 +73,14 @@ class OneServer:
             clock=self.clock,
             ca_plugins=CAPlugins(Wire(self.clock, Random(1)).host("a", "10.0.0.1"), Inline()),
             failed=self.failures.append,
+            guards=OpenGuards,
+            may_add=lambda server: True,
+            servers_without=lambda feature: [],
+            lan_servers=tuple,
+            wan_servers=tuple,
+            acl=ACLContext("allow"),
+            acl_default_allow=True,
+            identity=ServerIdentity,
         )
         self.server.startService()
         self.clock.advance(20)

@@ -139,6 +139,8 @@ class PortTests(SynchronousTestCase):
             running._network,
             running._dialer,
             agent.agent.tls,
+            check_address=lambda id, gossiped: gossiped,
+            accepts=lambda sender: True,
             failed=failures.append,
             metrics=Metrics(),
         )

@@ -51,7 +51,7 @@ from txconsul.records.mesh.intentions import (
 )
 from txconsul.records.operator.keyring import KeyringRequest
 from txconsul.records.query import Context
-from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.dialer import Dialer, Peer, no_tls
 from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.router import Router
 from txconsul.rpc_api.forwarder import Forwarder
@@ -268,7 +268,7 @@ class ServerTests(TestCase):
         )
         self.addCleanup(process.wait)
         self.addCleanup(process.kill)
-        pool = ConnectionPool(reactor, Dialer(DirectNetwork(reactor)))  # type: ignore[arg-type]
+        pool = ConnectionPool(reactor, Dialer(DirectNetwork(reactor), no_tls))  # type: ignore[arg-type]
         self.addCleanup(pool.stop)
         router = Router("dc1", Random(1))
         tags = {"role": "consul", "dc": "dc1", "port": "8300", "vsn": "2", "id": "x", "build": "1.21.4:"}

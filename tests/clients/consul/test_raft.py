@@ -24,7 +24,7 @@ from txconsul.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.dialer import Dialer, Peer, no_tls
 from txconsul.rpc.raft.transport import RaftTransport
 from txconsul.rpc.server_port_protocols import FirstByte
 
@@ -71,8 +71,11 @@ class ConsulRaftTests(ConsulServerTestCase):
         transport = RaftTransport(
             "stranger",
             "127.0.0.1:1",
-            dial=lambda address, protocol: Dialer(self.network).dial(Peer("", address), FirstByte.RAFT, protocol),
+            dial=lambda address, protocol: Dialer(self.network, no_tls).dial(
+                Peer("", address), FirstByte.RAFT, protocol
+            ),
             clock=self.network.clock,
+            accepts=lambda sender: True,
         )
         transport.consensus = heard
         self.addCleanup(transport.close)

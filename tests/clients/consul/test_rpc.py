@@ -23,7 +23,7 @@ from txconsul.codec.gomsgpack import pack, unpack
 from txconsul.errors import CallTimedOut, RemoteError, ServerUnreachable
 from txconsul.net.direct import DirectNetwork
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
-from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.dialer import Dialer, Peer, no_tls
 from txconsul.rpc.pool import IDLE_STREAMS_MAX, ConnectionPool
 from txconsul.rpc.snapshot.client import SnapshotClient
 from txconsul.yamux.stream import INITIAL_WINDOW
@@ -53,8 +53,8 @@ class ConsulTests(TestCase):
         self.addCleanup(process.kill)
         network = DirectNetwork(reactor)
         self.peer = Peer("server", f"{_ADDRESS}:8300", "dc1")
-        self.pool = ConnectionPool(reactor, Dialer(network))  # type: ignore[arg-type]
-        self.asker = SnapshotClient(reactor, Dialer(network))  # type: ignore[arg-type]
+        self.pool = ConnectionPool(reactor, Dialer(network, no_tls))  # type: ignore[arg-type]
+        self.asker = SnapshotClient(reactor, Dialer(network, no_tls))  # type: ignore[arg-type]
         self.addCleanup(lambda: self.pool.stop())
         return Deferred.fromCoroutine(self._leads())
 

@@ -16,6 +16,7 @@ from txconsul.language.go.time import pack_time
 from txconsul.leader.acl.expiry import ACLExpiry
 from txconsul.leader.acl.initialization import RETRY_SECONDS
 from txconsul.leader.acl.replication import ACLReplication
+from txconsul.leader.replication import ReplicationSource
 from txconsul.records.query import Context
 
 
@@ -81,12 +82,20 @@ class ReplicationTests(SynchronousTestCase):
         self.here = Served()
         server = self.here.context
         server.primary = "dc0"
-        server.token_resolver = StateTokenResolver(self.here.store, "dc1", "a", self.here.leader.wall, default=False)
-        server.acl = ACLContext(is_primary=False, replicates_tokens=True)
+        server.token_resolver = StateTokenResolver(
+            self.here.store,
+            "dc1",
+            "a",
+            self.here.leader.wall,
+            default=False,
+            is_leader=lambda: True,
+            caught_up=lambda: True,
+        )
+        server.acl = ACLContext("allow", is_primary=False, replicates_tokens=True)
         server.acl.replication_token = lambda: ROOT
         self.lost = False
         server.ask = self.ask
-        self.duty = ACLReplication(server, lambda: pack_time(1_800_000_000 * SECOND))
+        self.duty = ACLReplication(server, ReplicationSource(), lambda: pack_time(1_800_000_000 * SECOND))
         server.acl.replication = lambda: self.duty.status
         self.duty.startService()
         self.addCleanup(self.duty.stopService)

@@ -15,6 +15,7 @@ from txconsul.errors import DiskFull
 from txconsul.leader.autopilot import Autopilot
 from txconsul.leader.catalog.member_registration import own_registration
 from txconsul.leader.catalog.reconcile import INTERVAL_SECONDS, RETRY_SECONDS, Reconcile
+from txconsul.leader.guards import OpenAdmission
 from txconsul.leader.raft_membership import RaftMembership
 from txconsul.raft.autopilot import Known, NodeStatus
 from txconsul.raft.stats import Stats
@@ -92,7 +93,7 @@ class ReconcileTests(SynchronousTestCase):
             self.served.clock,
             lambda: b"",
         )
-        self.tending = RaftMembership(self.autopilot, self.raft, self.gossip, self.served.clock)  # type: ignore[arg-type]
+        self.tending = RaftMembership(self.autopilot, self.raft, self.gossip, self.served.clock, OpenAdmission())
         registration = own_registration(
             datacenter="dc1",
             node="a",
@@ -113,6 +114,9 @@ class ReconcileTests(SynchronousTestCase):
             self.gossip,
             registration,
             self.served.clock,
+            admission=OpenAdmission(),
+            may_add=lambda server: True,
+            acls_enabled=False,
         )
 
     def lead(self, *members: Member) -> None:

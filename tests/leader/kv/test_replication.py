@@ -13,6 +13,7 @@ from tests.endpoints.serving import Served
 from tests.leader.restricting import restrict
 from txconsul.errors import InvalidRequest, NoPathToDatacenter
 from txconsul.leader.kv.replication import CHECK_SECONDS, OPS_MAX, VALUE_BYTES, KeyReplicator, transactions
+from txconsul.leader.replication import ReplicationSource
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.command import Command
@@ -99,7 +100,7 @@ class KeyReplicatorTests(SynchronousTestCase):
     def follow(self, prefix: str = "g/", **fields: Any) -> KeyReplicator:
         """Start the replication."""
         copied = KeyReplication(prefix=prefix, source_datacenter="dc0", **{"destination": prefix, **fields})
-        duty = KeyReplicator(self.here.context, copied, lambda: WALL)
+        duty = KeyReplicator(self.here.context, copied, ReplicationSource(), lambda: WALL)
         duty.startService()
         self.addCleanup(lambda: duty.stopService() if duty.running else None)
         self.wait()

@@ -17,6 +17,7 @@ from txconsul.endpoints.mesh.ca import NotInitialized, NotPrimaryDatacenter
 from txconsul.errors import InvalidRequest, NoPathToDatacenter
 from txconsul.leader.mesh.ca import CHECK_SECONDS, RETRY_SECONDS, CertificateAuthority
 from txconsul.leader.mesh.secondary_ca import SecondaryAuthority
+from txconsul.leader.replication import ReplicationSource
 from txconsul.net.memory import Wire
 from txconsul.providers.ca_providers import CAPlugins
 from txconsul.records.catalog.requests import DCSpecificRequest
@@ -57,6 +58,7 @@ class SecondaryTests(SynchronousTestCase):
             "new_id": lambda: CLUSTER,
             "now": lambda: NOW + served.clock.seconds(),
             "clock": served.clock,
+            "is_restoring": lambda: False,
         }
 
     def make(self, seed: int = 2) -> SecondaryAuthority:
@@ -68,6 +70,8 @@ class SecondaryTests(SynchronousTestCase):
             lambda: "",
             served.store,
             served.consensus.propose,
+            check_role=lambda: None,
+            source=ReplicationSource,
             **self.arguments(served, "dc2", seed),
         )
         self.addCleanup(lambda: made.running and made.stopService())

@@ -78,4 +78,4 @@ class Files(SynchronousTestCase):
         """Return the TLS options of a listener for these files and settings."""
         files = {"ca_file": "", "ca_path": "", **self.server_files(), **options}
         who = identity(*(files.pop(name) for name in ("cert_file", "key_file", "ca_file", "ca_path")))
-        return server_options(who, **files)  # type: ignore[arg-type]
+        return server_options(who, **{"verify_incoming": False, **files})  # type: ignore[arg-type]

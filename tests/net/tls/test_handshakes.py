@@ -34,7 +34,7 @@ class ProtocolTests(SynchronousTestCase):
 
     def agreed(self, offered: Sequence[bytes], known: Sequence[bytes]) -> bytes:
         """On what they agree."""
-        options = server_options(identity(SERVER), protocols=known)
+        options = server_options(identity(SERVER), verify_incoming=False, protocols=known)
         client, server = shake(ClientTLS(verify=False, protocols=offered).creator(None), RenewableOptions(options))
         self.assertEqual(client.get_alpn_proto_negotiated(), server.get_alpn_proto_negotiated())
         return client.get_alpn_proto_negotiated()
@@ -56,7 +56,7 @@ class TrustTests(SynchronousTestCase):
 
     def test_server(self) -> None:
         """A client believes a server by it, and no other."""
-        options = RenewableOptions(server_options(identity(SERVER)))
+        options = RenewableOptions(server_options(identity(SERVER), verify_incoming=False))
         shake(ClientTLS(identity(CLIENT, INTERMEDIATE)).creator(None), options)
         with self.assertRaises(SSL.Error):
             shake(ClientTLS(identity(CLIENT, STRANGER)).creator(None), options)

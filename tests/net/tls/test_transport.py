@@ -62,7 +62,7 @@ class TransportTests(SynchronousTestCase):
             end.setblocking(False)
             self.addCleanup(end.close)
         self.stream = Stream(ours, "", self.clock, self.poller)
-        options = server_options(identity(SERVER))
+        options = server_options(identity(SERVER), verify_incoming=False)
         self.tls = TLSTransport(options, self.protocol, is_client=False, handshakes=self.handshakes)
         self.stream.start(self.tls)
 

@@ -76,7 +76,13 @@ class TransportTestCase(SynchronousTestCase):
         self.dialled = Dialled()
         self.heard = Heard()
         self.transport = RaftTransport(
-            A.id, A.address, dial=self.dialled, clock=self.clock, heartbeat_timeout=1.0, locate=self.locate
+            A.id,
+            A.address,
+            dial=self.dialled,
+            clock=self.clock,
+            accepts=lambda sender: True,
+            heartbeat_timeout=1.0,
+            locate=self.locate,
         )
         self.transport.consensus = self.heard
         self.moved = ""

@@ -17,7 +17,7 @@ from txconsul.codec import gomsgpack
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.errors import CallLost, RemoteError, ServerUnreachable
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
-from txconsul.rpc.dialer import Dialer
+from txconsul.rpc.dialer import Dialer, no_tls
 from txconsul.rpc.pieces import STUCK_SECONDS, TURN_BYTES_MAX
 from txconsul.rpc.snapshot.client import RemoteArchive, SnapshotClient
 from txconsul.rpc.snapshot.incoming_archive import INCOMING_BYTES_MAX
@@ -33,7 +33,7 @@ class Operations:
         super().setUp()
         self.door = Door()
         SnapshotServer(self.clock, self.door, self.port.warnings).register(self.port)  # type: ignore[arg-type]
-        self.asker = SnapshotClient(self.clock, Dialer(self.client))
+        self.asker = SnapshotClient(self.clock, Dialer(self.client, no_tls))
 
     def save(self, token: str = "") -> Deferred[RemoteArchive]:
         """Request the state."""

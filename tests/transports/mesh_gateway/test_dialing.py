@@ -48,7 +48,9 @@ class DialingTestCase(HostsTestCase):
         host = self.wire.host(address, address)
         identity = identity or shown(issue(CA, ["server.dc2.consul", "*.server.dc2.consul"]))
         factory = factory_for(lambda: PacketReceiver(self.clock, self.received.append, self.fail))
-        host.listen("tcp:8443", wrap(server_options(identity, protocols=[alpn]), factory, self.clock))
+        host.listen(
+            "tcp:8443", wrap(server_options(identity, verify_incoming=False, protocols=[alpn]), factory, self.clock)
+        )
         self.gateways.append((address, 8443))
         return host
 

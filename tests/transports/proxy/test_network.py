@@ -42,7 +42,9 @@ class ProxiedNetworkTests(SynchronousTestCase):
         self.below = wire.host("agent", "10.1.0.1")
         self.accepted = Sides()
         wire.host("peer", "10.2.0.1", "10.1.0.2", "fd00::2").listen("tcp:8300", self.accepted)
-        self.network = ProxiedNetwork(self.below, TunnelProxy("http", "proxy", 3128), [ip_network("10.1.0.0/16")])
+        self.network = ProxiedNetwork(
+            self.below, TunnelProxy("http", "proxy", 3128), [ip_network("10.1.0.0/16")], has_tls=lambda: True
+        )
 
     def connect(self, description: str) -> Deferred[IProtocol]:
         """Connect, and let a second pass."""

@@ -149,7 +149,7 @@ class InternalTLS:
                 resume=True,
             )
             self.insecure = server_options(
-                presented, protocols=(), min_version=version, cipher_suites=suites, curves=curves
+                presented, verify_incoming=False, protocols=(), min_version=version, cipher_suites=suites, curves=curves
             )
         caller = self._issued if self._issued.chain else self._own
         caller = caller._replace(trusted=(*self._own.trusted, *self._received_server_cas))

@@ -238,7 +238,7 @@ class Reporter:
             return
         for member in self._pools.lan.core.members:
             is_other = member.status is MemberStatus.ALIVE and member.name != self._configuration.node_name
-            if is_other and not server.secure.is_admitted(member) and authorizer.may("read", "node", member.name):
+            if is_other and not server.is_admitted(member) and authorizer.may("read", "node", member.name):
                 yield member.name
 
     async def _flapping(self, authorizer: Authorizer) -> ChangedChecks:

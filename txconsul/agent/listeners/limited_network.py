@@ -37,7 +37,9 @@ class LimitedNetwork:
         # The factory for which a transport is opening a port now. Copies share this list.
         self._opening: list[LimitedFactory] = []
         self._limits = {
-            name: ConnectionLimit(name, self.clock, TOO_MANY_CONNECTIONS if name == "HTTP" else b"", self._has_spare)
+            name: ConnectionLimit(
+                name, self.clock, TOO_MANY_CONNECTIONS if name == "HTTP" else b"", has_spare=self._has_spare
+            )
             for name in {*self._names.values(), "gossip"}
         }
 

@@ -29,9 +29,7 @@ class Permissions:
     Services and checks that were removed count until the catalog has removed them, too.
     """
 
-    def __init__(
-        self, node: str, local: LocalState, unmerged: Callable[[str], NodeService | None] = lambda id: None
-    ) -> None:
+    def __init__(self, node: str, local: LocalState, unmerged: Callable[[str], NodeService | None]) -> None:
         """@param unmerged: returns a service without the values of config entries."""
         self._unmerged = unmerged
         self._node = node

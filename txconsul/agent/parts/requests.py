@@ -6,6 +6,7 @@ docs/internals/tour.md shows how a read passes them.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
@@ -32,6 +33,8 @@ from txconsul.gossip.pool import GossipPool
 if TYPE_CHECKING:
     from txconsul.agent.server.delegate import ServerDelegate
     from txconsul.agent.server.server import ServerService
+    from txconsul.door.server_context import ServerContext
+    from txconsul.leader.guards import ServerGuards
 
 
 class RequestParts:
@@ -130,10 +133,17 @@ class RequestParts:
         )
         check.setServiceParent(basic.parent)
         cluster.pools.listen(check.on_event)
-        responses = StoredResponses(basic.stored, basic.owners, datacenter, clock, basic.configuration.dns.use_cache)
-        if (tokens := self._stored_tokens) is not None:
-            responses.has_expired = lambda secret: tokens.has_expired(secret, basic.environment.wall_ns())
-            responses.lacks_token = lambda secret: bool(secret) and not tokens.has(secret)
+        tokens = self._stored_tokens
+        responses = StoredResponses(
+            basic.stored,
+            basic.owners,
+            datacenter,
+            clock,
+            basic.configuration.dns.use_cache,
+            has_expired=lambda secret: tokens is not None and tokens.has_expired(secret, basic.environment.wall_ns()),
+            lacks_token=lambda secret: tokens is not None and bool(secret) and not tokens.has(secret),
+        )
+        if tokens is not None:
             tokens.on_refused = responses.delete_token
             tokens.on_used = responses.on_servers_tried
         return responses
@@ -188,6 +198,7 @@ class RequestParts:
             budget=basic.budget,
             registration=registration_of(basic.configuration, basic.stores.node_id),
             failed=basic.failed,
+            guards=_server_guards(basic, cluster),
             is_founding=basic.secured is not None and basic.secured.founding is not None,
         )
         self.server = server = delegate.server
@@ -195,6 +206,17 @@ class RequestParts:
         basic.cache_budget.count_instances = lambda: len(server.store.tables.services.rows)
         basic.metrics.gauges(lambda: disk_gauges(server, basic.disk_usage))
         return delegate
+
+
+def _server_guards(basic: BasicParts, cluster: ClusterParts) -> Callable[[ServerContext], ServerGuards]:
+    """Return what makes the guards of a server. Only an agent that is not secured gets the open ones."""
+    if basic.secured is None and not basic.configuration.is_secured:
+        from txconsul.leader.guards import OpenGuards
+
+        return OpenGuards
+    from txconsul.agent.secure.guards import SecuredGuards
+
+    return partial(SecuredGuards, cluster.dialer, basic.environment)
 
 
 def _count_agents(lan: GossipPool) -> int:

@@ -63,14 +63,14 @@ class SecuredParts:
         self.renewal.setServiceParent(basic.parent)
         cluster.dialer.on_tls_error = self.renewal.on_tls_error
         assert isinstance(cluster.tls, SecuredTLS)
-        self._connections = OpenConnections(secured, cluster.tls, basic.clock)
-        self._connections.setServiceParent(basic.parent)
+        OpenConnections(secured, cluster.tls, basic.clock, self._is_recorded).setServiceParent(basic.parent)
         cluster.join_sources.append(self.renewal.gossip_addresses)
         if basic.configuration.server:
             self._add_server_parts(requests)
 
     def _add_server_parts(self, requests: RequestParts) -> None:
         from txconsul.agent.secure.exchange import DatacenterExchange
+        from txconsul.agent.secure.guards import SecuredGuards
         from txconsul.agent.secure.operator_parts import add_operator_parts
         from txconsul.agent.secure.setup_service import SetupService
         from txconsul.agent.secure.state_copy import StateCopy
@@ -78,25 +78,30 @@ class SecuredParts:
 
         basic, cluster, delegate, secured = self._basic, self._cluster, requests.delegate, self._secured
         assert isinstance(delegate, ServerDelegate)
-        server = delegate.server
+        server, guards = delegate.server, delegate.server.guards
+        assert isinstance(guards, SecuredGuards)
+        guards.addresses.setServiceParent(delegate)
         self.setup = SetupService(
             server,
+            guards.writer,
             delegate.port,
             cluster.pools,
             basic.configuration,
-            basic.environment,
             cluster.links.rpc,
             secured,
             cluster.tls,
         )
         self.setup.setServiceParent(basic.parent)
-        add_operator_parts(delegate, self.setup, cluster.pools, cluster.dialer, self._connections)
+        add_operator_parts(server, guards, self.setup, cluster.pools)
         StateCopy(server.context, secured).setServiceParent(basic.parent)
         exchange = DatacenterExchange(self.setup.writer, self.setup.wan, self._calls_to_datacenters)
         self.setup.handlers[EXCHANGE] = exchange.serve
         self.setup.add_duty(exchange)
         if secured.founding is not None and secured.founding.cluster.datacenters:
             server.before_leading = lambda: self.setup.wan.join_primary(secured.founding)
+
+    def _is_recorded(self, key: str) -> bool:
+        return self._basic.configuration.server and self.setup.writer.state.agent_with_key(key) is not None
 
     def _calls_to_datacenters(self) -> SetupCalls:
         basic, (chain, key) = self._basic, self._secured.setup_identity

@@ -87,8 +87,8 @@ class AgentCache:
         limits: FetchLimits,
         default_query_time: float,
         max_query_time: float,
-        budget: Budget | None = None,
-        is_proxy_token: Callable[[str], bool] = lambda token: False,
+        budget: Budget,
+        is_proxy_token: Callable[[str], bool],
         stored: StoredResponses | None = None,
     ) -> None:
         """
@@ -103,7 +103,7 @@ class AgentCache:
         self._clock = clock
         self._default_query_time = default_query_time
         self._max_query_time = max_query_time
-        self._budget = budget or Budget()
+        self._budget = budget
         self._is_proxy_token = is_proxy_token
         self._numbers = count()
         self._core = Cache(limits, rng, self._budget, self._is_pinned, lambda: self._driver.schedule_drain())

@@ -22,16 +22,17 @@ class OpenConnections(Service):
 
     A handshake has proven the other side's key. So a connection with the key of a recorded agent stays open whichever
     root has signed its certificate, and its requests do not fail.
-
-    @ivar is_recorded: whether a key is that of an agent of this datacenter. Only servers know those of client agents.
     """
 
     jobs = NoJob("closing a connection cannot fail")
     _log = Logger("txconsul.agent")
 
-    def __init__(self, secured: SecuredAgent, tls: SecuredTLS, clock: IReactorTime) -> None:
+    def __init__(
+        self, secured: SecuredAgent, tls: SecuredTLS, clock: IReactorTime, is_recorded: Callable[[str], bool]
+    ) -> None:
+        """@param is_recorded: whether a key is that of an agent of this datacenter. Only servers know that."""
         self._secured, self._tls = secured, tls
-        self.is_recorded: Callable[[str], bool] = lambda key: False
+        self._is_recorded = is_recorded
         self._alarm = Alarm(clock, self._close_refused)
         secured.trust.listen(self._on_change)
 
@@ -59,6 +60,6 @@ class OpenConnections(Service):
         if trust.has_root(peer.datacenter, peer.root):
             return True
         if not peer.is_server:
-            return self.is_recorded(peer.key)
+            return self._is_recorded(peer.key)
         authorities = (credentials.authority, *(other.authority for other in credentials.datacenters))
         return any(one.datacenter == peer.datacenter and peer.key in one.server_keys for one in authorities)

@@ -1,4 +1,4 @@
-"""Connects the removal of agents, the rotation of roots, Raft's admission and the restore with a secured server."""
+"""Connects the removal of agents and the rotation of roots with a secured server."""
 
 from __future__ import annotations
 
@@ -6,43 +6,27 @@ from functools import partial
 
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wan_name_of
-from txconsul.agent.secure.open_connections import OpenConnections
+from txconsul.agent.secure.guards import SecuredGuards
 from txconsul.agent.secure.renewal import VERSION_TAG
-from txconsul.agent.secure.server_addresses import ConfirmedAddresses, identify
 from txconsul.agent.secure.setup_service import SetupService
-from txconsul.agent.server.delegate import ServerDelegate
+from txconsul.agent.server.server import ServerService
 from txconsul.leader.catalog.member_index import node_id_of
-from txconsul.leader.secure.admission import Admission
+from txconsul.leader.guards import Admission
 from txconsul.leader.secure.removal import AgentRemoval
-from txconsul.leader.secure.restore import SecuredRestore
 from txconsul.leader.secure.root_rotation import RootRotation
 from txconsul.records.secure.cluster import AgentRecord
-from txconsul.rpc.dialer import Dialer
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.node import SerfNode
 
 
-def add_operator_parts(
-    delegate: ServerDelegate, setup: SetupService, pools: Pools, dialer: Dialer, connections: OpenConnections
-) -> None:
-    """Call this before the server starts."""
-    server, writer = delegate.server, setup.writer
-    context, duties = server.context, server.duties
-    datacenter = context.status.datacenter
-    ask = partial(identify, dialer, context.clock, datacenter)
-    addresses = ConfirmedAddresses(ask, server.consensus, context.clock)
-    addresses.setServiceParent(delegate)
-    delegate.port.check_address = addresses.address_for_raft
-    admission = Admission(context, ask)
-    duties.membership.refusal = admission.refusal
-    duties.reconcile.is_admitted = writer.is_admitted = admission.is_admitted
-    force_leave = partial(_force_leave, pools, datacenter)
-    writer.removal = removal = AgentRemoval(writer, server.consensus.id, ask, force_leave, duties.membership.remove)
-    writer.rotation = rotation = RootRotation(writer, partial(_outdated_agents, pools, admission))
+def add_operator_parts(server: ServerService, guards: SecuredGuards, setup: SetupService, pools: Pools) -> None:
+    """Add the removal of agents and the rotation of roots to a secured server. Call it before the server starts."""
+    writer, remove = guards.writer, server.duties.membership.remove
+    force_leave = partial(_force_leave, pools, server.context.status.datacenter)
+    writer.removal = removal = AgentRemoval(writer, server.consensus.id, guards.identify, force_leave, remove)
+    writer.rotation = rotation = RootRotation(writer, partial(_outdated_agents, pools, guards.admission))
     setup.add_duty(removal)
     setup.add_duty(rotation)
-    connections.is_recorded = lambda key: writer.state.agent_with_key(key) is not None
-    server.archives.rewriter = SecuredRestore(writer)
 
 
 def _force_leave(pools: Pools, datacenter: str, agent: AgentRecord) -> None:

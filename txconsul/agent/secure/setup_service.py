@@ -38,7 +38,6 @@ from txconsul.serf.server_members import server_of
 if TYPE_CHECKING:
     from txconsul.agent.certificates.internal_tls import InternalTLS
     from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-    from txconsul.agent.environment import Environment
     from txconsul.agent.pools.pools import Pools
     from txconsul.agent.server.port import OwnPort
     from txconsul.agent.server.server import ServerService
@@ -80,10 +79,10 @@ class SetupService(Service):
     def __init__(
         self,
         server: ServerService,
+        writer: SecureWriter,
         port: OwnPort,
         pools: Pools,
         configuration: AgentConfiguration,
-        environment: Environment,
         network: INetwork,
         own: OwnSecrets,
         tls: InternalTLS,
@@ -92,20 +91,20 @@ class SetupService(Service):
         self._server, self._pools, self._configuration = server, pools, configuration
         self._network, self._own, self._tls = network, own, tls
         self._relays = 0
-        self.writer = writer = SecureWriter(server.context, environment.now_utc, environment.random.randbytes)
+        self.writer = writer
         self.wan = WANMembers(pools, configuration, network, writer)
         writer.datacenters = datacenters = DatacenterAdmission(writer, self.wan.own_servers)
         writer.invitations = Invitations(writer, self.addresses, datacenters)
-        server.context.secure = writer
         self.issuer = CredentialsIssuer(writer, lambda: own.server_copy, self.addresses)
         self.redemption = Redemption(writer, self.issuer, self._members, datacenters)
-        self.setup = SetupServer(port.port, lambda: own.setup_identity, lambda: tls.settings.curves)
-        self.setup.may_send_more = self._is_of_other_datacenter
+        self.setup = SetupServer(
+            port.port, lambda: own.setup_identity, self._is_of_other_datacenter, lambda: tls.settings.curves
+        )
         self.handlers = self.setup.handlers
         self.handlers.update({REDEEM: self._redeem, RELAY: self._redeem_relayed, RENEW: self._renew})
         self.add_duty(FoundingDuty(writer, lambda: own.founding, own.founded))
         self.add_duty(InvitationExpiry(writer))
-        server.context.gossip_keys = gossip_keys = GossipKeys(writer, pools.lan, pools.wan)
+        writer.gossip_keys = gossip_keys = GossipKeys(writer, pools.lan, pools.wan)
         self.add_duty(gossip_keys)
         if not server.context.primary:
             self.add_duty(ReplicationTokenDuty(writer))

@@ -136,7 +136,9 @@ class PeerPort(StateWatcher):
         self._options.options = options
 
     def _new_options(self) -> CertificateOptions:
-        return server_options(self._certificate.identity, curves=self._curves(), protocols=_HTTP2)
+        return server_options(
+            self._certificate.identity, verify_incoming=False, curves=self._curves(), protocols=_HTTP2
+        )
 
     def reload(self) -> None:
         """Use the present curves for new connections."""

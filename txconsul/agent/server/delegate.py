@@ -42,9 +42,11 @@ from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens import AgentTokens
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.door_context import Ask, RequestForwarder
+from txconsul.door.server_context import ServerContext
 from txconsul.gossip.pool import GossipPool
 from txconsul.grpc.metrics import GRPCClientMetrics
 from txconsul.interfaces import INetwork
+from txconsul.leader.guards import ServerGuards
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.providers.auth_methods import AuthMethods
 from txconsul.providers.ca_providers import CAPlugins
@@ -88,6 +90,7 @@ class ServerDelegate(ReportingMultiService):
         budget: Budget,
         registration: RegisterRequest,
         failed: Callable[[Failure], object],
+        guards: Callable[[ServerContext], ServerGuards],
         is_founding: bool,
     ) -> None:
         """
@@ -95,6 +98,7 @@ class ServerDelegate(ReportingMultiService):
         @param grpc_tls: the port for cluster peers.
         @param registration: the catalog entry of this node.
         @param failed: called once if the server cannot continue.
+        @param guards: makes those of a secured or an open cluster.
         @param is_founding: whether this is the new first server of a secured datacenter, which elects itself.
         """
         super().__init__()
@@ -103,7 +107,17 @@ class ServerDelegate(ReportingMultiService):
         self._now_utc = environment.now_utc
         self._pools = pools
         self._peer_port: PeerPort | None = None
-        self.port = OwnPort(configuration, stores.node_id, rpc_network, dialer, tls, failed=failed, metrics=metrics)
+        self.port = OwnPort(
+            configuration,
+            stores.node_id,
+            rpc_network,
+            dialer,
+            tls,
+            check_address=lambda id, gossiped: self.server.guards.address_for_raft(id, gossiped),
+            accepts=lambda leader: not configuration.read_replica or self._replica.accepts(leader),
+            failed=failed,
+            metrics=metrics,
+        )
         group = ServersOfPool(pools.lan, configuration.datacenter, routing.stats)
         settings = server_settings(configuration, stores.node_id, registration)
         self.server: ServerService = ServerService(
@@ -116,6 +130,9 @@ class ServerDelegate(ReportingMultiService):
                 network, stores.plugins, configuration.plugins, environment.environment, configuration.token_directories
             ),
             failed=failed,
+            guards=guards,
+            may_add=lambda server: self._separate.may_add(server),
+            identity=lambda: ServerIdentity(id=stores.node_id, is_leaving=self.departing.has_started),
             metrics=metrics,
             budget=budget,
             group=group,
@@ -141,8 +158,7 @@ class ServerDelegate(ReportingMultiService):
         if configuration.acl.enabled:
             usage = self.server.context.acl.usage = TokenUsage(self.server.context, routing, environment.wall_ns)
             pools.listen(usage.on_event)
-        self.departing = ServerLeave(stores.node_id, self.server.consensus, network.clock)
-        self.server.context.identity = lambda: ServerIdentity(id=stores.node_id, is_leaving=self.departing.has_started)
+        self.departing: ServerLeave = ServerLeave(stores.node_id, self.server.consensus, network.clock)
         self.rate_limiters = RateLimiters(
             configuration,
             self.server.door,
@@ -180,19 +196,19 @@ class ServerDelegate(ReportingMultiService):
             self.server.consensus,
             network.clock,
         )
-        self._replica = ReadReplica(pools, group.parts, self.server.consensus, network.clock)
+        self._replica: ReadReplica = ReadReplica(pools, group.parts, self.server.consensus, network.clock)
         if configuration.read_replica:
             self._replica.setServiceParent(self)
-            self.port.raft.accepts = self._replica.accepts
         elif configuration.bootstrap_expect > 1:
             self._bootstrap_expect.setServiceParent(self)
         elif not (configuration.bootstrap or configuration.dev_mode):
             has_retry_join = bool(configuration.retry_join) or configuration.is_secured
             MissingBootstrap(has_retry_join, self.server.consensus, network.clock).setServiceParent(self)
-        reconcile = self.server.duties.reconcile
-        separate = SeparateClusters(pools.lan, routing, self.server.consensus, network.clock, reconcile.member_changed)
-        separate.setServiceParent(self)
-        reconcile.may_add = separate.may_add
+        reconcile = self.server.duties.reconcile.member_changed
+        self._separate: SeparateClusters = SeparateClusters(
+            pools.lan, routing, self.server.consensus, network.clock, reconcile
+        )
+        self._separate.setServiceParent(self)
         if configuration.issues_agent_certificates:
             rejoin = (lambda: None) if configuration.transports.are_default else pools.lan.rejoin
             MeshTrust(self.server.store, network.clock, tls, rejoin).setServiceParent(self)
@@ -327,6 +343,7 @@ def _remote_tokens(
         network.clock.seconds,
         environment.wall_ns,
         asked=configuration.primary_datacenter,
+        is_proxy_token=lambda token: False,
         store=store,
         shared=SharedTokens(routing.forwarder, routing.router.locals, configuration.node_name, network.clock),
         metrics=metrics,

@@ -33,6 +33,7 @@ from txconsul.leader.cluster_initialization import (
     feature_gates,
     features,
 )
+from txconsul.leader.guards import Admission
 from txconsul.leader.kv.replication import KeyReplicator
 from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.leader.kv.tombstones import Tombstones
@@ -40,7 +41,6 @@ from txconsul.leader.mesh.api_gateways import APIGateways
 from txconsul.leader.mesh.config_entry_replication import ReplicatedConfigEntries
 from txconsul.leader.mesh.federation_state_replication import FederationStates
 from txconsul.leader.mesh.federation_state_sync import Federation
-from txconsul.leader.mesh.secondary_ca import SecondaryAuthority
 from txconsul.leader.new_leader_event import NewLeaderEvent
 from txconsul.leader.raft_membership import RaftMembership
 from txconsul.leader.replication import Replicator
@@ -49,6 +49,7 @@ from txconsul.leader.takeover import PrimaryAgreement, Takeover
 from txconsul.metrics.jobs import Job
 from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.kv.replication import KeyReplicationStatus
+from txconsul.serf.server_members import ServerParts
 
 
 class LeaderDuties(ReportingMultiService):
@@ -74,6 +75,8 @@ class LeaderDuties(ReportingMultiService):
         timers: SessionTTL,
         writers: Iterable[Service],
         agreement: PrimaryAgreement,
+        admission: Admission,
+        may_add: Callable[[ServerParts], bool],
     ) -> None:
         """@param writers: the duties that the leader context has already: coordinate updates and key expiry."""
         super().__init__()
@@ -81,8 +84,18 @@ class LeaderDuties(ReportingMultiService):
         self._server = server
         store, clock, datacenter = server.store, server.clock, settings.datacenter
         self.timers = timers
-        self._acl_replication = ACLReplication(server, self._wall) if settings.access and settings.primary else None
-        self._key_replicators = [KeyReplicator(server, row, self._wall) for row in settings.kv_replication]
+        self.sources = sources = ReplicationSources(server, group.members)
+        self._acl_replication: ACLReplication | None = None
+        self._replicators: list[Replicator[Any]] = []
+        if settings.primary:
+            primary = sources.of(settings.primary)
+            if settings.access:
+                self._acl_replication = ACLReplication(server, primary, self._wall)
+            shared = (ReplicatedConfigEntries(server), FederationStates(server))
+            self._replicators = [Replicator[Any](server, kind, primary) for kind in shared]
+        self._key_replicators = [
+            KeyReplicator(server, row, sources.of(row.source_datacenter), self._wall) for row in settings.kv_replication
+        ]
         self._acl_initialization = ACLInitialization(
             store,
             consensus.propose,
@@ -92,16 +105,11 @@ class LeaderDuties(ReportingMultiService):
             clock=clock,
         )
         self._takeover = Takeover(agreement, consensus, clock, self._prepare_takeover)
-        shared = (ReplicatedConfigEntries(server), FederationStates(server))
-        self._replicators = [Replicator[Any](server, kind) for kind in shared if settings.primary]
-        self.sources = ReplicationSources(server, group.members)
         for replicator in (*(self._acl_replication or ()), *self._replicators):
             self.sources.add(replicator)
         for replicator, row in zip(self._key_replicators, settings.kv_replication, strict=True):
             self.sources.add(replicator, row.token)
-        if isinstance(mesh.authority, SecondaryAuthority):
-            mesh.authority.source = self.sources.of(settings.primary)
-        self.membership = membership = RaftMembership(autopilot, consensus, group, clock)
+        self.membership = membership = RaftMembership(autopilot, consensus, group, clock, admission)
         self.reconcile = Reconcile(
             store,
             door,
@@ -110,6 +118,8 @@ class LeaderDuties(ReportingMultiService):
             group,
             settings.registration,
             clock,
+            admission=admission,
+            may_add=may_add,
             acls_enabled=bool(settings.access),
             metrics=server.metrics,
         )

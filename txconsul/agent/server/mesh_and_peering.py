@@ -24,6 +24,7 @@ from txconsul.leader.mesh.secondary_ca import SecondaryAuthority
 from txconsul.leader.peering.connections import Dial, Peers
 from txconsul.leader.peering.tokens import PeeringTokens
 from txconsul.leader.proposals import Propose
+from txconsul.leader.replication import ReplicationSource
 from txconsul.leader.takeover import PrimaryAgreement
 from txconsul.metrics.metrics import Metrics
 from txconsul.providers.ca_providers import CAPlugins
@@ -60,11 +61,13 @@ def make_mesh(
     dial_peer: Dial,
     agreement: PrimaryAgreement,
     is_restoring: Callable[[], bool],
+    source: Callable[[], ReplicationSource],
 ) -> Mesh:
     """
     Create the certificate authority and the parts for cluster peering, as far as they are enabled.
 
     @param signing: makes keys and certificates, which may take seconds.
+    @param source: in a secondary datacenter, returns what verifies the primary.
     """
     authority = tokens = None
     peers: Peers | None = None
@@ -72,7 +75,9 @@ def make_mesh(
         kind: Callable[..., CertificateAuthority]
         if settings.primary:
             token = acl.replication_token
-            kind = partial(SecondaryAuthority, ask, settings.primary, token, check_role=agreement.check_role)
+            kind = partial(
+                SecondaryAuthority, ask, settings.primary, token, check_role=agreement.check_role, source=source
+            )
         else:
             distribution = RootDistribution(store, ask, agreement, lambda: peers.disconnected() if peers else 0, clock)
             kind = partial(PrimaryAuthority, agreement, distribution)

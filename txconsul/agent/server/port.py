@@ -61,7 +61,6 @@ class OwnPort(Service):
     @ivar port: the listener, which chooses a protocol by the first byte.
     @ivar raft: the Raft transport over this port.
     @ivar listening: the listening port, once it is open.
-    @ivar check_address: C{(server ID, its address in gossip) -> the address for Raft}; empty for the configured one.
     @ivar auto_config: serves C{AutoConfig.InitialConfiguration}: C{(body, source) -> body}; None if that is disabled.
     """
 
@@ -76,6 +75,8 @@ class OwnPort(Service):
         dialer: Dialer,
         tls: InternalTLS,
         *,
+        check_address: Callable[[str, str], str],
+        accepts: Callable[[str], bool],
         failed: Callable[[Failure], object],
         metrics: Metrics,
     ) -> None:
@@ -83,6 +84,9 @@ class OwnPort(Service):
         @param node_id: the node's UUID.
         @param dialer: opens connections to other servers.
         @param tls: the TLS settings of this port.
+        @param check_address: C{(server ID, its address in gossip) -> the address for Raft}; empty for the configured
+            one.
+        @param accepts: whether Raft gets the requests of a server, by its ID.
         @param failed: called if the port cannot be opened.
         """
         self._configuration = configuration
@@ -93,7 +97,6 @@ class OwnPort(Service):
         self._addresses: dict[str, str] = {}
         self._calls: list[CallServer] = []
         self.listening: IListeningPort | None = None
-        self.check_address: Callable[[str, str], str] = lambda id, gossiped: gossiped
         self.auto_config: Callable[[bytes, str], Deferred[Body]] | None = None
         self.port = ServerPort(
             network.clock,
@@ -111,7 +114,8 @@ class OwnPort(Service):
             dial=self._dial,
             clock=network.clock,
             heartbeat_timeout=min(heartbeat, TIMEOUT_SECONDS),
-            locate=lambda id: self.check_address(id, self._addresses.get(id, "")),
+            locate=lambda id: check_address(id, self._addresses.get(id, "")),
+            accepts=accepts,
             metrics=metrics,
         )
         self._raft_connections = metrics.counter("rpc.raft_handoff")

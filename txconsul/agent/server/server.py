@@ -51,6 +51,7 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.leader.autopilot import Autopilot, ServerPool
 from txconsul.leader.catalog.coordinates import CoordinateUpdates
+from txconsul.leader.guards import ServerGuards
 from txconsul.leader.kv.expiry import KeyExpiry
 from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.leader.peering.connections import Dial
@@ -63,7 +64,9 @@ from txconsul.records.catalog.services import SERVERS_SERVICE
 from txconsul.records.query import Context
 from txconsul.records.raft.log import Configuration
 from txconsul.records.raft.log import Server as RaftServer
+from txconsul.records.raft.status import ServerIdentity
 from txconsul.serf.coordinate import ORIGIN
+from txconsul.serf.server_members import ServerParts
 from txconsul.sized_cache import Budget
 from txconsul.state.store import Store
 
@@ -100,6 +103,7 @@ class ServerService(ReportingMultiService, Observer):
     One server.
 
     @ivar door: gets all requests.
+    @ivar guards: those of a secured or an open cluster.
     @ivar mesh: its parts for the service mesh and for cluster peers.
     @ivar duties: what it does only while it is the leader.
     @ivar restored: called when an operator has restored a snapshot through this leader.
@@ -120,22 +124,28 @@ class ServerService(ReportingMultiService, Observer):
         clock: IReactorTime,
         ca_plugins: CAPlugins,
         failed: Callable[[Failure], object],
+        guards: Callable[[ServerContext], ServerGuards],
+        may_add: Callable[[ServerParts], bool],
+        servers_without: Callable[[str], list[str]],
+        lan_servers: Servers,
+        wan_servers: Servers,
+        acl: ACLContext,
+        acl_default_allow: bool,
+        identity: Callable[[], ServerIdentity],
         metrics: Metrics | None = None,
         budget: Budget | None = None,
         group: ServerPool | None = None,
         forwarder: RequestForwarder | None = None,
         leaders: Leaders | None = None,
         other_datacenters: Callable[[], list[str]] = list,
-        servers_without: Callable[[str], list[str]] = lambda feature: [],
-        lan_servers: Servers = tuple,
-        wan_servers: Servers = tuple,
-        acl: ACLContext | None = None,
-        acl_default_allow: bool = True,
         remote_tokens: Callable[[Ask, Store], RemoteTokenResolver] | None = None,
         dial_peer: Dial = lambda address, peering, call: fail(Unavailable("this server has no network")),
     ) -> None:
         """
         @param failed: called once if the server cannot continue.
+        @param guards: makes those of a secured or an open cluster.
+        @param may_add: whether a server that is not in the Raft group may be added now.
+        @param identity: returns which server this is.
         @param metrics: the agent's metrics.
         @param group: the members of the datacenter; None for this server alone.
         @param forwarder: the way to other servers and to C{other_datacenters}.
@@ -155,7 +165,7 @@ class ServerService(ReportingMultiService, Observer):
         self._recovery = stores.recovery
         wall, rng = (lambda: pack_time(environment.wall_ns())), environment.fork_random()
         group = group or Alone(settings.id, settings.name, settings.address)
-        metrics, acl = metrics or Metrics(), acl or ACLContext()
+        metrics = metrics or Metrics()
         stores.publish_metrics(metrics)
         lock_delays = LockDelays()
         self.machine = _Machine(metrics, clock.seconds, lock_delays, EntryTimes(stores.log, environment.wall_ns))
@@ -217,6 +227,7 @@ class ServerService(ReportingMultiService, Observer):
             dial_peer,
             agreement,
             lambda: self.consensus.holds_writes,
+            lambda: self.duties.sources.of(settings.primary),
         )
         kv_events = None
         if stores.kv_events is not None:
@@ -230,7 +241,7 @@ class ServerService(ReportingMultiService, Observer):
         if settings.follower_reads and leaders is not None:
             read_indexes = ReadIndexes(self.consensus, leaders, clock, settings.hold_timeout, metrics)
             read_indexes.setServiceParent(self)
-        self.archives = SnapshotArchives(self.consensus, slices, self._on_restore)
+        archives = SnapshotArchives(self.consensus, slices, lambda: self.guards.rewriter, self._on_restore)
         self.context = ServerContext(
             status=AgentStatus(settings.datacenter, True, False, False, False, settings.read_replica),
             ask=self._ask,
@@ -243,7 +254,7 @@ class ServerService(ReportingMultiService, Observer):
             max_query_time=settings.max_query_time,
             hold_timeout=settings.hold_timeout,
             node_name=group.name_of,
-            snapshots=self.archives,
+            snapshots=archives,
             metrics=metrics,
             budget=self._budget,
             own_name=settings.name,
@@ -264,7 +275,11 @@ class ServerService(ReportingMultiService, Observer):
             check_shared_write=lambda: agreement.check_shared_write(self.context.status.is_leader),
             changes_role=agreement.is_changing,
             risks_promotion=self._risks_promotion,
+            is_admitted=lambda member: self.guards.admission.is_admitted(member),
+            identity=identity,
         )
+        self.guards: ServerGuards = guards(self.context)
+        self.context.secure = self.guards.writer
         self.context.new_check_assignments = partial(stores.configuration.run, _new_check_assignments)
         self._new_tokens = NewTokens(self.context)
         self.context.after_primary = {
@@ -289,6 +304,8 @@ class ServerService(ReportingMultiService, Observer):
             timers,
             (positions, expiry),
             agreement,
+            self.guards.admission,
+            may_add,
         )
         RaftSamples(self.consensus, self.machine, environment.busy_seconds, clock, metrics).setServiceParent(self)
         self.ready: Deferred[None] = Deferred()

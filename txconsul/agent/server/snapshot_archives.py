@@ -7,7 +7,7 @@ from __future__ import annotations
 import io
 import tempfile
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from functools import partial
 from typing import BinaryIO
 
@@ -19,6 +19,7 @@ from txconsul.consensus import Consensus
 from txconsul.door.server_context import SnapshotDownload
 from txconsul.driver import TimeSlicer
 from txconsul.errors import Corrupt, InvalidRequest
+from txconsul.leader.guards import Rewriter
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.steps import Steps
 from txconsul.storage.snapshot_archive import ArchiveReader, write_archive
@@ -27,23 +28,26 @@ from txconsul.storage.snapshot_archive import ArchiveReader, write_archive
 _CUT_BYTES = 1 << 20
 #: Bytes of an archive that are unpacked in one turn of the reactor, at least.
 _PIECE_BYTES = 1 << 16
-#: C{(source, target, install)}: writes a changed copy of a snapshot's stream, and awaits C{install} with its length.
-Rewriter = Callable[[BinaryIO, BinaryIO, Callable[[int], Awaitable[None]]], Awaitable[None]]
 
 
 class SnapshotArchives:
-    """
-    Saves and restores archives; see L{txconsul.door.server_context.ArchiveAccess}.
+    """Saves and restores archives; see L{txconsul.door.server_context.ArchiveAccess}."""
 
-    @ivar rewriter: changes each snapshot before it is restored; None for no change.
-    """
-
-    def __init__(self, consensus: Consensus, slices: TimeSlicer, restored: Callable[[], object]) -> None:
-        """@param restored: called when the state was replaced."""
+    def __init__(
+        self,
+        consensus: Consensus,
+        slices: TimeSlicer,
+        rewriter: Callable[[], Rewriter | None],
+        restored: Callable[[], object],
+    ) -> None:
+        """
+        @param rewriter: returns what changes each snapshot before it is restored, or None for no change.
+        @param restored: called when the state was replaced.
+        """
         self._consensus = consensus
         self._slices = slices
         self._restored = restored
-        self.rewriter: Rewriter | None = None
+        self._rewriter = rewriter
 
     def save(self) -> Deferred[SnapshotDownload]:
         """Take a snapshot now, and return it as an archive."""
@@ -76,10 +80,10 @@ class SnapshotArchives:
             await self._slices.run(_feed_in_steps(reader, archive))
             meta = reader.finish()
             await self._slices.run(_truncate_in_steps(archive))
-            if self.rewriter is None:
+            if (rewriter := self._rewriter()) is None:
                 await self._install(meta, state, meta.size)
             else:
-                await self._with_state_file(partial(self._rewrite, self.rewriter, meta, state))
+                await self._with_state_file(partial(self._rewrite, rewriter, meta, state))
         except Corrupt as error:
             raise InvalidRequest(str(error)) from None
 

@@ -65,12 +65,20 @@ class StoredResponses:
     """
 
     def __init__(
-        self, items: StoredItems, services: ItemOwners, datacenter: str, clock: IReactorTime, uses_dns: bool
+        self,
+        items: StoredItems,
+        services: ItemOwners,
+        datacenter: str,
+        clock: IReactorTime,
+        uses_dns: bool,
+        *,
+        has_expired: Callable[[str], bool],
+        lacks_token: Callable[[str], bool],
     ) -> None:
         """@param uses_dns: whether DNS uses the cache at the start. Otherwise its responses are deleted."""
         self.on_dropped: Callable[[ResponseKey], object] = lambda key: None
-        self.has_expired: Callable[[str], bool] = lambda secret: False
-        self.lacks_token: Callable[[str], bool] = lambda secret: False
+        self.has_expired = has_expired
+        self.lacks_token = lacks_token
         self._items = items
         self._services = services
         self._datacenter = datacenter

@@ -53,8 +53,9 @@ def keyring_operation(
         raise InvalidRequest(f'Invalid keyring operation "{request.operation}"')
     if not 0 <= request.relay_factor < 1 << 8:
         raise InvalidRequest(f"Invalid relay factor {request.relay_factor}")
-    if server.gossip_keys is not None:
-        return Deferred.fromCoroutine(_gather_responses([*_use_stored_keys(server, server.gossip_keys, request)]))
+    if server.secure is not None:
+        keys = server.secure.gossip_keys
+        return Deferred.fromCoroutine(_gather_responses([*_use_stored_keys(server, keys, request)]))
     pools = require_part(server.agent.pools, "This server belongs to no gossip pool")
     return Deferred.fromCoroutine(_gather_responses([*_query_pools(server, pools, request)]))
 

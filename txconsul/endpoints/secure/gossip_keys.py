@@ -27,9 +27,9 @@ if TYPE_CHECKING:
 
 
 def _stored_keys(server: ServerContext) -> StoredGossipKeys:
-    if server.gossip_keys is None:
+    if server.secure is None:
         raise NotSecured(f"{NotSecured.text}. Otherwise change the gossip key with txconsul keyring")
-    return server.gossip_keys
+    return server.secure.gossip_keys
 
 
 def _to_primary(request: KeyRotationRequest, server: ServerContext) -> KeyRotationRequest:

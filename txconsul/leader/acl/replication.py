@@ -26,7 +26,7 @@ from txconsul.endpoints.acl import tokens as token_methods
 from txconsul.errors import TxconsulError
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
-from txconsul.leader.replication import Change, ReplicationPaused, Replicator, call_datacenter
+from txconsul.leader.replication import Change, ReplicationPaused, ReplicationSource, Replicator, call_datacenter
 from txconsul.records.acl import objects as acl
 from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
 from txconsul.records.acl.requests import (
@@ -276,9 +276,10 @@ class ACLReplication(MultiService):
     @ivar status: the replication status.
     """
 
-    def __init__(self, server: ServerContext, wall: Callable[[], bytes]) -> None:
+    def __init__(self, server: ServerContext, source: ReplicationSource, wall: Callable[[], bytes]) -> None:
         """@param wall: the time of day, as Go's 15 bytes."""
         super().__init__()
+        self._source = source
         self._server = server
         self._wall = wall
         self._replicate(_POLICIES)
@@ -290,7 +291,7 @@ class ACLReplication(MultiService):
 
     def _replicate(self, kind: _Kind[Item]) -> None:
         report = partial(self._update_status, kind.index_field)
-        Replicator(self._server, _ReplicatedACLs(self._server, kind), report).setServiceParent(self)
+        Replicator(self._server, _ReplicatedACLs(self._server, kind), self._source, report).setServiceParent(self)
 
     def startService(self) -> None:
         """Leadership was gained."""

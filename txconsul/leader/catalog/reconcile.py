@@ -28,6 +28,7 @@ from txconsul.leader.autopilot import ServerPool
 from txconsul.leader.catalog import member_registration
 from txconsul.leader.catalog.member_index import MemberIndex, node_id_of
 from txconsul.leader.catalog.member_registration import Write
+from txconsul.leader.guards import Admission
 from txconsul.leader.raft_membership import RaftMembership
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
@@ -49,13 +50,7 @@ MEMBERS_PER_TURN = 32
 
 
 class Reconcile(Service):
-    """
-    While leading: register and deregister members.
-
-    @ivar may_add: whether a server that is not in the Raft group may be added now. If that changes, its owner calls
-        L{member_changed}.
-    @ivar is_admitted: whether a member belongs to the cluster. In a secured one, the gossip key is not enough for that.
-    """
+    """While leading: register and deregister members."""
 
     name = "reconcile"
     _log = Logger("txconsul.leader")
@@ -70,11 +65,15 @@ class Reconcile(Service):
         registration: RegisterRequest,
         clock: IReactorTime,
         *,
-        acls_enabled: bool = False,
+        admission: Admission,
+        may_add: Callable[[ServerParts], bool],
+        acls_enabled: bool,
         metrics: Metrics | None = None,
     ) -> None:
         """
         @param registration: the registration of this server's own node.
+        @param may_add: whether a server that is not in the Raft group may be added now. If that changes, its owner
+            calls L{member_changed}.
         @param acls_enabled: whether ACLs are enabled. Then this server registers only what it registers for any other
             node, and its agent adds the rest with its own token.
         """
@@ -86,8 +85,8 @@ class Reconcile(Service):
         self._own = registration
         self._clock = clock
         self._acls_enabled = acls_enabled
-        self.may_add: Callable[[ServerParts], bool] = lambda server: True
-        self.is_admitted: Callable[[Member], bool] = lambda member: True
+        self._admission = admission
+        self._may_add = may_add
         self._timer: IDelayedCall | None = None
         self._turn: IDelayedCall | None = None
         #: The pending checks, by node name. A newer one replaces an older one.
@@ -243,7 +242,7 @@ class Reconcile(Service):
         return member.name == self._own.node
 
     def _belongs(self, member: Member) -> bool:
-        return self._is_own(member) or self.is_admitted(member)
+        return self._is_own(member) or self._admission.is_admitted(member)
 
     def _reconcile_own(self) -> Deferred[None] | None:
         own = member_registration.gossiped_part(self._own) if self._acls_enabled else self._own
@@ -281,7 +280,7 @@ class Reconcile(Service):
         addresses = {known.id: known.address for known in self._consensus.configuration.servers}
         if addresses.get(server.id) == server.address:
             return None
-        if server.id not in addresses and not (self.may_add(server) and self._is_only_bootstrap(server)):
+        if server.id not in addresses and not (self._may_add(server) and self._is_only_bootstrap(server)):
             return None
 
         def join() -> list[ServerChange]:

@@ -28,6 +28,7 @@ from txconsul.leader.replication import (
     PAUSE_SECONDS,
     REQUESTS_AT_ONCE,
     Replication,
+    ReplicationSource,
     call_datacenter,
     is_anonymous,
     may_read,
@@ -68,11 +69,13 @@ class KeyReplicator(Replication):
 
     backoff = RETRY
 
-    def __init__(self, server: ServerContext, settings: KeyReplication, wall: Callable[[], bytes]) -> None:
+    def __init__(
+        self, server: ServerContext, settings: KeyReplication, source: ReplicationSource, wall: Callable[[], bytes]
+    ) -> None:
         """@param wall: the time of day, as Go's 15 bytes."""
-        prefix, source = quote(settings.destination), settings.source_datacenter
-        job = Job("kv_replication", server.clock.seconds, f"{settings.destination or 'all keys'} from {source}")
-        super().__init__(server, f"keys below {prefix}", source, job)
+        prefix, datacenter = quote(settings.destination), settings.source_datacenter
+        job = Job("kv_replication", server.clock.seconds, f"{settings.destination or 'all keys'} from {datacenter}")
+        super().__init__(server, f"keys below {prefix}", datacenter, source, job)
         self._settings = settings
         self._wall = wall
         self._keys = 0

@@ -76,7 +76,7 @@ class CertificateAuthority(Service):
         new_id: Callable[[], str],
         now: Callable[[], float],
         clock: IReactorTime,
-        is_restoring: Callable[[], bool] = lambda: False,
+        is_restoring: Callable[[], bool],
     ) -> None:
         """
         @param domain: of DNS.

@@ -52,8 +52,6 @@ class SecondaryAuthority(CertificateAuthority):
     """The certificate authority that signs with an intermediate certificate from the primary datacenter."""
 
     _is_primary = False
-    #: Verifies that the roots are those of the known primary.
-    source = ReplicationSource()
 
     def __init__(
         self,
@@ -63,12 +61,14 @@ class SecondaryAuthority(CertificateAuthority):
         store: Store,
         propose: Propose,
         *,
-        check_role: Callable[[], object] = lambda: None,
+        check_role: Callable[[], object],
+        source: Callable[[], ReplicationSource],
         **arguments: Any,
     ) -> None:
         """
         @param ask: sends requests to the C{primary} datacenter.
         @param check_role: raises an error while this datacenter must not follow another.
+        @param source: returns what verifies that the roots are those of the known primary.
         @param arguments: as L{CertificateAuthority}.
         """
         super().__init__(store, propose, **arguments)
@@ -76,6 +76,7 @@ class SecondaryAuthority(CertificateAuthority):
         self._primary = primary
         self._replication_token = replication_token
         self._check_role = check_role
+        self._source = source
         #: The roots of the primary datacenter, once they are known.
         self._primary_roots: tuple[CARoot, ...] = ()
         self._following: Deferred[None] | None = None
@@ -110,9 +111,9 @@ class SecondaryAuthority(CertificateAuthority):
         self._check_role()
         options = QueryOptions(min_query_index=index, max_query_time=ROOTS_SECONDS * SECOND)
         request = DCSpecificRequest(datacenter=self._primary, options=options)
-        version = await self.source.before_query(index)
+        version = await self._source().before_query(index)
         response = await call_method(self._ask, ca.roots, request, Context())
-        await self.source.before_applying(version)
+        await self._source().before_applying(version)
         self._primary_roots = tuple(response.value.roots)
         await self._state.changing.run(self._update_intermediate)
         return response.index

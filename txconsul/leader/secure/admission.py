@@ -46,8 +46,8 @@ async def address_problem(identify: Identify, id: str, address: str) -> str:
     return "" if found.id == id else f"another server responds at {address}"
 
 
-class Admission:
-    """Checks what gossip says, for the leader's duties."""
+class SecuredAdmission:
+    """The L{Admission<txconsul.leader.guards.Admission>} of a secured cluster."""
 
     def __init__(self, server: ServerContext, identify: Identify) -> None:
         self._server = server

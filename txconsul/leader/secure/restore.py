@@ -75,7 +75,7 @@ def _read_contents(source: BinaryIO) -> Steps[_Contents]:
 
 
 class SecuredRestore:
-    """See L{txconsul.agent.server.snapshot_archives.SnapshotArchives.rewriter}."""
+    """See L{txconsul.leader.guards.Rewriter}."""
 
     def __init__(self, writer: SecureWriter) -> None:
         self._writer = writer

@@ -30,8 +30,8 @@ if TYPE_CHECKING:
         RemovalAccess,
         RotationAccess,
         ServerContext,
+        StoredGossipKeys,
     )
-    from txconsul.serf.members import Member
 
 T = TypeVar("T")
 
@@ -54,7 +54,7 @@ class SecureWriter:
     datacenters: DatacenterAccess
     removal: RemovalAccess
     rotation: RotationAccess
-    is_admitted: Callable[[Member], bool]
+    gossip_keys: StoredGossipKeys
 
     def __init__(self, server: ServerContext, now: Callable[[], float], entropy: Callable[[int], bytes]) -> None:
         self.server = server

@@ -107,7 +107,7 @@ def key_exchange_limits(cipher_suites: Sequence[str], curves: Sequence[str]) -> 
 def server_options(
     identity: Identity,
     *,
-    verify_incoming: bool = False,
+    verify_incoming: bool,
     min_version: str = "",
     cipher_suites: Sequence[str] = (),
     curves: Sequence[str] = (),

@@ -129,6 +129,7 @@ class RaftTransport:
         *,
         dial: Dial,
         clock: IReactorTime,
+        accepts: Callable[[str], bool],
         timeout: float = TIMEOUT_SECONDS,
         heartbeat_timeout: float = TIMEOUT_SECONDS,
         locate: Callable[[str], str] = lambda id: "",
@@ -145,7 +146,7 @@ class RaftTransport:
         self.timeout = timeout
         self.heartbeat_timeout = heartbeat_timeout
         self.consensus: RaftReceiver | None = None
-        self.accepts: Callable[[str], bool] = lambda sender: True
+        self.accepts = accepts
         self.responders: set[RaftResponder] = set()
         self.held = FairQuota(HELD_BYTES_MAX)
         self.warnings = ThrottledLog(clock)

@@ -78,7 +78,11 @@ class SetupServer:
     """
 
     def __init__(
-        self, port: ServerPort, identity: Callable[[], SetupIdentity], curves: Callable[[], tuple[str, ...]] = tuple
+        self,
+        port: ServerPort,
+        identity: Callable[[], SetupIdentity],
+        may_send_more: Callable[[SetupCaller], bool],
+        curves: Callable[[], tuple[str, ...]] = tuple,
     ) -> None:
         """
         @param identity: returns the server's present chain and key.
@@ -86,7 +90,7 @@ class SetupServer:
         """
         self.port = port
         self.handlers: dict[str, SetupHandler] = {}
-        self.may_send_more: Callable[[SetupCaller], bool] = lambda caller: False
+        self.may_send_more = may_send_more
         self.connections: set[_SetupConnection] = set()
         self._identity, self._curves = identity, curves
         self._tls: SetupTLS | None = None

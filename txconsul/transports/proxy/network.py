@@ -42,7 +42,8 @@ def make_network(options: Mapping[str, str], below: INetwork, context: Transport
     if context.traffic == "gossip":
         # A silent proxy must time out before the connection around its tunnel does, or no error would name it.
         seconds = (WAN_CONNECT_SECONDS if context.link == "wan" else LAN_CONNECT_SECONDS) - 1
-        return GossipOverTLS(ProxiedNetwork(below, proxy, direct, connect_seconds=seconds), context, options)
+        tunnels = ProxiedNetwork(below, proxy, direct, has_tls=lambda: True, connect_seconds=seconds)
+        return GossipOverTLS(tunnels, context, options)
 
     def has_tls() -> bool:
         return context.tls.outgoing(context.datacenter) is not None
@@ -62,8 +63,8 @@ class ProxiedNetwork:
         proxy: TunnelProxy,
         direct: Sequence[IPv4Network | IPv6Network] = (),
         *,
+        has_tls: Callable[[], bool],
         connect_seconds: float = CONNECT_SECONDS,
-        has_tls: Callable[[], bool] = lambda: True,
     ) -> None:
         """
         @param direct: addresses in these networks are reached without the proxy.
