@@ -35,7 +35,7 @@ from txconsul.net.tls.contexts import server_options
 from txconsul.records.kv.keys import DirEntry, KeyRequest
 from txconsul.records.query import Context
 from txconsul.rpc.call_server import CallServer
-from txconsul.rpc.dialer import Dialer, Peer
+from txconsul.rpc.dialer import Dialer, Peer, no_tls
 from txconsul.rpc.frame_server import serve_frames
 from txconsul.rpc.frames import FEATURE
 from txconsul.rpc.pool import ConnectionPool
@@ -126,7 +126,7 @@ async def measure(reactor: Any, calls: int, profile: bool) -> None:
         server.register(port)
         serve_frames(server, port)
         listening = await network.listen("tcp:0:interface=127.0.0.1", port)
-        pool = ConnectionPool(reactor, Dialer(network, tls.outgoing) if has_tls else Dialer(network))
+        pool = ConnectionPool(reactor, Dialer(network, tls.outgoing if has_tls else no_tls))
         router = Router("dc1", Random())
         router.lan_changed(
             Server(f"127.0.0.1:{listening.getHost().port}", {FEATURE: 1} if has_frames else {}), True, 0.0

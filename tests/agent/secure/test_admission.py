@@ -25,7 +25,8 @@ class AdmissionTests(OperatedTestCase):
         """The leader refuses each change that the server itself does not confirm."""
         cluster = self.start()
         (one, other), client = self.followers(), cluster["client1"]
-        before, admission = self.raft_addresses(), self.leader().agent.server.guards.admission
+        before, server = self.raft_addresses(), self.leader().agent.server
+        admission, membership = server.guards.admission, server.duties.membership
         for change in (
             ServerChange(ChangeKind.REMOVE, one.node_id, "10.0.9.9:8300"),
             ServerChange(ChangeKind.FORCE_LEAVE, one.node_id, before[one.node_id], one.name),
@@ -34,7 +35,7 @@ class AdmissionTests(OperatedTestCase):
             ServerChange(ChangeKind.ADD_NONVOTER, client.node_id, f"{client.address}:8300"),
         ):
             self.assertNotEqual(cluster.result(Deferred.fromCoroutine(admission.refusal(change))), "", change)
-            cluster.result(admission.carry_out(lambda: [change]))  # noqa: B023
+            cluster.result(membership.carry_out(lambda: [change]))  # noqa: B023
             self.assertEqual(self.raft_addresses(), before)
 
     def test_leaving_and_failing(self):
