@@ -57,6 +57,8 @@ class InvitationTests(WindowTestCase):
         self.click("Add an agent")
         self.sees("For 2 more client agents", "<b>web</b> · expires in 23 h")
         self.assertNotIn(line, self.browser.page_source)
+        self.api("DELETE", "operator/agent/two")
+        self.sees("The removed agent two can return with it.")
         self.look("the form")
         self.click("Delete the invitation <b>web</b>")
         self.until(lambda _: "Open invitations" not in self.text())

@@ -24,6 +24,7 @@ class ClientRemovalTests(OperatedTestCase):
         for server in cluster.servers:
             for token in (credentials.agent_token, credentials.dns_token):
                 self.assertEqual(self.ask(server, "GET", "/v1/acl/token/self?stale", token=token).status, 403)
+        self.assertNotIn("invite delete", output)  # its invitation is used up
         self.assertNotIn("client1", self.nodes(other))
         self.assertNotIn("client1", self.command(other, "list-agents"))
         self.assertFalse(self.works(lost))
@@ -40,6 +41,25 @@ class ClientRemovalTests(OperatedTestCase):
         cluster.start()
         self.wait(lambda: "client1" in self.nodes(other), 30)
         self.assertTrue(self.works(lost))
+
+    def test_open_invitation(self):
+        """The removal names the invitation with which the agent can return, also in a secondary datacenter."""
+        cluster = self.start(1, 0, datacenters=("dc1", "dc2"))
+        primary, secondary = cluster.servers
+        line = cluster.invite(via=secondary, Uses=3)
+        first, second = clients = [cluster.add(server=False, datacenter="dc2") for _ in range(2)]
+        for client in clients:
+            client.invitation = line
+            client.start()
+        self.wait(lambda: len(self.nodes(secondary)) == 3)
+        [id] = [one["ID"] for one in self.get(secondary, "/v1/invitations") if one["Uses"] == 3]
+        for _ in range(2):  # also when its record is gone
+            output = self.command(primary, "remove-agent", "-datacenter=dc2", first.node_name)
+            self.assertIn("(2 of 3 used)", output)
+            self.assertIn(f"txconsul invite delete -datacenter=dc2 {id}", output)
+        self.assertEqual(self.get(secondary, "/v1/invitations")[0]["RemovedAgent"], first.node_name)
+        self.assertEqual(self.ask(primary, "DELETE", f"/v1/invitation/{id}?dc=dc2").status, 200)
+        self.assertNotIn("invite delete", self.command(secondary, "remove-agent", second.node_name))
 
     def test_name_at_another_address(self):
         """The name of an agent that has just been lost can be used at once."""

@@ -92,6 +92,16 @@ class RedemptionTests(SecuredClusterTestCase):
         self.assertRefused("was removed", applicant.redeem)
         self.assertRefused("was removed", applicant.renew, token)
 
+    def test_secondInvitation(self):
+        """The removal names each open invitation that the agent has presented."""
+        self.start()
+        applicant = self.applicant(Uses=2)
+        applicant.redeem()
+        applicant.invitation = self.applicant().invitation
+        applicant.redeem()
+        named = self.ask("DELETE", "operator/agent/new").json()["OpenInvitations"]
+        self.assertEqual([(one["Used"], one["Uses"]) for one in named], [(1, 2), (0, 1)])
+
     def test_guessing(self):
         """The limit is the cluster's, whichever server is asked. Other addresses and recorded keys are not affected."""
         servers = self.start(3).servers

@@ -24,7 +24,7 @@ from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
 from txconsul.records.secure.cluster import CLIENT, DATACENTER, ServerAddresses, StoredInvitation
 from txconsul.records.secure.invitation import ROLES, Invitation, InvitationInfo, InvitationRequest, hash_secret
-from txconsul.state.secure import INVITATIONS_WATCH
+from txconsul.state.secure import INVITATIONS_WATCH, SecureState
 
 TTL_DEFAULT_SECONDS = 3600
 TTL_HOURS_MAX = 8760
@@ -51,6 +51,25 @@ def invalid_request(cause: str) -> BadInvitationRequest:
 def has_expired(invitation: StoredInvitation, now: float) -> bool:
     """Whether an invitation has expired, by this clock or by that of an earlier leader."""
     return invitation.is_expired or now >= invitation.expires
+
+
+def is_open(state: SecureState, invitation: StoredInvitation, now: float) -> bool:
+    """Return whether an invitation can still admit an agent."""
+    return not has_expired(invitation, now) and state.used(invitation) < invitation.uses
+
+
+def invitation_info(state: SecureState, row: StoredInvitation) -> InvitationInfo:
+    """Return an invitation as the API shows it."""
+    return InvitationInfo(
+        id=row.id,
+        role=row.role,
+        datacenter=row.datacenter,
+        uses=row.uses,
+        used=state.used(row),
+        expiration_time=pack_time(int(row.expires * 1000) * (SECOND // 1000)),
+        description=row.description,
+        removed_agent=row.removed_agent,
+    )
 
 
 class Invitations:
@@ -119,13 +138,13 @@ class Invitations:
             fingerprint=fingerprint(cluster.authority.roots[-1]),
             secret=secret,
         )
-        return replace(self._info(stored), invitation=invitation.line())
+        return replace(invitation_info(writer.state, stored), invitation=invitation.line())
 
     async def _make_room(self) -> None:
         """@raise TooManyInvitations: there are L{OPEN_MAX} open invitations."""
         state, now = self._writer.state, self._writer.now()
         rows = state.invitations.values()
-        closed = [row for row in rows if has_expired(row, now) or state.used(row) >= row.uses]
+        closed = [row for row in rows if not is_open(state, row, now)]
         if len(rows) - len(closed) >= OPEN_MAX:
             raise TooManyInvitations(f"{TooManyInvitations.text}: {OPEN_MAX} are open. Delete some, or use -uses")
         if len(rows) >= ROWS_MAX:
@@ -134,18 +153,7 @@ class Invitations:
     def listed(self) -> list[InvitationInfo]:
         now = self._writer.now()
         rows = sorted(self._writer.state.invitations.values(), key=lambda row: (row.expires, row.id))
-        return [self._info(row) for row in rows if not has_expired(row, now)]
-
-    def _info(self, row: StoredInvitation) -> InvitationInfo:
-        return InvitationInfo(
-            id=row.id,
-            role=row.role,
-            datacenter=row.datacenter,
-            uses=row.uses,
-            used=self._writer.state.used(row),
-            expiration_time=pack_time(int(row.expires * 1000) * (SECOND // 1000)),
-            description=row.description,
-        )
+        return [invitation_info(self._writer.state, row) for row in rows if not has_expired(row, now)]
 
     async def delete(self, id: str) -> None:
         await self._writer.exclusively(partial(self._delete, id.lower()))

@@ -80,6 +80,9 @@ class Redemption:
             self.check_open(invitation)
             _check_role(invitation.role, invitation.datacenter, request)
             agent = writer.state.agent_with_key(caller.key) or await self._claim(invitation, request, caller)
+            if invitation.id not in agent.invitations:  # its removal must name this one too
+                others = [id for id in agent.other_invitations if id in writer.state.invitations]
+                await writer.put(agent := replace(agent, other_invitations=(*others, invitation.id)))
         _check_role(agent.role, writer.cluster.authority.datacenter, request)
         if (agent.name, agent.node_id.lower()) != (request.node_name, request.node_id.lower()):
             raise SetupRefused(

@@ -22,6 +22,7 @@ from txconsul.endpoints.secure.errors import AgentNotFound, RemovalRefused
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.leader.secure.admission import Identify, address_problem, agents_being_removed, is_being_removed
+from txconsul.leader.secure.invitations import invitation_info, is_open
 from txconsul.leader.secure.root_rotation import begin_distrust
 from txconsul.leader.secure.stored_phases import CHECK_SECONDS, PhaseStep, StoredPhases
 from txconsul.leader.secure.writer import SecureWriter
@@ -30,7 +31,14 @@ from txconsul.records.catalog.nodes import DeregisterRequest
 from txconsul.records.command import Command
 from txconsul.records.health import PASSING, SERF_HEALTH
 from txconsul.records.raft.log import Server, Suffrage
-from txconsul.records.secure.cluster import CLOSE_SECONDS, SERVER, AgentRecord, RemovedKey, SecureCluster
+from txconsul.records.secure.cluster import (
+    CLOSE_SECONDS,
+    SERVER,
+    AgentRecord,
+    RemovedKey,
+    SecureCluster,
+    StoredInvitation,
+)
 from txconsul.records.secure.operator import ListedAgent, RemovedAgent
 from txconsul.state.secure import CLUSTER_WATCH, REMOVED_WATCH
 from txconsul.steps import Steps
@@ -42,7 +50,15 @@ DEREGISTER_SECONDS = CLOSE_SECONDS + 0.3
 def removed_key(agent: AgentRecord, now: float) -> RemovedKey:
     """The record with which servers refuse an agent's key."""
     until = now + LAST_CERTIFICATE_SECONDS
-    return RemovedKey(key=agent.key, name=agent.name, node_id=agent.node_id, role=agent.role, removed=now, until=until)
+    return RemovedKey(
+        key=agent.key,
+        name=agent.name,
+        node_id=agent.node_id,
+        role=agent.role,
+        removed=now,
+        until=until,
+        invitations=agent.invitations,
+    )
 
 
 class AgentRemoval(StoredPhases):
@@ -102,7 +118,19 @@ class AgentRemoval(StoredPhases):
     async def remove(self, name: str) -> RemovedAgent:
         """See L{txconsul.door.server_context.RemovalAccess}."""
         agent = await self._writer.exclusively(partial(self._begin, name))
-        return RemovedAgent(name=agent.name, role=agent.role, datacenter=self._writer.server.status.datacenter)
+        writer = self._writer
+        known = () if agent.role == SERVER else self._open_invitations(agent)  # a server's removal deletes all
+        return RemovedAgent(
+            name=agent.name,
+            role=agent.role,
+            datacenter=writer.server.status.datacenter,
+            open_invitations=tuple(invitation_info(writer.state, row) for row in known),
+        )
+
+    def _open_invitations(self, agent: AgentRecord | RemovedKey) -> list[StoredInvitation]:
+        """Return the invitations with which an agent can return."""
+        state, now = self._writer.state, self._writer.now()
+        return [row for row in map(state.invitations.get, agent.invitations) if row and is_open(state, row, now)]
 
     async def _begin(self, name: str) -> AgentRecord | RemovedKey:
         writer, cluster = self._writer, self._writer.cluster
@@ -224,6 +252,8 @@ class AgentRemoval(StoredPhases):
         invitation = writer.state.invitations.get(agent.invitation_id)
         if invitation is not None and invitation.used < (used := writer.state.used(invitation)):
             await writer.put(replace(invitation, used=used))  # so far only the record has counted this use
+        for invitation in self._open_invitations(agent):
+            await writer.put(replace(invitation, removed_agent=agent.name))
         await writer.delete(agent)
         self._shut_out_at.pop(agent.key, None)
         self._log.info("Removed an agent: node={node} role={role}", node=agent.name, role=agent.role)

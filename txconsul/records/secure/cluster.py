@@ -139,6 +139,7 @@ class AgentRecord(Record, frozen=True):
 
     @ivar use: which use of its invitation it was, from 1.
     @ivar is_complete: whether its tokens were created. They are never created again.
+    @ivar other_invitations: the IDs of those that it has presented after it got this record.
     """
 
     created: float = 0.0
@@ -149,18 +150,26 @@ class AgentRecord(Record, frozen=True):
     key: str = ""
     name: str = ""
     node_id: str = ""
+    other_invitations: tuple[str, ...] = ()
     role: str = ""
     token_accessor: str = ""
     use: int = 0
+
+    @property
+    def invitations(self) -> tuple[str, ...]:
+        """The IDs of all invitations that it is known to have."""
+        return tuple(filter(None, (self.invitation_id, *self.other_invitations)))
 
 
 class RemovedKey(Record, frozen=True):
     """
     The key of a removed agent.
 
+    @ivar invitations: the IDs of those that the agent had.
     @ivar until: when the last certificate for it has ended.
     """
 
+    invitations: tuple[str, ...] = ()
     key: str = ""
     name: str = ""
     node_id: str = ""
@@ -177,6 +186,7 @@ class StoredInvitation(Record, frozen=True):
     @ivar used: may lag behind; see L{txconsul.state.secure.SecureState.used}.
     @ivar is_expired: whether a leader has seen it expire.
     @ivar creator: the accessor ID of the token that created it.
+    @ivar removed_agent: the name of the last removed agent that had it while it was open.
     """
 
     creator: str = ""
@@ -186,6 +196,7 @@ class StoredInvitation(Record, frozen=True):
     hash: str = ""
     id: str = ""
     is_expired: bool = False
+    removed_agent: str = ""
     replace: bool = False
     role: str = ""
     used: int = 0

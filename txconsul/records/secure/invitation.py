@@ -150,6 +150,7 @@ class InvitationInfo(Record, frozen=True):
     An invitation as the API shows it.
 
     @ivar invitation: its line; only in the response to its creation.
+    @ivar removed_agent: the name of the last removed agent that had it while it was open.
     """
 
     datacenter: str = ""
@@ -157,6 +158,7 @@ class InvitationInfo(Record, frozen=True):
     expiration_time: Time = NO_TIME
     id: str = ""
     invitation: Annotated[str, OMIT_JSON] = ""
+    removed_agent: Annotated[str, OMIT_JSON] = ""
     role: str = ""
     used: int = 0
     uses: int = 0

@@ -5,6 +5,7 @@ from __future__ import annotations
 from txconsul.records.base import Record, Time
 from txconsul.records.query import WriteRequest
 from txconsul.records.raft.log import NO_TIME
+from txconsul.records.secure.invitation import InvitationInfo
 
 
 class ListedAgent(Record, frozen=True):
@@ -32,11 +33,16 @@ class RemoveAgentRequest(WriteRequest, frozen=True):
 
 
 class RemovedAgent(Record, frozen=True):
-    """An agent whose removal is stored. The leaders finish it."""
+    """
+    An agent whose removal is stored. The leaders finish it.
+
+    @ivar open_invitations: those that it had, and with which it can return.
+    """
 
     name: str = ""
     role: str = ""
     datacenter: str = ""
+    open_invitations: tuple[InvitationInfo, ...] = ()
 
 
 class RotateAuthorityRequest(WriteRequest, frozen=True):

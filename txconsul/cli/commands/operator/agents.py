@@ -28,7 +28,13 @@ That machine also knew the following. If it is lost, replace them:
         txconsul operator rotate-gossip-key -local-only -datacenter={datacenter}
   - The tokens of its services, and all tokens that were sent to its HTTP API:
         txconsul acl token list, txconsul acl token delete
-  - The mesh certificates of its services, which end by themselves after LeafCertTTL (72 hours by default)."""
+  - The mesh certificates of its services, which end by themselves after LeafCertTTL (72 hours by default).
+  - Any invitation that was copied to it, and that it has not used:
+        txconsul invite list -datacenter={datacenter}"""
+_OPEN_INVITATION = """\
+Warning: that machine can return with its invitation, which is still open ({Used} of {Uses} used).
+If the machine is lost, create a new invitation for the agents that need one, and delete this one:
+    txconsul invite delete -datacenter={Datacenter} {ID}"""
 _KNOWN_TO_SERVER = """\
 That machine also knew the following. If it is lost, replace them:
   - Every ACL token. First replace the management token and others with acl:write, since they can invite it again:
@@ -75,7 +81,8 @@ def remove_agent(call: Call) -> None:
       quorum. It knew the key of the agents' authority, so its datacenter gets a new
       root, the earlier roots are distrusted, and open invitations are deleted.
 
-      The output says what else that machine knew, and how to replace it.
+      The output says what else that machine knew, and how to replace it. A client
+      agent's invitation stays valid if it has uses left, and the output names it.
     """
     call.limit_arguments(1)
     if not call.rest or not call.rest[0]:
@@ -107,6 +114,9 @@ def remove_agent(call: Call) -> None:
             " open invitations are deleted.\nHTTPS clients with a copy of secure/ca.pem need the new file."
         )
     call.print((_KNOWN_TO_SERVER if is_server else _KNOWN_TO_CLIENT).format(datacenter=datacenter))
+    invitations: Any = agent.get("OpenInvitations")
+    for invitation in invitations or ():
+        call.print(_OPEN_INVITATION.format(**invitation))
 
 
 def _asked_agent(client: APIClient) -> tuple[str, str] | None:

@@ -97,7 +97,8 @@ function OpenInvitations({ dc }) {
   const row = (invitation) => html`<li key=${invitation.ID}>
     <div><strong>For ${agentsOf(invitation)}</strong>
       <div class="soft">${invitation.Description || invitation.ID.slice(0, 8)} · expires${" "}
-        <${Until} time=${invitation.ExpirationTime} /></div></div>
+        <${Until} time=${invitation.ExpirationTime} /></div>
+      ${invitation.RemovedAgent && html`<div>The removed agent ${invitation.RemovedAgent} can return with it.</div>`}</div>
     <button type="button" class="small danger" aria-disabled=${busy}
       aria-label=${`Delete the invitation ${invitation.Description || invitation.ID}`}
       onClick=${() => run(() => write("DELETE", url`/v1/invitation/${invitation.ID}?dc=${dc}`))}>Delete</button></li>`;
