@@ -15,6 +15,7 @@ from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.pools.pools import Pools
+from txconsul.agent.requests.deleted_tokens import DeletedTokens
 from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.requests.shared_tokens import SharedTokens
@@ -95,6 +96,11 @@ class ClientDelegate(ReportingMultiService):
             else None,
             acl_default_allow=configuration.acl.default_policy == "allow",
         )
+        if stored_tokens is not None and isinstance(resolver := self.context.token_resolver, RemoteTokenResolver):
+            self.context.forwarder = deleted = DeletedTokens(
+                forwarder, stored_tokens, resolver.renew_stored, self._call_door, self._datacenter
+            )
+            deleted.setServiceParent(self)
         self.door = Door(self.context, METHODS)
         self.rate_limiters = RateLimiters(configuration, self.door, network.clock.seconds, metrics)
 

@@ -6,11 +6,12 @@ import os
 from pathlib import Path
 from random import Random
 
+import msgspec
 from twisted.internet.task import Clock
 
 from tests.agent.cluster.secured import LoggingTestCase
 from txconsul.agent.stored import items
-from txconsul.agent.stored.files import MAGIC, CacheDirectory, file_name
+from txconsul.agent.stored.files import MAGIC, CacheDirectory, FileContent, encode_file, file_name
 from txconsul.agent.stored.items import ClusterMarks, StoredItems
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.file_system import Files
@@ -137,6 +138,51 @@ class ItemTests(LoggingTestCase):
         self.assertEqual([name for _, name in self.disk.writes], [file_name("contact", "")] * 80)
         self.start()
         self.assertEqual((self.get(), self.get("b")), (b"old", None))
+
+    def pass_hours(self, hours):
+        """Let time pass while servers respond."""
+        for _ in range(hours):
+            self.clock.advance(HOUR)
+            self.stored.note_cluster(CLUSTER, 0.0)
+            self.settle()
+
+    def test_putBack(self):
+        """The file of a deleted or replaced item gets no time from later contacts."""
+        self.put("b", b"old")
+        before = self.disk.contents
+        self.stored.delete("test", "a")
+        self.put("b", b"new")
+        self.pass_hours(73)
+        for key in "ab":
+            self.disk.overwrite(file_name("test", key), before[file_name("test", key)])
+        self.start()
+        self.assertEqual((self.get(), self.get("b")), (None, None))
+
+    def test_ownConfirmation(self):
+        """After a restart, contacts confirm only the items that are kept. New owners confirm none."""
+        self.put("b", b"kept")
+        self.pass_hours(100)
+        self.start()
+        self.stored.on_checked.append(lambda: self.stored.keep_confirmed("test", "b"))
+        self.pass_hours(70)
+        self.stored.set_owners("test", "a", ["web"])
+        self.settle()
+        self.start()
+        self.assertEqual((self.get(), self.get("b")), (b"old", b"kept"))
+        self.clock.advance(3 * HOUR)
+        self.assertEqual((self.get(), self.get("b")), (None, b"kept"))
+
+    def test_earlierRelease(self):
+        """In the files of 0.3.0, the last contact has confirmed all items but those that the note names."""
+        long_ago, outdated = self.now() - 1000 * HOUR, {file_name("test", "b"): self.now() - 73 * HOUR}
+        note = msgspec.msgpack.encode({"cluster": CLUSTER, "outdated": outdated})
+        for kind, key, data in (("test", "a", b"old"), ("test", "b", b"old"), ("contact", "", note)):
+            content = FileContent(kind, key, data, (), "dc1", long_ago if key else self.now())
+            self.disk.overwrite(file_name(kind, key), encode_file(content))
+        for _ in range(2):  # the second time with a note of this release
+            self.start()
+            self.assertEqual((self.get(), self.get("b")), (b"old", None))
+            self.pass_hours(2)
 
     def test_cluster(self):
         """A root that stays identifies the cluster; without a mesh, any server that was seen."""

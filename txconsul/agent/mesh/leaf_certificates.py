@@ -82,6 +82,7 @@ class _CachedLeaf:
     @ivar signer: the ID of the key that has signed it.
     @ivar replaced_index: that of the certificate before. It may be higher, after a restore or in another cluster.
     @ivar is_loaded: it is from the data directory.
+    @ivar was_stored: it has been in the data directory.
     @ivar is_refused: the token had no permission for the last renewal.
     @ivar failure: why the last renewal failed, as a label of metrics; empty if it did not.
     @ivar rate_limited: how many renewals in a row the CA's rate limit has refused.
@@ -93,7 +94,7 @@ class _CachedLeaf:
         self.driver: Driver
         self.issued: IssuedCert | None = None
         self.signer = ""
-        self.is_loaded = self.is_refused = False
+        self.is_loaded = self.was_stored = self.is_refused = False
         self.failure, self.rate_limited = "", 0
         self.replaced_index = 0
         self.issued_at = 0.0
@@ -332,7 +333,7 @@ class LeafCertificates(Service):
                 issued := self._stored.use(subject, self._signer, self._signing_context.now())
             ):
                 self._use(leaf, issued)
-                leaf.is_loaded = True
+                leaf.is_loaded = leaf.was_stored = True
             if len(self._cached) > CACHED_MAX:
                 idle = [candidate for candidate, other in self._cached.items() if other.idle and other is not leaf]
                 if idle:
@@ -446,7 +447,9 @@ class LeafCertificates(Service):
         if self._stored is None or leaf.issued is None or leaf.is_refused:
             return
         if self._signer in ("", leaf.signer) and leaf.life.valid(self._clock.seconds()):
-            self._stored.save(subject, leaf.issued, leaf.signer, is_new=is_new)
+            leaf.was_stored |= self._stored.save(
+                subject, leaf.issued, leaf.signer, is_new=is_new, was_stored=leaf.was_stored
+            )
 
     def _save_all(self) -> Steps[None]:
         """Store the certificates that came before the registration of their service, or before their root."""

@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 
 import msgspec
+from twisted.internet.defer import Deferred, DeferredList
 
 from txconsul.agent.mesh.leaf_requests import Subject
+from txconsul.agent.requests.stored_tokens import StoredTokens
 from txconsul.agent.stored.items import StoredItem, StoredItems, secret_hash
 from txconsul.agent.stored.owners import ItemOwners
 from txconsul.agent.stored.unconfirmed import UnconfirmedItems
@@ -28,15 +30,26 @@ class _StoredLeaf(msgspec.Struct, frozen=True):
 
 
 class StoredLeaves:
-    """The files of L{LeafCertificates<txconsul.agent.mesh.leaf_certificates.LeafCertificates>}."""
+    """
+    The files of L{LeafCertificates<txconsul.agent.mesh.leaf_certificates.LeafCertificates>}.
 
-    def __init__(self, stored: StoredItems, owners: ItemOwners, unconfirmed: UnconfirmedItems) -> None:
+    Each contact confirms a certificate while its token is in use.
+    """
+
+    def __init__(
+        self, stored: StoredItems, owners: ItemOwners, unconfirmed: UnconfirmedItems, tokens: StoredTokens | None
+    ) -> None:
+        """@param tokens: None if the agent stores none."""
         self.when_loaded = stored.when_loaded
         self.listen, self.call_listeners = owners.listen, owners.call_listeners
         self.add_link, self.service_names = owners.add_link, owners.service_names
         self._stored = stored
         self._owners = owners
         self._unconfirmed = unconfirmed
+        self._tokens = tokens
+        if tokens is not None:
+            tokens.on_refused.append(self._delete_token)
+        stored.on_checked.append(self._confirm_current)
         stored.on_late_contact.append(owners.call_listeners)
         stored.on_first_cluster = owners.call_listeners  # those that the servers' root has signed are stored again
 
@@ -70,17 +83,21 @@ class StoredLeaves:
             self._owners.add_token(id, subject.token)
         return leaf.issued
 
-    def save(self, subject: Subject, issued: IssuedCert, signer: str, *, is_new: bool) -> None:
+    def save(self, subject: Subject, issued: IssuedCert, signer: str, *, is_new: bool, was_stored: bool) -> bool:
         """
         Store a certificate with the permissions of its token, if a local service needs it.
 
         @param is_new: a server has just signed it. Otherwise it may have got an owner.
+        @param was_stored: if it is not any more, it was too old, or its token was deleted. That is not undone.
+        @return: whether it is stored.
         """
         owners = self._owners_of(subject)
         if not owners and not is_new:
-            return
+            return False
         key = _key_of(subject)
         item = self._stored.get(_KIND, key)
+        if item is None and was_stored and not is_new and not self._is_current(subject.token):
+            return False
         before = set() if item is None else set(filter(self._owners.is_registered, item.owners))
         owners |= before  # a gateway may not have connected since the restart
         if not is_new:
@@ -91,6 +108,21 @@ class StoredLeaves:
         if item is None or is_new or owners != before:
             for id in owners:
                 self._owners.add_token(id, subject.token)
+        return bool(owners)
+
+    def _is_current(self, token: str) -> bool:
+        return not (self._tokens and self._tokens.lacks(token)) and token in self._owners.current_tokens()
+
+    def _confirm_current(self) -> None:
+        current = set(map(secret_hash, self._owners.current_tokens()))
+        for key in self._stored.keys(_KIND):
+            (self._stored.keep_confirmed if _token_hash_in(key) in current else self._stored.set_outdated)(_KIND, key)
+
+    def _delete_token(self, secret: str) -> Deferred[object]:
+        """Delete the certificates for a token that a server has refused."""
+        hash = secret_hash(secret)
+        keys = [key for key in self._stored.keys(_KIND) if secret and _token_hash_in(key) == hash]
+        return DeferredList([self._stored.delete(_KIND, key) for key in keys]).addCallback(lambda _: None)
 
     def delete(self, subject: Subject) -> None:
         """Delete a certificate, if it is stored."""
@@ -122,3 +154,7 @@ class StoredLeaves:
 
 def _key_of(subject: Subject) -> str:
     return json.dumps([subject.service, subject.is_mesh_gateway, subject.names, secret_hash(subject.token)])
+
+
+def _token_hash_in(key: str) -> str:
+    return key.rsplit('"', 2)[-2]

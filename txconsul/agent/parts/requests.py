@@ -52,6 +52,7 @@ class RequestParts:
         local, wait = basic.local, configuration.default_query_time
         self.proxy_tokens = ProxyTokens(lambda id: id in local.services and not local.services[id].deleted)
         self._owners = basic.owners
+        self._owners.is_proxy_token = self.proxy_tokens.has
         self._stored_tokens: StoredTokens | None = None
         self.coalescer = QueryCoalescer(cluster.routing.forwarder, clock, wait, configuration.max_query_time, budget)
 
@@ -80,7 +81,11 @@ class RequestParts:
             clock,
             lambda: _count_agents(cluster.pools.lan),
         )
-        leaves = StoredLeaves(basic.stored, basic.owners, basic.unconfirmed) if basic.stored.is_enabled else None
+        leaves = (
+            StoredLeaves(basic.stored, basic.owners, basic.unconfirmed, self._stored_tokens)
+            if basic.stored.is_enabled
+            else None
+        )
         metrics = basic.metrics if configuration.telemetry.certificate_enabled else None
         self.leaves = LeafCertificates(
             configuration.datacenter, self.cache, self.signing, wait=wait, budget=budget, stored=leaves, metrics=metrics
@@ -141,10 +146,10 @@ class RequestParts:
             clock,
             basic.configuration.dns.use_cache,
             has_expired=lambda secret: tokens is not None and tokens.has_expired(secret, basic.environment.wall_ns()),
-            lacks_token=lambda secret: tokens is not None and bool(secret) and not tokens.has(secret),
+            lacks_token=lambda secret: tokens is not None and tokens.lacks(secret),
         )
         if tokens is not None:
-            tokens.on_refused = responses.delete_token
+            tokens.on_refused.append(responses.delete_token)
             tokens.on_used = responses.on_servers_tried
         return responses
 

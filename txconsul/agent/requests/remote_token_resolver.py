@@ -12,6 +12,7 @@ Source: Consul's documentation of C{acl.token_ttl}, C{policy_ttl}, C{role_ttl} a
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -299,6 +300,11 @@ class RemoteTokenResolver:
             except TxconsulError:
                 await self._stored.delete(token)
                 self._cache.pop(token)
+
+    async def renew_stored(self, token: str) -> None:
+        """Request a stored token again, since it may be deleted. Only its refusal deletes it from the disk."""
+        with suppress(TxconsulError):
+            await self._resolve(self._ask, token, _ANY_SERVER)
 
     def _has_stored(self, token: str) -> bool:
         return self._stored is not None and self._stored.has(token)

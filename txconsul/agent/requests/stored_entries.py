@@ -103,6 +103,8 @@ class EntryStorage:
         before = None if entry.is_stored else entry.value
         if written := self.responses.store(key, request, response, before, self._is_roots(method, request)):
             await written
+        if not entry.kind.refreshes:
+            self.responses.on_fetched_once(key)
         return response
 
     def _on_fetch_failed(self, failure: Failure, entry: CacheEntry, key: ResponseKey) -> Failure | Deferred[Failure]:

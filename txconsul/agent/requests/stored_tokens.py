@@ -3,14 +3,17 @@ The stored permissions of the tokens that the agent and its services use, by a h
 
 They continue the cache of L{RemoteTokenResolver<txconsul.agent.requests.remote_token_resolver.RemoteTokenResolver>}
 after a restart, so they exist only if C{acl.down_policy} extends that cache.
+
+A token that is still in use counts as confirmed at each contact. Any other ages from its last resolution.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import inf
 
 import msgspec
-from twisted.internet.defer import Deferred, DeferredList, succeed
+from twisted.internet.defer import Deferred, DeferredList, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.stored.items import StoredItem, StoredItems, secret_hash
@@ -38,16 +41,18 @@ class TokenPermissions(msgspec.Struct, frozen=True):
 class StoredTokens:
     """
     @ivar cached: returns the permissions of a token that the resolver has, unless they may just be changing.
-    @ivar on_refused: deletes what else is stored for a token.
+    @ivar on_refused: they delete what else is stored for a token.
     @ivar on_used: called when stored permissions apply, since no server has resolved a token.
+    @ivar on_checked: see L{StoredItems}.
     """
 
     def __init__(
         self, stored: StoredItems, owners: ItemOwners, unconfirmed: UnconfirmedItems, clock: IReactorTime
     ) -> None:
         self.cached: Callable[[str], TokenPermissions | None] = lambda secret: None
-        self.on_refused: Callable[[str], Deferred[None]] = lambda secret: succeed(None)
+        self.on_refused: list[Callable[[str], object]] = []
         self.on_used: Callable[[], object] = lambda: None
+        self.on_checked = stored.on_checked
         self.clock = clock
         self._stored = stored
         self._owners = owners
@@ -55,7 +60,12 @@ class StoredTokens:
         self._agent_tokens: set[str] = set()
         #: The keys of the items whose new content must not apply yet.
         self._saving: set[str] = set()
+        #: The keys of dropped items. The resolver may still have them, but only current ones are stored again.
+        self._dropped: set[str] = set()
+        self._verified_at = -inf
+        stored.on_dropped(_KIND, lambda item: self._dropped.add(item.key))
         owners.listen(self._store_cached)
+        stored.on_checked.append(self._confirm_current)
 
     @property
     def seconds_to_try(self) -> float:
@@ -65,6 +75,10 @@ class StoredTokens:
     def has(self, secret: str) -> bool:
         """Whether a token is stored."""
         return self._stored.get(_KIND, secret_hash(secret)) is not None
+
+    def lacks(self, secret: str) -> bool:
+        """Whether a token is not stored. The anonymous one is not needed."""
+        return bool(secret) and not self.has(secret)
 
     def has_expired(self, secret: str, now: int) -> bool:
         """Whether a stored token has ended. @param now: in ns since 1970."""
@@ -95,14 +109,38 @@ class StoredTokens:
         self._delete_replaced()
         self._saving.add(key := secret_hash(secret))
         try:
-            await self._put(secret, permissions, from_server=True)
+            was_stored, written = self.has(secret), self._put(secret, permissions, from_server=True)
+            self._stored.set_outdated(_KIND, key)
+            if not was_stored and self.has(secret):  # its certificates may have been deleted with it
+                self._owners.call_listeners()
+            await written
         finally:
             self._saving.discard(key)
 
     def delete(self, secret: str) -> Deferred[None]:
         """Delete a token that a server has refused. Apply that only after the Deferred has fired."""
-        deleted = [self._stored.delete(_KIND, secret_hash(secret)), self.on_refused(secret)]
+        deleted = [
+            self._stored.delete(_KIND, secret_hash(secret)),
+            *[maybeDeferred(one, secret) for one in self.on_refused],
+        ]
         return DeferredList(deleted, consumeErrors=True).addCallback(lambda _: None)
+
+    def to_verify(self) -> list[str]:
+        """
+        Return the tokens about which a server is to be asked now. Each contact confirms the token of an idle service,
+        but the agent does not resolve that again, and so would never learn of its deletion.
+        """
+        since = self.clock.seconds() - self._stored.note_seconds
+        if self._verified_at > since:
+            return []
+        self._verified_at = self.clock.seconds()
+        items = {secret: self._stored.get(_KIND, secret_hash(secret)) for secret in self._owners.current_tokens()}
+        return sorted(secret for secret, item in items.items() if secret and item and item.put_at <= since)
+
+    def _confirm_current(self) -> None:
+        current = set(map(secret_hash, self._owners.current_tokens()))
+        for key in self._stored.keys(_KIND):
+            (self._stored.keep_confirmed if key in current else self._stored.set_outdated)(_KIND, key)
 
     def _put(self, secret: str, permissions: TokenPermissions, *, from_server: bool) -> Deferred[None]:
         key = secret_hash(secret)
@@ -127,17 +165,20 @@ class StoredTokens:
 
     def _store_cached(self) -> Steps[None]:
         """Store the tokens that have got an owner after they were resolved, as that of a registration has."""
-        in_use = set()
+        in_use, current = set(), self._owners.current_tokens()
         for secret in sorted({*self._owners.agent_tokens, *self._owners.service_tokens()}):
             in_use.add(key := secret_hash(secret))
             item = self._stored.get(_KIND, key)
             if item is not None:
                 if (owners := self._owners_of(secret, item)) is not None:
                     self._stored.set_owners(_KIND, item.key, owners)
-            elif (permissions := self.cached(secret)) is not None:
+            elif (secret in current or key not in self._dropped) and (permissions := self.cached(secret)) is not None:
                 self._put(secret, permissions, from_server=False)
             yield
+        self._dropped &= in_use
         self._limit_per_service(in_use)
+        for key in set(self._stored.keys(_KIND)).difference(map(secret_hash, self._owners.current_tokens())):
+            self._stored.set_outdated(_KIND, key)
 
     def _limit_per_service(self, in_use: set[str]) -> None:
         """Delete the oldest tokens of a service that gets a new one again and again."""

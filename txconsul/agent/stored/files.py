@@ -36,6 +36,8 @@ class FileContent(msgspec.Struct, frozen=True):
 
     @ivar contact: the agent's last contact with a server when it wrote the file, in seconds since 1970.
     @ivar is_compressed: whether C{data} is, with zlib. That is so only in the file.
+    @ivar confirmed: the item's last confirmation when the file was written. Release 0.3.0 wrote none.
+    @ivar version: see L{txconsul.agent.stored.items.StoredItem}.
     """
 
     kind: str
@@ -45,6 +47,8 @@ class FileContent(msgspec.Struct, frozen=True):
     datacenter: str
     contact: float
     is_compressed: bool = False
+    confirmed: float | None = None
+    version: bytes = b""
 
 
 def file_name(kind: str, key: str) -> str:

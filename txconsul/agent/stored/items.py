@@ -2,6 +2,9 @@
 The items that a client agent stores in its data directory: certificates, permissions and cached responses.
 
 All of them are also in memory, as bytes, so only changes wait for the disk. docs/internals/caching.md has the rules.
+
+An item ages from its last confirmation. Its file has that time, and the note of the contact has later ones. The note
+names versions of items, so it gives no time to a file that was deleted or replaced, and is put back.
 """
 
 from __future__ import annotations
@@ -66,10 +69,14 @@ class ClusterMarks(msgspec.Struct, frozen=True):
 
 
 class _ContactNote(msgspec.Struct, frozen=True):
-    """@ivar outdated: L{StoredItem.outdated_since}, by the names of files."""
+    """
+    @ivar confirmed: the last confirmations, by L{StoredItem.version}. Release 0.3.0 wrote none.
+    @ivar outdated: for that release: L{StoredItem.outdated_since}, by the names of files.
+    """
 
     cluster: ClusterMarks | None = None
     outdated: dict[str, float] = {}
+    confirmed: dict[bytes, float] | None = None
 
 
 @dataclass(slots=True, eq=False)
@@ -79,7 +86,8 @@ class StoredItem:
 
     @ivar owners: the IDs of the services that need it; empty if the agent does.
     @ivar put_at: when it came from a server, by the reactor's clock; minus infinity if it was loaded.
-    @ivar outdated_since: the time of day since which the agent has not followed its changes; None if it does.
+    @ivar outdated_since: the time of day of its last confirmation; None while each contact confirms it.
+    @ivar version: differs from that of every other item, and changes with the data.
     """
 
     kind: str
@@ -88,6 +96,7 @@ class StoredItem:
     owners: frozenset[str]
     put_at: float = -inf
     outdated_since: float | None = None
+    version: bytes = b""
 
 
 class StoredItems(Service):
@@ -102,6 +111,7 @@ class StoredItems(Service):
     @ivar on_services_removed: called after the items of deregistered services were deleted.
     @ivar on_late_contact: called when a server responds after the maximum age, so that what is in use is stored again.
     @ivar on_first_cluster: called after the loaded items were dropped, since no note named their cluster.
+    @ivar on_checked: called when a server has shown that the items are of its cluster; see L{keep_confirmed}.
     @ivar on_first_item: called when there is an item after there was none.
     """
 
@@ -118,7 +128,7 @@ class StoredItems(Service):
     ) -> None:
         """
         @param directory: None if the agent has no data directory.
-        @param max_age: seconds after the last contact with a server at which all items are dropped.
+        @param max_age: seconds after its last confirmation at which an item is dropped.
         """
         self.is_enabled = is_enabled and directory is not None
         self.had_files = False
@@ -128,6 +138,7 @@ class StoredItems(Service):
         self.has_contact = False
         self.on_services_removed: list[Callable[[], object]] = []
         self.on_late_contact: list[Callable[[], object]] = []
+        self.on_checked: list[Callable[[], object]] = []
         self.on_first_cluster: Callable[[], object] = lambda: None
         self.on_first_item: Callable[[], object] = lambda: None
         self._directory = directory
@@ -138,7 +149,7 @@ class StoredItems(Service):
         self._queue = None if directory is None else StoredFileQueue(directory, clock, self._content_of, self._job)
         self._throttled = ThrottledLog(clock, "txconsul.cache")
         self._items: dict[str, StoredItem] = {}
-        self._bytes = 0
+        self._bytes = self._versions_made = 0
         self._in_use: set[str] = set()
         self._listeners: dict[str, list[Callable[[StoredItem], object]]] = {}
         self._waiting_for_load: list[Deferred[None]] = []
@@ -184,6 +195,11 @@ class StoredItems(Service):
     def keys(self, kind: str) -> list[str]:
         """Return the keys of all items of a kind, also of those that wait to be written."""
         return [*dict.fromkeys(item.key for item in (*self._items.values(), *self._lazy) if item.kind == kind)]
+
+    @property
+    def note_seconds(self) -> float:
+        """The seconds between two notes of the contact."""
+        return min(CONTACT_SECONDS, self.max_age / 10)
 
     def age(self, item: StoredItem | None = None) -> float:
         """Seconds since the last contact with a server, or since an item is outdated if that is longer."""
@@ -316,6 +332,22 @@ class StoredItems(Service):
             if item.outdated_since is None:
                 item.outdated_since = self._contact_utc
 
+    def keep_confirmed(self, kind: str, key: str) -> None:
+        """
+        Let each contact confirm an item, since the agent or a service uses it, until L{set_outdated}.
+
+        Call this only from L{on_checked}: a use during an outage must not make an item younger.
+        """
+        if (item := self.get(kind, key)) is not None:
+            item.outdated_since = None
+
+    def _confirmed_at(self, item: StoredItem) -> float:
+        return self._contact_utc if item.outdated_since is None else item.outdated_since
+
+    def _new_version(self, name: str) -> bytes:
+        self._versions_made += 1
+        return _version_of(name, self._now_utc(), self._versions_made)
+
     def _write_now(self, name: str, is_changed: bool) -> Deferred[None]:
         if not self.loaded:
             self._changed_before_load.add(name)
@@ -332,11 +364,14 @@ class StoredItems(Service):
             self._throttled.warn("limit", "More than {limit} bytes cannot be stored for a restart", limit=BYTES_MAX)
             return self._remove(name)
         self._items[name], self._bytes = item, size
+        if old is not None and old.data == item.data:
+            item.version = old.version
+        item.version = item.version or self._new_version(name)
         if item.owners and self._is_registered is not None and not any(map(self._is_registered, item.owners)):
             self._owner_alarm.start(0.0)
         if old is None and len(self._items) == 1:
             self.on_first_item()
-        return old is None or (old.data, old.owners) != (item.data, item.owners)
+        return old is None or (old.version, old.owners) != (item.version, item.owners)
 
     def _remove(self, name: str) -> bool:
         item = self._items.pop(name, None)
@@ -348,13 +383,23 @@ class StoredItems(Service):
     def _content_of(self, name: str) -> FileContent | None:
         if name == _CONTACT_FILE and self._cluster is not None:
             outdated = {name: item.outdated_since for name, item in self._items.items() if item.outdated_since}
-            data = msgspec.msgpack.encode(_ContactNote(self._cluster, outdated))
+            confirmed = {item.version: self._confirmed_at(item) for item in self._items.values()}
+            data = msgspec.msgpack.encode(_ContactNote(self._cluster, outdated, confirmed))
             return FileContent(_CONTACT, "", data, (), self._datacenter, self._contact_utc)
         item = self._items.get(name)
         if item is None:
             return None
-        owners = tuple(sorted(item.owners))
-        return FileContent(item.kind, item.key, item.data, owners, self._datacenter, self._contact_utc)
+        owners, contact = tuple(sorted(item.owners)), self._contact_utc
+        return FileContent(
+            item.kind,
+            item.key,
+            item.data,
+            owners,
+            self._datacenter,
+            contact,
+            confirmed=self._confirmed_at(item),
+            version=item.version,
+        )
 
     def _write_encoded(self, name: str, item: StoredItem, data: bytes) -> bool:
         is_changed = self._set(name, replace(item, data=data))
@@ -371,10 +416,13 @@ class StoredItems(Service):
         self.has_contact, is_late = True, self.max_age < self.age() < inf
         before, self._contact_utc, self._contact_at = self._contact_utc, self._now_utc(), self._clock.seconds()
         if self._queue is not None and self._contact_utc < before - CLOCK_ERROR_SECONDS:
-            for name in self._items:  # the clock was corrected, and the next start would refuse the times in the files
+            # The clock was corrected, and the next start would refuse the times in the files.
+            for name, item in self._items.items():
+                if item.outdated_since is not None:
+                    item.outdated_since -= before - self._contact_utc
                 self._queue.write(name)
         self._age_alarm.start(self.max_age + 0.001)
-        if self._items and abs(self._contact_utc - self._noted_utc) >= min(CONTACT_SECONDS, self.max_age / 10):
+        if self._items and abs(self._contact_utc - self._noted_utc) >= self.note_seconds:
             self._write_contact()
         for callback in self.on_late_contact if is_late else ():
             callback()
@@ -400,6 +448,8 @@ class StoredItems(Service):
             self._write_contact()
         self.note_contact()
         self.drop_expired()
+        for callback in self.on_checked:
+            callback()
 
     def drop_expired(self) -> None:
         """Drop the items that are older than the maximum age."""
@@ -492,21 +542,20 @@ class StoredItems(Service):
             if self._contact_at == -inf:
                 self._contact_utc, self._contact_at = contact, self._clock.seconds() - max(age, 0.0)
                 self._age_alarm.set(self._contact_at + self.max_age + 0.001)
-            note = self._read_note(files.get(_CONTACT_FILE))
+            note, noted_at = self._read_note(files.get(_CONTACT_FILE))
             self._cluster = note.cluster
             for name, file in files.items():
                 if name != _CONTACT_FILE and name not in self._changed_before_load:
-                    item = StoredItem(file.kind, file.key, file.data, frozenset(file.owners))
-                    if name in note.outdated:  # the file may be newer than the note
-                        item.outdated_since = max(note.outdated[name], file.contact)
-                    self._set(name, item)
+                    self._set(name, _loaded_item(name, file, note, noted_at))
 
-    def _read_note(self, file: FileContent | None) -> _ContactNote:
+    def _read_note(self, file: FileContent | None) -> tuple[_ContactNote, float]:
+        """Return the note of the last contact, and the time of that."""
         try:
-            return _ContactNote() if file is None else msgspec.msgpack.decode(file.data, type=_ContactNote)
+            if file is not None:
+                return msgspec.msgpack.decode(file.data, type=_ContactNote), file.contact
         except msgspec.DecodeError as error:
             self._warn_damaged(_CONTACT_FILE, error)
-            return _ContactNote()
+        return _ContactNote(), -inf
 
     def _warn_damaged(self, name: str, error: object) -> None:
         self._throttled.warn(
@@ -532,3 +581,18 @@ class StoredItems(Service):
         for alarm in (self._age_alarm, self._owner_alarm):
             alarm.cancel()
         return succeed(None) if self._queue is None else self._queue.close(STOP_SECONDS)
+
+
+def _version_of(name: str, time: float, number: int = 0) -> bytes:
+    return sha256(f"{name} {time} {number}".encode()).digest()[:8]
+
+
+def _loaded_item(name: str, file: FileContent, note: _ContactNote, noted_at: float) -> StoredItem:
+    """Return the item of a file. Its last confirmation is in the file or in the note, whichever is later."""
+    version = file.version or _version_of(name, file.contact)
+    if note.confirmed is not None:
+        noted = note.confirmed.get(version, -inf)
+    else:
+        noted = note.outdated.get(name, noted_at)
+    confirmed = max(noted, file.contact if file.confirmed is None else file.confirmed)
+    return StoredItem(file.kind, file.key, file.data, frozenset(file.owners), outdated_since=confirmed, version=version)

@@ -22,13 +22,19 @@ TOKENS_MAX = 4
 
 
 class ItemOwners(Service):
-    """The IDs of the local services, by their names, kinds and tokens."""
+    """
+    The IDs of the local services, by their names, kinds and tokens.
+
+    @ivar is_proxy_token: whether a token is the last one of a registered proxy.
+    """
 
     jobs = NoJob("it only keeps an index")
 
     def __init__(self, local: LocalState, tokens: AgentTokens, clock: IReactorTime) -> None:
+        self.is_proxy_token: Callable[[str], bool] = lambda token: False
         self._local = local
         self._tokens = tokens
+        #: By the ID of a service: the tokens that were authorized for it. The one that was used last is last.
         self._used: dict[str, dict[str, None]] = {}
         #: By the ID of a terminating gateway: the names of its linked services.
         self._linked: dict[str, set[str]] = {}
@@ -78,7 +84,9 @@ class ItemOwners(Service):
 
     def add_token(self, service_id: str, token: str) -> None:
         """Note that a proxy or an application was authorized for a service with a token."""
-        if self.running and token not in self._used.get(service_id, ()) and self.is_registered(service_id):
+        if token in self._used.get(service_id, ()):
+            self._used[service_id][token] = self._used[service_id].pop(token)
+        elif self.running and self.is_registered(service_id):
             tokens = self._used.setdefault(service_id, {})
             tokens[token] = None
             if len(tokens) > TOKENS_MAX:
@@ -106,6 +114,14 @@ class ItemOwners(Service):
     def service_tokens(self) -> list[str]:
         """The tokens that services use."""
         return [value for key, value in self._current_index() if key == "token"]
+
+    def current_tokens(self) -> set[str]:
+        """The tokens of the agent, and of each service that of its registration, of its proxy, and the last one."""
+        current = self.agent_tokens | {entry.token for entry in self._local.services.values() if not entry.deleted}
+        for id, used in self._used.items():
+            if self.is_registered(id):
+                current |= {next(reversed(used)), *filter(self.is_proxy_token, used)}
+        return current
 
     def service_names(self) -> set[str]:
         """The names for which L{of_name} or L{of_link} may find a service."""

@@ -103,9 +103,8 @@ class StoredResponses:
         items.when_loaded().addCallback(lambda _: self._on_loaded(uses_dns))
 
     def _on_loaded(self, uses_dns: bool) -> None:
-        for item in (*self._items.items(MESH), *self._items.items(DNS)):
-            self._items.set_outdated(item.kind, item.key)
-            if item.kind == MESH and item.key.partition(" ")[0] not in _INSTANCES:
+        for item in self._items.items(MESH):
+            if item.key.partition(" ")[0] not in _INSTANCES:
                 self._versions.add(item.key, item.data)
         for item in sorted(self._items.items(DNS), key=self._items.age, reverse=True):
             if uses_dns:
@@ -247,6 +246,11 @@ class StoredResponses:
         """A fetch has failed, so the response ages. Return whether it was in use and had to be dropped."""
         self._set_outdated(item_key(key))
         return key in self._dropped
+
+    def on_fetched_once(self, key: ResponseKey) -> None:
+        """A response is not refreshed in the background. So it ages, unless a proxy repeats the request."""
+        if not self._owners.of(key):
+            self._set_outdated(item_key(key))
 
     def on_removed(self, key: ResponseKey) -> None:
         """The agent does not follow a response any more."""

@@ -140,7 +140,7 @@ class CacheLimits(Section, frozen=True, kw_only=True):
         default=True,
     )
     persist_max_age: SecondOrMore = setting(
-        "How long after the last contact with a server the stored data is used.", default="72h"
+        "How long a stored item is used after a server has last confirmed it.", default="72h"
     )
 
     @staticmethod

@@ -1,0 +1,86 @@
+"""Finds out that a stored token was deleted, also if the agent has no reason to resolve it again."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.agent.requests.stored_tokens import StoredTokens
+from txconsul.agent.timers import cancel, in_background
+from txconsul.door.door_context import Ask, NextHop, RequestForwarder
+from txconsul.door.method_registry import call_method
+from txconsul.door.token_resolver import ACLNotFound
+from txconsul.endpoints.acl import tokens
+from txconsul.errors import TxconsulError
+from txconsul.metrics.jobs import NoJob
+from txconsul.records.acl.requests import BY_SECRET, ACLTokenGetRequest
+from txconsul.records.base import Record
+from txconsul.records.query import Context, QueryOptions
+
+
+class DeletedTokens(Service):
+    """
+    A L{RequestForwarder} that sees each "ACL not found" of a server. It also asks about the tokens of idle services.
+
+    That error may be about another token, or from another datacenter. So the resolver requests the token, and decides.
+    """
+
+    jobs = NoJob("a failure means that no server responds, which other jobs report")
+    _log = Logger("txconsul.cache")
+
+    def __init__(
+        self,
+        forwarder: RequestForwarder,
+        stored: StoredTokens,
+        renew: Callable[[str], Coroutine[Deferred[Any], Any, None]],
+        ask: Ask,
+        datacenter: str,
+    ) -> None:
+        """@param renew: requests a token, and deletes the stored one if it is refused."""
+        self._forwarder = forwarder
+        self._stored = stored
+        self._renew = renew
+        self._ask = ask
+        self._datacenter = datacenter
+        self._verifying: Deferred[None] | None = None
+        stored.on_checked.append(self._start_verifying)
+
+    def stopService(self) -> None:
+        super().stopService()
+        cancel(self._verifying)
+
+    def send(self, where: NextHop, method: str, request: Record, context: Context) -> Deferred[Any]:
+        """Forward a request. If its token was deleted, the error comes when the disk does not have that any more."""
+        return self._forwarder.send(where, method, request, context).addErrback(self._on_error, context)
+
+    def _on_error(self, failure: Failure, context: Context) -> Failure | Deferred[Failure]:
+        is_resolution = context.source == "acl"
+        if is_resolution or ACLNotFound.text not in str(failure.value) or not self._stored.has(context.token):
+            return failure
+        return Deferred.fromCoroutine(self._renew(context.token)).addCallback(lambda _: failure)
+
+    def _start_verifying(self) -> None:
+        if self.running and (self._verifying is None or self._verifying.called):
+            self._verifying = in_background(self._verify(), self._log, "Checking the stored tokens failed")
+
+    async def _verify(self) -> None:
+        """Ask whether tokens exist. The requests are anonymous, so that they do not count as a use of these tokens."""
+        for secret in self._stored.to_verify():
+            request = ACLTokenGetRequest(
+                datacenter=self._datacenter,
+                token_id=secret,
+                token_id_type=BY_SECRET,
+                options=QueryOptions(allow_stale=True),
+            )
+            try:
+                if (await call_method(self._ask, tokens.token, request, Context(source="acl"))).value.token is not None:
+                    continue
+            except TxconsulError as error:
+                if ACLNotFound.text not in str(error):
+                    continue
+            await self._renew(secret)
