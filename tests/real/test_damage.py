@@ -139,6 +139,8 @@ class DamageTests(ProcessTestCase):
             "a flipped bit": lambda batch: batch[:-3] + bytes([batch[-3] ^ 1]) + batch[-2:],
         }
         for what, torn in tails.items():
+            shutil.rmtree(self.data)
+            shutil.copytree(self.written / "data", self.data)
             self.segment.write_bytes(whole[:start] + torn(whole[start:end]) + whole[end:])
             process = self.again()
             warning = process.wait_for("WARN.*unfinished write")

@@ -45,6 +45,7 @@ class Durability:
     @ivar full: whether the disk was full at the last write.
     @ivar syncing_since: since when a sync of the log runs; None if none does.
     @ivar held_since: since when term and vote wait for the disk, and all later outputs with them; None if they do not.
+    @ivar stored_vote: the newest durable term and vote; the core may have newer ones.
     """
 
     log = Logger()
@@ -91,7 +92,7 @@ class Durability:
         self._open_syncs = 0
         self._storing = False  # the worker is writing them
         self._outcome: list[Failure | None] = []  # of that write, until the held output is carried out again
-        self._term = core.term  # the newest stored term; the core may have a newer one
+        self.stored_vote = core.term, core.vote
         self._sends: list[Send] = []
         # Each sync belongs to an era. When the disk is full, the era ends, and later syncs of it are ignored.
         self._era = 0
@@ -125,7 +126,7 @@ class Durability:
             self._retry.start(_RETRY_SECONDS)
             return HOLD
         self.held_since = None
-        self._term = output.term
+        self.stored_vote = output.term, output.vote
         return None
 
     def persist(self, output: Persist) -> None:
@@ -266,7 +267,7 @@ class Durability:
         for output in sends:
             message = output.message
             if isinstance(message, AppendEntriesReply):
-                term = max(message.term, self._term)
+                term = max(message.term, self.stored_vote[0])
                 refusal = replace(message, term=term, success=False, last_log=last, no_space=self.full)
                 self._transport.send(output.to, output.address, refusal)
 

@@ -61,6 +61,24 @@ def read_log_and_configuration(log_store: ILogStore, meta: SnapshotMeta) -> tupl
     return log, members.latest
 
 
+def newest_term(term: int, log_store: ILogStore, meta: SnapshotMeta) -> int:
+    """
+    Return the term in which a server starts. Only the first entry of a group is stored before its term.
+
+    @param term: the stored one.
+    @param meta: of its newest snapshot.
+    @raise Corrupt: log or snapshot have other entries of a later term.
+    """
+    last = log_store.last
+    newest: int = max(log_store.term(last) if last else 0, meta.term)
+    if newest > term and (last > 1 or meta.index):
+        raise Corrupt(
+            f"raft/vote: the stored term is {term}, though the log has reached term {newest}: the file is"
+            f" {'older than the log' if term else 'missing'}, and this server could vote twice"
+        )
+    return max(term, newest)
+
+
 class Startup:
     """The steps of a start."""
 
@@ -91,17 +109,9 @@ class Startup:
             self._applier.restored(meta.index)
         elif bootstrap is not None and not term and not self._log_store.last:
             await self._bootstrap(bootstrap)
-        last = self._log_store.last
-        newest = max(self._log_store.term(last) if last else 0, 0 if meta is None else meta.term)
-        if newest > term:
-            # Only the first entry of a group is stored before its term.
-            if last > 1 or meta is not None:
-                raise Corrupt(
-                    f"raft/vote: the stored term is {term}, though the log has reached term {newest}: the file is"
-                    f" {'older than the log' if term else 'missing'}, and this server could vote twice"
-                )
-            term, vote = newest, ""
         meta = meta or SnapshotMeta()
+        if (newest := newest_term(term, self._log_store, meta)) > term:
+            term, vote = newest, ""
         if recovery is not None:
             meta = await self._recover(recovery, meta)
         return Stored(term, vote, meta)

@@ -60,6 +60,26 @@ class ConsensusStatus:
         return self._driver is not None and self.core.members.is_voter(self.core.id)
 
     @property
+    def is_outside_group(self) -> bool:
+        """Whether this server has data of a group that lacks its ID, and is not catching up with a leader."""
+        if not self.is_running or self.is_blank or self.core.id in self.core.members:
+            return False
+        return not self.core.leader or self.core.has_caught_up()
+
+    @property
+    def stored_vote(self) -> tuple[int, str]:
+        """The newest term and vote that are on this server's disk."""
+        return self._durability.stored_vote if self._driver is not None else (0, "")
+
+    def applied_entry(self) -> tuple[int, int]:
+        """Return index and term of the newest applied entry; zeros if there is none, or if its term is not known."""
+        index = self._applier.applied
+        try:
+            return (index, self.core.log.term(index)) if self._driver is not None else (0, 0)
+        except KeyError:
+            return 0, 0
+
+    @property
     def obstacle(self) -> str:
         """Why this server cannot lead or accept entries; empty if it can."""
         if self._driver is not None and self._durability.full:

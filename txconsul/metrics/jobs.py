@@ -195,6 +195,7 @@ KINDS = {
     "tombstones": JobKind(EXPIRY, "Reaping the tombstones of deleted keys", _WRITES),
     "kv_history": JobKind(AGENT, "Writing the history of keys", _DISK),
     "stored_data": JobKind(AGENT, "Storing data for a restart without servers", _DISK, time_limit=30),
+    "raft_progress": JobKind(AGENT, "Writing raft-progress", _DISK),
     "server_metadata": JobKind(AGENT, "Writing server_metadata.json", _DISK),
     "audit_log": JobKind(AGENT, "Writing the audit log", "Check the space and the permissions of the audit sink."),
     "metric_sink": JobKind(AGENT, "Sending metrics", "Check the sink's address in telemetry, and that it runs."),

@@ -31,6 +31,13 @@ class LogReader(Protocol):
     def term(self, index: int) -> int: ...
 
 
+def continues_snapshot(store: LogReader, index: int, term: int) -> bool:
+    """Whether a stored log is empty, begins after a snapshot's last entry, or has that entry."""
+    if not store.last or store.first == index + 1:
+        return True
+    return store.first <= index <= store.last and store.term(index) == term
+
+
 class RaftLog:
     """
     One server's log.
@@ -63,10 +70,7 @@ class RaftLog:
 
     def continues_snapshot(self) -> bool:
         """Whether the log continues the snapshot. It does not after a crash before L{reset} was durable."""
-        store = self._store
-        if not store.last or store.first == self.base + 1:
-            return True
-        return store.first <= self.base <= store.last and store.term(self.base) == self.base_term
+        return continues_snapshot(self._store, self.base, self.base_term)
 
     # ---- reading ----
 

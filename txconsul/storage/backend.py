@@ -11,6 +11,7 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.interfaces import ILogStore, IMetricSink, ISnapshotStore, IStableStore
 from txconsul.storage.disk_thread import Worker
+from txconsul.storage.repairs import repair_now
 
 __all__ = ["RaftStores", "StoreContext"]
 
@@ -26,12 +27,15 @@ class StoreContext:
     @ivar new_worker: takes a name for debuggers, and returns a thread for blocking work. The agent closes it after the
         stores. Tools and tests may return a worker that does each task at once.
     @ivar cache_bytes: how much memory the log may use for its newest durable entries.
+    @ivar repair: takes a function that changes files, such as the removal of an unfinished write. It is called before
+        the first write to the stores, and not at all if the server refuses to start.
     """
 
     directory: Path
     reactor: IReactorTime
     new_worker: Callable[[str], Worker]
     cache_bytes: int
+    repair: Callable[[Callable[[], object]], None] = repair_now
 
 
 @dataclass(frozen=True, kw_only=True)

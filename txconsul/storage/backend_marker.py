@@ -24,6 +24,7 @@ from txconsul.records.raft.log import Entry
 from txconsul.storage.directory import PLUGIN_FORMAT, DataDirectory, DirectoryRefused, replace_text
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import DiskErrors
+from txconsul.storage.repairs import Repair
 from txconsul.storage.segment_backend import BUILT_IN_NAMES, has_built_in_files
 
 #: The name of the built-in backend in messages.
@@ -99,14 +100,16 @@ def _read_marker(directory: DataDirectory) -> Marker | None:
 class MarkerFile:
     """The file C{raft/backend} of a directory that belongs to a plugin."""
 
-    def __init__(self, directory: DataDirectory, name: str) -> None:
+    def __init__(self, directory: DataDirectory, name: str, repair: Repair) -> None:
         """
         Prepare an open directory for a plugin, after L{refuse_other_backend}: the marker, then the format, then the
         plugin's directory. So no program takes the directory for its own once the plugin can have written anything.
 
+        @param repair: gets the write of L{verify}.
         @raise DiskFull, DiskFailed: it cannot be written.
         """
         self._directory = directory
+        self._repair = repair
         self._lock = Lock()  # the log and the votes have different threads
         with DiskErrors(str(directory.backend_marker)):
             stored = _read_marker(directory)
@@ -132,7 +135,7 @@ class MarkerFile:
         elif marker.has_snapshot and not has_entries and not snapshots.list():
             lost = "snapshots"
         else:
-            self.update(has_vote=has_vote, has_entries=has_entries)
+            self._repair(partial(self.update, has_vote=has_vote, has_entries=has_entries))
             return
         raise DirectoryRefused(
             f"data directory {self._directory.path}: the Raft backend {marker.name!r} has lost this server's {lost}."

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from twisted.logger import Logger
 
 from txconsul.errors import Corrupt
-from txconsul.storage.file_system import Files, disk_error, open_descriptor, replace_file, write_all
+from txconsul.storage.file_system import DiskErrors, Files, disk_error, open_descriptor, replace_file, write_all
 from txconsul.storage.log_index import LogIndex, Segment, TermRuns
 from txconsul.storage.log_segment_format import (
     BATCH_MAGIC,
@@ -30,6 +30,7 @@ from txconsul.storage.log_segment_format import (
     decode_batch_header,
     decode_segment_header,
 )
+from txconsul.storage.repairs import Repair
 
 #: The suffix of a segment that is being created; ignored after a crash.
 NEW_SUFFIX = ".new"
@@ -75,7 +76,7 @@ def read_newest(files: Files, directory: str) -> Newest | None:
         return None
     match = _NOTE.fullmatch(text)
     if match is None:
-        _log.warn("{path} is damaged, and is written again: {text!r}", path=path, text=text)
+        _log.warn("{path} is damaged, and is not used: {text!r}", path=path, text=text)
         return None
     return Newest(int(match[1]), int(match[2]))
 
@@ -109,17 +110,21 @@ def segment_name(sequence: int) -> str:
     return f"{sequence:012d}.log"
 
 
-def recover(files: Files, directory: str) -> Recovered:
+def recover(files: Files, directory: str, repair: Repair) -> Recovered:
     """
     Read all segments of a directory.
 
+    @param repair: gets the removal of what a crash has left, if all segments are valid.
     @raise Corrupt: there is damage that no crash can cause; the message has the file and the offset.
     @raise DiskFailed: a file cannot be read.
     """
+    recovery = _Recovery(files, directory)
     try:
-        return _Recovery(files, directory).run()
+        recovered = recovery.read()
     except OSError as error:
         raise disk_error(error, error.filename or directory) from None
+    repair(recovery.repair)
+    return recovered
 
 
 class _Recovery:
@@ -131,9 +136,12 @@ class _Recovery:
         self._last = 0
         self._number = 0
         self._note: str | None = None
+        self._unfinished_segments: list[str] = []
+        self._unfinished_batch: tuple[str, int, int] | None = None  # path, offset, bytes
+        self._new_note: Newest | None = None
 
-    def run(self) -> Recovered:
-        """Read every segment, the oldest first."""
+    def read(self) -> Recovered:
+        """Read every segment, the oldest first. This changes no file."""
         sequences = self._sequences()
         newest = read_newest(self._files, self._directory)
         if newest is not None and (not sequences or sequences[-1] < newest.sequence):
@@ -159,9 +167,23 @@ class _Recovery:
             if following is not None:
                 data, header = following
         if sequences and (newest is None or newest.sequence < sequences[-1]):
-            with suppress(OSError):  # the disk may be full, and the server must start all the same
-                write_newest(self._files, self._directory, Newest(sequences[-1], len(data)))
+            self._new_note = Newest(sequences[-1], len(data))
         return Recovered(self._index, self._terms, self._number, self._note)
+
+    def repair(self) -> None:
+        """Remove the unfinished writes that L{read} has found, and bring the note up to date."""
+        for path in self._unfinished_segments:
+            with DiskErrors(path):
+                self._files.unlink(path)
+        if self._unfinished_batch is not None:
+            path, at, size = self._unfinished_batch
+            with DiskErrors(path), open_descriptor(self._files, path, os.O_RDWR) as descriptor:
+                write_all(self._files, descriptor, bytes(size), at)
+                self._files.sync_data(descriptor)
+            _log.warn("{note}", note=self._note)
+        if self._new_note is not None:
+            with suppress(OSError):  # the disk may be full, and the server must start all the same
+                write_newest(self._files, self._directory, self._new_note)
 
     def _path(self, sequence: int) -> str:
         return os.path.join(self._directory, segment_name(sequence))
@@ -170,7 +192,7 @@ class _Recovery:
         sequences = []
         for name in self._files.list(self._directory):
             if name.endswith(NEW_SUFFIX) and _NAME.fullmatch(name.removesuffix(NEW_SUFFIX)):
-                self._files.unlink(os.path.join(self._directory, name))
+                self._unfinished_segments.append(os.path.join(self._directory, name))
             elif match := _NAME.fullmatch(name):
                 sequences.append(int(match[1]))
         return sorted(sequences)
@@ -208,7 +230,7 @@ class _Recovery:
             except Damaged as error:
                 if end is not None:
                     raise Corrupt(f"{path}: damaged at offset {at}: {error}") from None
-                self._repair_tail(path, data, at, header.salt, str(error))
+                self._read_tail(path, data, at, header.salt, str(error))
                 return
             self._add_batch(path, at, batch)
             at = batch.header.end
@@ -238,8 +260,8 @@ class _Recovery:
             self._last = header.first + len(batch.offsets) - 1
         self._index.add(header.first, batch.offsets, header.end)
 
-    def _repair_tail(self, path: str, data: bytes, at: int, salt: bytes, reason: str) -> None:
-        """Handle the rest of the last segment: zeros, or a batch that was written only in part."""
+    def _read_tail(self, path: str, data: bytes, at: int, salt: bytes, reason: str) -> None:
+        """Read the rest of the last segment: zeros, or a batch that was written only in part."""
         torn = data[at:].rstrip(b"\0")
         if not torn:
             return
@@ -254,6 +276,4 @@ class _Recovery:
                 f"{path}: damaged at offset {at} ({reason}), before batch {later.number} at offset {position}"
             )
         self._note = f"{path}: cut {len(torn)} bytes of an unfinished write at offset {at} ({reason})"
-        with open_descriptor(self._files, path, os.O_RDWR) as descriptor:
-            write_all(self._files, descriptor, bytes(len(torn)), at)
-            self._files.sync_data(descriptor)
+        self._unfinished_batch = path, at, len(torn)

@@ -40,8 +40,9 @@ class SegmentBackend:
             segment_bytes=int(options.get("segment_bytes", SEGMENT_BYTES)),
             tail_bytes_max=context.cache_bytes,
             counts=counts,
+            repair=context.repair,
         )
-        stable = StableStore(str(context.directory / _VOTE_NAME), counts=counts)
+        stable = StableStore(str(context.directory / _VOTE_NAME), counts=counts, repair=context.repair)
         return RaftStores(log=log, stable=stable, publish_metrics=counts.publish)
 
 

@@ -48,6 +48,7 @@ from txconsul.storage.log_segment_format import (
     encode_segment_header,
 )
 from txconsul.storage.recovery import NEW_SUFFIX, Newest, recover, segment_name, write_newest
+from txconsul.storage.repairs import Repair, repair_now
 from txconsul.storage.segment_reading import READ_BYTES_MAX, StoredEntries, locate, open_and_read
 
 #: The memory limit for the newest entries: enough for a follower that is one second behind under full load.
@@ -105,6 +106,7 @@ class SegmentLog:
         salt: Callable[[int], bytes] = os.urandom,
         seconds: Callable[[], float] = time.monotonic,
         counts: LogCounts | None = None,
+        repair: Repair = repair_now,
     ) -> None:
         """
         Read the existing log; an incomplete last batch is removed.
@@ -112,6 +114,7 @@ class SegmentLog:
         @param directory: it must exist; the log uses only its own file names in it.
         @param worker: a thread for this log alone (L{DiskThread}); closed with the log.
         @param salt: returns this many random bytes.
+        @param repair: gets that removal, which must be done before the first write.
         @raise Corrupt: the log has damage that no crash can cause; the message has the file and the offset.
         """
         self._directory = directory
@@ -124,13 +127,11 @@ class SegmentLog:
         self._seconds = seconds
         self._segment_since = seconds()
         self._counts = counts or LogCounts()
-        recovered = recover(self._files, directory)
+        recovered = recover(self._files, directory, repair)
         self._index: LogIndex = recovered.log
         self._terms = recovered.terms
         self._number = recovered.number
         self.note = recovered.note
-        if recovered.note is not None:
-            self.log.warn("{note}", note=recovered.note)
         self._tail = Tail(tail_bytes_max)
         self.last = self._index.last
         self.first = next((segment.first for segment in self._index.segments if segment.offsets), 0)

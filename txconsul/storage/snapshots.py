@@ -6,6 +6,9 @@ C{sha256sum -c}). meta.json contains the CRC-64 of state.bin, so every byte is c
 C{ID.tmp} and renamed when all of it is durable, and renamed back before it is deleted. So a directory with its final
 name is complete unless the disk is damaged.
 
+If the log had the snapshot's last entry, C{ID/last-entry} has a checksum of it. It shows which log the snapshot belongs
+to. A snapshot is complete without this file.
+
 Source: docs/internals/wire/raft.md, section 3.2. Directories written by Consul can be read, and Consul can read those
 written here.
 """
@@ -18,6 +21,7 @@ import re
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import BinaryIO
 
 import msgspec
@@ -34,6 +38,7 @@ from txconsul.records.raft.log import Configuration, Suffrage
 from txconsul.storage.crc64 import CheckedReader, crc64
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import DiskErrors, Files, disk_error, write_all, write_file
+from txconsul.storage.repairs import Repair, repair_now
 
 #: As in Consul: the newest, and the previous one as a reserve.
 SNAPSHOTS_KEPT = 2
@@ -45,6 +50,7 @@ SNAPSHOT_VERSION = 1
 META_NAME = "meta.json"
 STATE_NAME = "state.bin"
 SUMS_NAME = "SHA256SUMS"
+LAST_ENTRY_NAME = "last-entry"
 _TEMPORARY = ".tmp"
 _DAMAGED = ".damaged"
 _ID = re.compile(r"(\d{1,20})-(\d{1,20})-(\d{1,20})")
@@ -81,15 +87,17 @@ def encode_peers(configuration: Configuration) -> bytes:
 class SnapshotSink:
     """A snapshot that is being written to C{ID.tmp}. After a failed write only L{abort} may be called."""
 
-    def __init__(self, store: SnapshotStore, meta: SnapshotMeta) -> None:
+    def __init__(self, store: SnapshotStore, meta: SnapshotMeta, last_entry: str) -> None:
         """
         Created by L{SnapshotStore.create}.
 
+        @param last_entry: the checksum of its last entry, or empty.
         @raise DiskFull: there is no space even for the directory.
         """
         self._store = store
         self._files = store.files
         self._meta = meta
+        self._last_entry = last_entry
         self._directory = os.path.join(store.directory, meta.id + _TEMPORARY)
         self._crc = crc64()
         self._size = 0
@@ -138,12 +146,15 @@ class SnapshotSink:
         meta = msgspec.structs.replace(self._meta, size=self._size, crc=self._crc.digest())
         line = encode_meta(meta)
         sums = f"{hashlib.sha256(line).hexdigest()}  {META_NAME}\n".encode()
+        contents = {META_NAME: line, SUMS_NAME: sums}
+        if self._last_entry:
+            contents[LAST_ENTRY_NAME] = f"{self._last_entry} {meta.id}\n".encode()
         final = os.path.join(store.directory, meta.id)
         try:
             assert self._descriptor is not None
             files.sync(self._descriptor)
             self._close_state_file()
-            for name, data in ((META_NAME, line), (SUMS_NAME, sums)):
+            for name, data in contents.items():
                 write_file(files, os.path.join(self._directory, name), data)
             files.sync_directory(self._directory)
             files.rename(self._directory, final)
@@ -179,6 +190,8 @@ class SnapshotStore:
         kept: int = SNAPSHOTS_KEPT,
         files: Files | None = None,
         wall: Callable[[], float] = time.time,
+        entry_checksum: Callable[[int, int], str] = lambda index, term: "",
+        repair: Repair = repair_now,
     ) -> None:
         """
         Remove what an interrupted write left.
@@ -187,6 +200,8 @@ class SnapshotStore:
         @param worker: does the syncs. It must not be the log's, because commits must not wait for a snapshot.
         @param kept: how many snapshots are kept.
         @param wall: the wall clock in Unix seconds, for the third part of an id.
+        @param entry_checksum: returns 8 hex digits for the log's entry with an index and a term; empty if it has none.
+        @param repair: gets that removal, and the renaming of L{set_aside_damaged}.
         @raise DiskFailed: the directory cannot be read.
         """
         self.directory = directory
@@ -197,11 +212,18 @@ class SnapshotStore:
         self._newest_millis = 0
         #: Ids of the snapshots that this process has written or verified.
         self._verified: set[str] = set()
-        with DiskErrors(directory):
-            for name in self.files.list(directory):
+        #: Ids of the damaged snapshots that wait to be renamed.
+        self._unused: set[str] = set()
+        self._entry_checksum = entry_checksum
+        self._repair = repair
+        repair(self._remove_unfinished)
+
+    def _remove_unfinished(self) -> None:
+        with DiskErrors(self.directory):
+            for name in self.files.list(self.directory):
                 if name.endswith(_TEMPORARY) and _ID.fullmatch(name.removesuffix(_TEMPORARY)):
                     try:
-                        self.remove_tree(os.path.join(directory, name))
+                        self.remove_tree(os.path.join(self.directory, name))
                     except OSError as error:
                         self.log.warn("Cannot delete an old snapshot: {reason}", reason=error)
 
@@ -229,11 +251,16 @@ class SnapshotStore:
                 damaged[id] = error
         if damaged and log.first > (0 if intact is None else intact.index) + 1:
             raise next(iter(damaged.values()))
+        self._unused.update(damaged)
+        self._repair(partial(self._rename_damaged, damaged))
+
+    def _rename_damaged(self, damaged: dict[str, Corrupt]) -> None:
         for id, reason in damaged.items():
             path = os.path.join(self.directory, id)
             with DiskErrors(path):
                 self.files.rename(path, path + _DAMAGED)
                 self.files.sync_directory(self.directory)
+            self._unused.discard(id)
             self.log.warn(
                 "{reason}. No data is lost: this snapshot is not needed, and is now {path}",
                 reason=reason,
@@ -255,7 +282,13 @@ class SnapshotStore:
             configuration=configuration,
             configuration_index=configuration_index,
         )
-        return SnapshotSink(self, meta)
+        return SnapshotSink(self, meta, self._entry_checksum(index, term))
+
+    def last_entry(self, id: str) -> str:
+        """Return the checksum of a snapshot's last entry; empty if none is stored, or if its file is damaged."""
+        text = self._read_small_file(os.path.join(self.directory, id, LAST_ENTRY_NAME)) or b""
+        match = re.fullmatch(rb"([0-9a-f]{8}) %s\n" % id.encode(), text)
+        return "" if match is None else match[1].decode()
 
     def list(self) -> Sequence[SnapshotMeta]:
         """
@@ -346,7 +379,7 @@ class SnapshotStore:
         for name in self.files.list(self.directory):
             if (match := _ID.fullmatch(name)) and self.files.is_directory(os.path.join(self.directory, name)):
                 snapshots.append((int(match[1]), int(match[2]), int(match[3]), name))
-        return [name for *_, name in sorted(snapshots, reverse=True)]
+        return [name for *_, name in sorted(snapshots, reverse=True) if name not in self._unused]
 
     def _meta(self, id: str) -> SnapshotMeta:
         path = os.path.join(self.directory, id, META_NAME)

@@ -18,6 +18,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from struct import Struct
 from typing import NamedTuple
 from zlib import crc32
@@ -29,6 +30,7 @@ from txconsul.errors import Corrupt, DiskFailed
 from txconsul.interfaces import IStableStore
 from txconsul.storage.file_system import DiskErrors, Files, open_descriptor, write_all
 from txconsul.storage.log_metrics import LogCounts
+from txconsul.storage.repairs import Repair, repair_now
 
 #: Bytes of one copy: the largest sector size in use, so that writing one copy cannot damage the other.
 COPY_BYTES = 4096
@@ -97,8 +99,14 @@ class StableStore:
 
     _log = Logger("txconsul.storage")
 
-    def __init__(self, path: str, *, files: Files | None = None, counts: LogCounts | None = None) -> None:
-        """@param path: of the file; its directory must exist."""
+    def __init__(
+        self, path: str, *, files: Files | None = None, counts: LogCounts | None = None, repair: Repair = repair_now
+    ) -> None:
+        """
+        @param path: of the file; its directory must exist.
+        @param repair: gets the writes of L{load}, which must be done before the first L{store}.
+        """
+        self._repair = repair
         self._path = path
         self._files = files or Files()
         self._generation: int | None = None  # of the last store; None: not read yet
@@ -119,7 +127,7 @@ class StableStore:
         self._generation = newest.generation
         whole = encode_copy(newest)
         if data != whole * 2:
-            self._write(whole)
+            self._repair(partial(self._write, whole))
         return newest.term, newest.vote
 
     def store(self, term: int, vote: str) -> None:
@@ -159,7 +167,7 @@ class StableStore:
             raise Corrupt(f"{self._path}: both copies of term and vote are damaged")
         offset = 0 if first is None else COPY_BYTES
         self._log.warn(
-            "{path}: the copy of term and vote at offset {offset} is damaged, and is written again from the other one",
+            "{path}: the copy of term and vote at offset {offset} is damaged, and the other one is used",
             path=self._path,
             offset=offset,
         )

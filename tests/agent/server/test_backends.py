@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import Clock
 from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase, TestCase
-from zope.interface import implementer
 
 from tests.agent.configuring import host_info
+from tests.agent.server.plugin_backend import Plugin
 from tests.storage.held_worker import HeldWorker
 from txconsul.agent.configuration import AgentConfiguration, agent_flags, load
 from txconsul.agent.server.backends import OpenBackend, configured_backend, find_backend
@@ -21,38 +19,13 @@ from txconsul.agent.startup_validation import validate_configuration
 from txconsul.errors import ConfigurationError, DiskFailed
 from txconsul.interfaces import IRaftStoreProvider
 from txconsul.plugins import PluginError
-from txconsul.storage.backend import RaftStores, StoreContext
 from txconsul.storage.directory import DataDirectory, DirectoryRefused
 from txconsul.storage.disk_thread import Inline, Worker
 from txconsul.storage.memory import MemoryDisk, MemorySnapshotStore
 from txconsul.storage.segment_backend import SegmentBackend
-from txconsul.storage.segments import SegmentLog
 from txconsul.storage.stable import StableStore
 from txconsul.testing.contracts import LogStoreContract, RaftStoreProviderContract
 from txconsul.testing.contracts.stores import SERVERS, entries
-
-
-@implementer(IRaftStoreProvider)
-class Plugin:
-    """A backend that takes missing files for new ones. @ivar change: changes the result of C{open}."""
-
-    def __init__(self, name: str, change: Callable[[RaftStores], RaftStores] = lambda stores: stores) -> None:
-        self.name = name
-        self.change = change
-        self.times_closed = 0
-
-    def validate(self, options: Mapping[str, str]) -> None:
-        if options.keys() - {"size"}:
-            raise ValueError("the only option is size")
-
-    def open(self, options: Mapping[str, str], context: StoreContext) -> RaftStores:
-        (context.directory / "log").mkdir(exist_ok=True)
-        log = SegmentLog(str(context.directory / "log"), Inline(), segment_bytes=8192)
-        return self.change(RaftStores(log=log, stable=StableStore(str(context.directory / "vote")), close=self.close))
-
-    def close(self) -> Deferred[None]:
-        self.times_closed += 1
-        return succeed(None)
 
 
 class BuiltInTests(RaftStoreProviderContract, TestCase):
@@ -98,6 +71,7 @@ class DirectoryTestCase(SynchronousTestCase):
 
     def assert_intact(self, name: str) -> None:
         stores = self.open(name)
+        stores.accept("a", "a")
         self.assertEqual((stores.log.last, stores.stable.load()), (3, (2, "a")))
 
 

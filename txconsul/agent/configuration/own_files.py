@@ -22,6 +22,7 @@ DATA_FILES = frozenset(
         "lock",
         MANAGEMENT_TOKEN_FILE,
         "node-id",
+        "raft-progress",
         "server_metadata.json",
         "watches.json",
     )

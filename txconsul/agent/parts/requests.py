@@ -185,6 +185,8 @@ class RequestParts:
     def _make_server(self, basic: BasicParts, cluster: ClusterParts) -> ServerDelegate:
         from txconsul.agent.server.delegate import ServerDelegate
         from txconsul.agent.server.gauges import disk_gauges
+        from txconsul.agent.server.raft_data.own_group import OwnGroupCheck
+        from txconsul.agent.server.raft_data.recorder import ProgressRecorder
 
         delegate = ServerDelegate(
             basic.configuration,
@@ -210,6 +212,13 @@ class RequestParts:
         cluster.routing.forwarder.leader_address = lambda: server.consensus.leader_address
         basic.cache_budget.count_instances = lambda: len(server.store.tables.services.rows)
         basic.metrics.gauges(lambda: disk_gauges(server, basic.disk_usage))
+        consensus, stores, warnings = server.consensus, basic.stores, basic.warnings
+        OwnGroupCheck(consensus, lambda: delegate.departing.has_started, warnings, basic.clock).setServiceParent(
+            delegate
+        )
+        if (directory := stores.data_directory) is not None:
+            recorder = ProgressRecorder(directory, consensus, stores.log, warnings, basic.clock, stores.worker)
+            recorder.setServiceParent(delegate)
         return delegate
 
 

@@ -5,8 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from typing import NamedTuple
 
+from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
@@ -14,6 +16,9 @@ from zope.interface.verify import verifyObject
 
 from txconsul.agent.configuration import AgentConfiguration
 from txconsul.agent.configuration.sections.transports import hide_secrets
+from txconsul.agent.server.raft_data.checks import RaftData
+from txconsul.agent.server.raft_data.progress import ProgressFile, entry_checksum
+from txconsul.agent.server.raft_data.set_aside import set_aside
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import ILogStore, IMetricSink, IRaftStoreProvider, ISnapshotStore, IStableStore
 from txconsul.plugins import RAFT_BACKENDS, PluginError
@@ -21,6 +26,7 @@ from txconsul.storage.backend import RaftStores, StoreContext
 from txconsul.storage.backend_marker import BUILT_IN, MarkerFile, MarkingLog, MarkingStableStore, refuse_other_backend
 from txconsul.storage.directory import DataDirectory, DirectoryRefused
 from txconsul.storage.disk_thread import Worker
+from txconsul.storage.repairs import PostponedRepairs
 from txconsul.storage.segment_backend import BUILT_IN_NAMES, SegmentBackend
 from txconsul.storage.segments import TAIL_BYTES_MAX
 from txconsul.storage.snapshots import SnapshotStore
@@ -90,7 +96,7 @@ def find_backend(name: str, options: Mapping[str, str], plugins: Iterable[object
 
 
 class OpenBackend:
-    """The stores of a backend in a data directory, with their threads."""
+    """The stores of a backend in a data directory, with their threads. They may only be read until L{accept}."""
 
     log: ILogStore
     stable: IStableStore
@@ -113,17 +119,22 @@ class OpenBackend:
         """
         self._create_worker = new_worker
         self._workers: list[Worker] = []
+        self._directory = directory
+        self._is_server = backend is not None
+        self._repairs = PostponedRepairs()
+        self._last_entry: Callable[[str], str] = lambda id: ""
         if backend is None:
             backend = find_backend(BUILT_IN, {})
         else:
             refuse_other_backend(directory, BUILT_IN if backend.is_built_in else backend.provider.name)
         provider = backend.provider
-        marker = None if backend.is_built_in else MarkerFile(directory, provider.name)
+        marker = None if backend.is_built_in else MarkerFile(directory, provider.name, self._repairs.add)
         context = StoreContext(
             directory=directory.raft if marker is None else directory.backends / provider.name,
             reactor=reactor,
             new_worker=self._new_worker,
             cache_bytes=backend.cache_bytes,
+            repair=self._repairs.add,
         )
         self._provider, self._options = provider, backend.options
         self._stores: RaftStores | None = None
@@ -139,6 +150,31 @@ class OpenBackend:
         except BaseException:
             self.close()
             raise
+
+    def accept(self, node_id: str, stored_id: str | None) -> None:
+        """
+        Check that the files belong together, and only then repair what a crash has left. See L{RaftData.check} for the
+        parameters and the errors.
+
+        @raise DiskFull, DiskFailed: a repair has failed.
+        """
+        with _naming_errors(self._provider, self._options):
+            if self._is_server:
+                self._check(node_id, stored_id)
+            self._repairs.run()
+
+    def _check(self, node_id: str, stored_id: str | None) -> None:
+        data = RaftData(self._directory, self.log, self.stable, self.snapshots, self._last_entry)
+        file = ProgressFile(self._directory.path)
+        if data.is_empty:
+            file.delete()
+            return
+        progress = file.read()
+        data.check(node_id, stored_id, progress)
+        if data.erases_log:
+            set_aside(self._directory.raft, data.snapshot.id)
+        if progress.node_id not in ("", node_id):
+            file.write(replace(progress, node_id=node_id))
 
     def publish_metrics(self, metrics: IMetricSink) -> None:
         """@raise PluginError: the plugin failed."""
@@ -165,8 +201,14 @@ class OpenBackend:
 
     def _open_snapshots(self, directory: DataDirectory, stores: RaftStores) -> ISnapshotStore:
         if stores.snapshots is None:
-            snapshots = SnapshotStore(str(directory.snapshots), self._new_worker("snapshots"))
+            snapshots = SnapshotStore(
+                str(directory.snapshots),
+                self._new_worker("snapshots"),
+                entry_checksum=partial(entry_checksum, stores.log),
+                repair=self._repairs.add,
+            )
             snapshots.set_aside_damaged(stores.log)
+            self._last_entry = snapshots.last_entry
             return snapshots
         if any(directory.snapshots.iterdir()):
             raise DirectoryRefused(

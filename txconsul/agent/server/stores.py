@@ -9,6 +9,7 @@ import uuid
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import partial
+from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -61,6 +62,7 @@ class Stores(NamedTuple):
     @ivar plugins: runs what blocks for the plugin of the certificate authority, which may hang.
     @ivar cache: where a client agent stores what its services need without servers; None for nowhere.
     @ivar named_files: those of a secured agent. C{files} reads and writes them.
+    @ivar data_directory: None if Raft's data is in memory.
     """
 
     node_id: str
@@ -83,6 +85,7 @@ class Stores(NamedTuple):
     plugins: Worker = Inline()
     cache: CacheDirectory | None = None
     named_files: NamedFiles = FilesInMemory(MappingProxyType({}))  # type: ignore[arg-type]  # it cannot be written
+    data_directory: Path | None = None
 
 
 class _Threads:
@@ -169,11 +172,12 @@ def on_disk(
         vote_thread = DiskThread(reactor, "raft vote")
         raft = _open_raft(directory, backend, reactor)
         on_error.callback(raft.close)
-        recovery = find_peers_file(directory.raft)
         effective_id = node_id.lower() or stored_id
         if not effective_id:
             _refuse_group_without_id(directory, raft.log, raft.snapshots)
             effective_id = new_id()
+        raft.accept(effective_id, stored_id)
+        recovery = find_peers_file(directory.raft)
         if effective_id != stored_id:
             store_node_id(directory.node_id, effective_id)
         history = _open_history(directory, reactor) if kv_events else None
@@ -215,6 +219,7 @@ def on_disk(
         threads.plugins,
         CacheDirectory(str(directory.cache), Files(), threads.cache) if uses_cache else None,
         FilesInDirectory(path),
+        data_directory=directory.path,
     )
 
 
@@ -225,6 +230,9 @@ class _NoBackend:
         disk = MemoryDisk(reactor)
         self.log, self.stable, self.snapshots = MemoryLogStore(disk), MemoryStableStore(disk), MemorySnapshotStore(disk)
         self.publish_metrics = LogCounts().publish
+
+    def accept(self, node_id: str, stored_id: str | None) -> None:
+        """There is nothing to check."""
 
     def close(self) -> Deferred[None]:
         return succeed(None)

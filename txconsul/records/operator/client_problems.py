@@ -16,6 +16,7 @@ FULL_DISK, HANGING_DISK = "full-disk", "hanging-disk"
 #: The reasons why an agent cannot report. They are the values of L{UNREPORTED_TAG}.
 REFUSED_TOKEN, REFUSED_CERTIFICATE, UNREACHABLE_SERVERS = "refused-agent-token", "tls-refused", "unreachable-servers"
 #: The codes of warnings, which servers have too. Each has its words in the doctor's table C{WARNINGS}.
+OUTSIDE_GROUP, LOG_SET_ASIDE = "outside-raft-group", "raft-log-set-aside"
 ACLS_OFF = "acls-off"
 #: The codes that only servers find.
 WRONG_GOSSIP_KEY, MISSING_GOSSIP_KEY, UNSYNCED_NODE = "wrong-gossip-key", "missing-gossip-key", "unsynced-node"

@@ -27,6 +27,20 @@ class WarningWords(NamedTuple):
 
 
 WARNINGS: Mapping[str, WarningWords] = {
+    codes.OUTSIDE_GROUP: WarningWords(
+        "The Raft group of {} lacks its ID",
+        "The Raft data of {} is that of a group which lacks the server's own ID, so it neither votes nor leads. Its "
+        "log names that ID and the group.",
+        "If the server is new or was removed, it waits until a leader adds it. Otherwise its file node-id, its setting "
+        "node_id or its folder raft/ is that of another server: stop it, and put back the right one.",
+    ),
+    codes.LOG_SET_ASIDE: WarningWords(
+        "The Raft log of {} was set aside",
+        "At a start of {}, the Raft log did not continue the newest snapshot. The server uses the snapshot, and keeps "
+        "its earlier data in the folder raft.set-aside-ID of its data directory.",
+        "If the server had stopped while it received or restored that snapshot, delete that folder. If the snapshot "
+        "was copied there by mistake, follow the steps in the server's log.",
+    ),
     codes.ACLS_OFF: WarningWords(
         "ACLs are off at {}",
         "ACLs are off at {}, although servers have them. Anyone who reaches such an agent can control it, and a server "

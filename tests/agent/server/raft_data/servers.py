@@ -1,0 +1,158 @@
+"""Raft servers with data directories on the real disk, and what a start makes of such a directory."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from io import BytesIO
+from pathlib import Path
+from random import Random
+from uuid import UUID
+
+from twisted.internet.task import Clock
+
+from tests.agent.server.plugin_backend import Plugin
+from tests.consensus.host import TIMING, WordMachine
+from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.server.backends import Backend, OpenBackend
+from txconsul.agent.server.peers_file import find_peers_file
+from txconsul.agent.server.raft_data.recorder import ProgressRecorder
+from txconsul.consensus import Consensus, SnapshotPolicy
+from txconsul.consensus.startup import read_log_and_configuration
+from txconsul.records.operator.snapshot import SnapshotMeta
+from txconsul.records.raft.log import Configuration, EntryType, Server
+from txconsul.simulation.network import Network, Transport
+from txconsul.storage.directory import DataDirectory, load_node_id, store_node_id
+from txconsul.storage.disk_thread import Inline
+from txconsul.storage.segment_backend import SegmentBackend
+from txconsul.testing.clock import SimulatedClock
+
+#: The log of a test fits into one segment of the first, and needs several of the second.
+ONE_SEGMENT, MANY_SEGMENTS = (Backend(SegmentBackend("wal"), {"segment_bytes": size}) for size in ("40000", "6000"))
+PLUGIN = Backend(Plugin("one"), {})
+
+
+@contextmanager
+def accepted(path: Path, backend: Backend, configured_id: str = "") -> Iterator[tuple[str, OpenBackend]]:
+    """Open the stores as a start does, and yield them with the server's ID."""
+    directory = DataDirectory(path)
+    directory.open()
+    try:
+        stored_id = load_node_id(directory.node_id)
+        stores = OpenBackend(directory, backend, Clock(), lambda name: Inline())
+        try:
+            stores.accept(configured_id or stored_id, stored_id)
+            yield configured_id or stored_id, stores
+        finally:
+            stores.close()
+    finally:
+        directory.close()
+
+
+def start(path: Path, backend: Backend) -> tuple[list[bytes], bool]:
+    """Return the words in snapshot and log that a start would use, and whether the server is in its group."""
+    with accepted(path, backend) as (id, stores):
+        meta, words = next(iter(stores.snapshots.list()), SnapshotMeta()), []
+        if meta.index:
+            with stores.snapshots.open(meta.id)[1] as state:
+                words = state.read().split()
+        log, group = read_log_and_configuration(stores.log, meta)
+        entries = [stores.log.entry(index) for index in range(meta.index + 1, log.last + 1)]
+        words += [entry.data for entry in entries if entry.type == EntryType.COMMAND]
+        return words, any(server.id == id for server in group.servers)
+
+
+def contents(path: Path) -> dict[str, bytes | None]:
+    """Return all files and folders of a data directory, but for its lock."""
+    found = (one for one in path.rglob("*") if one.name != "lock")
+    return {str(one.relative_to(path)): one.read_bytes() if one.is_file() else None for one in found}
+
+
+def snapshots(path: Path) -> list[Path]:
+    """Return the folders of the snapshots, the newest first."""
+    return sorted(path.glob("raft/snapshots/*[0-9]"), key=lambda one: [*map(int, one.name.split("-"))], reverse=True)
+
+
+def like_former_release(path: Path) -> None:
+    """Delete the files that 0.3.0 does not write."""
+    for one in [*path.glob("raft-progress"), *path.glob("raft/snapshots/*/last-entry")]:
+        one.unlink()
+
+
+class Group:
+    """
+    Servers that run only within L{running}.
+
+    @ivar words: the acknowledged writes.
+    """
+
+    def __init__(self, root: Path, size: int, backend: Backend, *, ids_of: str = "") -> None:
+        """@param root: its name is in each word, and decides the IDs unless C{ids_of} is the name of another one."""
+        self.root, self.backend = root, backend
+        self.ids = [str(UUID(int=Random(f"{ids_of or root.name} {n}").getrandbits(128))) for n in range(size)]
+        self.paths = [root / str(n) for n in range(size)]
+        self.words: list[bytes] = []
+        self.clock = SimulatedClock()
+        self.servers: list[Consensus] = []
+        for id, path in zip(self.ids, self.paths, strict=True):
+            path.mkdir(parents=True)
+            store_node_id(path / "node-id", id)
+
+    @contextmanager
+    def running(self, *, killed: bool = False) -> Iterator[Consensus]:
+        """Start the servers, and yield the leader. If they are C{killed}, they write nothing at their end."""
+        network = Network(self.clock, Random(1), lambda line: None)
+        first = Configuration(servers=tuple(Server(id=id, address=f"{id}:8300") for id in self.ids))
+        opened = [accepted(path, self.backend) for path in self.paths]
+        self.servers, recorders = [], []
+        for path, (id, stores) in zip(self.paths, [one.__enter__() for one in opened], strict=True):
+            server = network.servers[id] = Consensus(
+                id,
+                log_store=stores.log,
+                stable_store=stores.stable,
+                snapshot_store=stores.snapshots,
+                machine=WordMachine(),
+                transport=Transport(network, id),
+                clock=self.clock,
+                rng=Random(id),
+                timing=TIMING,
+                policy=SnapshotPolicy(trailing=8),
+            )
+            self.servers.append(server)
+            recorders.append(ProgressRecorder(path, server, stores.log, AgentWarnings(), self.clock, Inline()))
+            recorders[-1].startService()
+            server.start(first, find_peers_file(path / "raft"))
+        self.clock.advance(1.5)
+        yield next(server for server in self.servers if server.is_leader)
+        for path, server, recorder, one in zip(self.paths, self.servers, recorders, opened, strict=True):
+            progress = (path / "raft-progress").read_bytes()
+            server.stop()
+            recorder.stopService()
+            if killed:
+                (path / "raft-progress").write_bytes(progress)
+            one.__exit__(None, None, None)
+
+    def run(self, writes: int, *, snapshot_after: int = 0, killed: bool = False) -> None:
+        """Start the servers, write words, and stop them."""
+        with self.running(killed=killed) as leader:
+            for number in range(1, writes + 1):
+                self.words.append(f"{self.root.name}-{len(self.words)}".encode().ljust(150, b"."))
+                leader.propose(self.words[-1])
+                self.clock.advance(0.1)
+                if number == snapshot_after:
+                    for server in self.servers:
+                        server.snapshot()
+                    self.clock.advance(0.1)
+
+    def restore(self, word: bytes) -> None:
+        """Start the servers, restore an archive with one word, and stop them."""
+        with self.running() as leader:
+            leader.restore(SnapshotMeta(index=100, size=len(word) + 1), BytesIO(word + b"\n"))
+            self.clock.advance(1)
+        self.words = [word]
+
+    def copy(self, name: str, server: int = 0) -> Path:
+        """Return a new copy of a server's data directory."""
+        shutil.rmtree(self.root / name, ignore_errors=True)
+        return shutil.copytree(self.paths[server], self.root / name)

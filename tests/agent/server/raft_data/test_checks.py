@@ -1,0 +1,214 @@
+"""Starts after a crash, with another ID, and with files that only a checksum shows to be foreign."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.agent.server.raft_data.servers import (
+    MANY_SEGMENTS,
+    ONE_SEGMENT,
+    PLUGIN,
+    Group,
+    accepted,
+    contents,
+    like_former_release,
+    snapshots,
+    start,
+)
+from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.server.backends import Backend
+from txconsul.agent.server.raft_data.recorder import WRITE_SECONDS, ProgressRecorder
+from txconsul.errors import TxconsulError
+from txconsul.storage.disk_thread import Inline
+
+NEW_ID = "5b1f6c0e-7d52-4a3b-9c41-0e8f2a6d7b90"
+
+
+class GroupTestCase(SynchronousTestCase):
+    def group(self, name: str = "own", size: int = 1, backend: Backend = ONE_SEGMENT, ids_of: str = "") -> Group:
+        return Group(Path(self.mktemp()).absolute() / name, size, backend, ids_of=ids_of)
+
+    def add_snapshot(self, source: Path, path: Path) -> Path:
+        newest = snapshots(source)[0]
+        return shutil.copytree(newest, path / "raft/snapshots" / newest.name)
+
+    def assert_refused(self, path: Path, *texts: str) -> None:
+        before = contents(path)
+        error = str(self.assertRaises(TxconsulError, start, path, ONE_SEGMENT))
+        for text in texts:
+            self.assertIn(text, error)
+        self.assertEqual(contents(path), before)
+
+    def write_peers(self, path: Path, id: str) -> None:
+        (path / "raft/peers.json").write_text(json.dumps([{"id": id, "address": "a:8300"}]))
+
+
+class CrashTests(GroupTestCase):
+    """The snapshot is durable, and the log was not erased yet."""
+
+    def crashed_during_restore(self, backend: Backend) -> tuple[Group, list[bytes]]:
+        group = self.group(backend=backend)
+        group.run(20, snapshot_after=15)
+        words, before = group.words, group.copy("before")
+        group.restore(b"restored")
+        path = group.paths[0]
+        self.add_snapshot(path, before)
+        for vote in path.rglob("vote"):
+            shutil.copy(vote, before / vote.relative_to(path))
+        shutil.rmtree(path)
+        before.rename(path)
+        return group, words
+
+    def test_restore(self) -> None:
+        """The server goes on with the snapshot. The steps of the warning bring the earlier data back."""
+        for backend in (MANY_SEGMENTS, PLUGIN):
+            group, words = self.crashed_during_restore(backend)
+            path = group.paths[0]
+            for _ in range(2):
+                group.run(2, snapshot_after=1)
+            self.assertEqual(start(path, backend), (group.words, True))
+            (copy,) = path.glob("raft.set-aside*")
+            shutil.rmtree(path / "raft")
+            (path / "raft-progress").unlink()
+            copy.rename(path / "raft")
+            self.assertEqual(start(path, backend), (words, True))
+
+    def test_warning(self) -> None:
+        """It lasts until the copy is deleted."""
+        group, _ = self.crashed_during_restore(ONE_SEGMENT)
+        path, warnings = group.paths[0], AgentWarnings()
+        with group.running() as leader:
+            recorder = ProgressRecorder(path, leader, leader._log_store, warnings, group.clock, Inline())
+            recorder.startService()
+            group.clock.advance(WRITE_SECONDS)
+            self.assertEqual(warnings.codes, ("raft-log-set-aside",))
+            shutil.rmtree(*path.glob("raft.set-aside*"))
+            group.clock.advance(WRITE_SECONDS)
+            self.assertEqual(warnings.codes, ())
+
+    def test_snapshotTakenOutAgain(self) -> None:
+        """The error names the copy."""
+        group, _ = self.crashed_during_restore(ONE_SEGMENT)
+        group.run(1)
+        shutil.rmtree(snapshots(group.paths[0])[0])
+        self.assert_refused(group.paths[0], "raft.set-aside-")
+
+    def test_leadersSnapshot(self) -> None:
+        """The follower has an older log, and the leader's snapshot."""
+        group = self.group(size=3)
+        group.run(5)
+        behind = group.copy("behind")
+        group.run(20, snapshot_after=20)
+        self.add_snapshot(group.paths[1], behind)
+        self.assert_refused(behind, "raft/vote has only reached term")
+        shutil.copy(group.paths[0] / "raft/vote", behind / "raft/vote")
+        self.assertEqual(start(behind, ONE_SEGMENT), (group.words, True))
+        self.assertEqual(len([*behind.glob("raft.set-aside*")]), 1)
+
+    def test_recovery(self) -> None:
+        """A recovery by peers.json is repeated, also with a new ID. Nothing is set aside."""
+        group = self.group()
+        group.run(5, snapshot_after=2)
+        path = group.paths[0]
+        (path / "node-id").write_text(NEW_ID)
+        self.write_peers(path, NEW_ID)
+        crashed = group.copy("crashed")
+        group.run(0)
+        self.add_snapshot(path, crashed)
+        for directory in (crashed, path):
+            self.assertEqual(start(directory, ONE_SEGMENT), (group.words, True))
+            self.assertEqual([*directory.glob("raft.set-aside*")], [])
+
+
+class ForeignFilesTests(GroupTestCase):
+    def test_sameID(self) -> None:
+        """Two single servers have the same configured ID. The snapshot ends within the log, or after it."""
+        for writes, reason in ((5, "ends with another entry"), (20, "the log lacks its entry")):
+            own, other = self.group(), self.group("two", ids_of="own")
+            own.run(10)
+            other.run(writes, snapshot_after=writes)
+            folder = self.add_snapshot(other.paths[0], own.paths[0])
+            self.assert_refused(own.paths[0], str(folder), reason)
+            shutil.rmtree(folder)
+            self.assertEqual(start(own.paths[0], ONE_SEGMENT), (own.words, True))
+
+    def test_logWithSameID(self) -> None:
+        own, other = self.group(), self.group("two", ids_of="own")
+        for group in (own, other):
+            group.run(10)
+        shutil.copy(other.paths[0] / "raft/000000000001.log", own.paths[0] / "raft")
+        self.assert_refused(own.paths[0], "the log is from another cluster")
+
+    def test_peersFile(self) -> None:
+        """One that names no known server would replace the log with a group that this server is not in."""
+        group = self.group()
+        group.run(1)
+        self.write_peers(group.paths[0], NEW_ID)
+        self.assert_refused(group.paths[0], "peers.json", group.ids[0])
+
+    def test_olderVote(self) -> None:
+        """Its term is that of the log, but the server has voted since."""
+        group = self.group()
+        group.run(1)
+        path = group.paths[0]
+        older = group.copy("older")
+        group.run(0)
+        for name in ("raft/vote", "raft/000000000001.log"):
+            shutil.copy(older / name, path / name)
+        self.assert_refused(path, "the vote is older")
+
+    def test_refusalRepairsNothing(self) -> None:
+        """All that a crash or a damaged disk has left stays until a start is accepted."""
+        group = self.group()
+        group.run(5, snapshot_after=2)
+        path = group.paths[0]
+        (path / "raft/000000000002.log.new").write_bytes(b"x")
+        (path / "raft/newest").write_bytes(b"")
+        (snapshots(path)[0] / "state.bin").write_bytes(b"")
+        for name, offset in (("raft/vote", 24), ("raft/000000000001.log", 30_000)):
+            with (path / name).open("r+b") as file:
+                file.seek(offset)
+                file.write(b"damage")
+        (path / "node-id").write_text(NEW_ID)
+        before = contents(path)
+        self.assert_refused(path, "node-id", NEW_ID, group.ids[0])
+        (path / "node-id").write_text(group.ids[0])
+        self.assertEqual(start(path, ONE_SEGMENT), (group.words, True))
+        after = contents(path)
+        for name in ("vote", "newest", "000000000001.log", "000000000002.log.new"):
+            self.assertNotEqual(after.get(f"raft/{name}"), before[f"raft/{name}"])
+        self.assertEqual(snapshots(path), [])
+
+
+class IntendedChangesTests(GroupTestCase):
+    def test_configuredID(self) -> None:
+        """Another node_id is accepted, also at the next start."""
+        group = self.group(size=3)
+        group.run(1)
+        with accepted(group.paths[0], ONE_SEGMENT, NEW_ID):
+            (group.paths[0] / "node-id").write_text(NEW_ID)
+        self.assertEqual(start(group.paths[0], ONE_SEGMENT), (group.words, False))
+
+    def test_formerReleaseInBetween(self) -> None:
+        """It has left raft-progress as it was, while the log went on, was compacted, and was replaced."""
+        group = self.group(size=3, backend=MANY_SEGMENTS)
+        group.run(3)
+        path = group.paths[0]
+        progress = (path / "raft-progress").read_bytes()
+        for work in (lambda: group.run(3), lambda: group.run(20, snapshot_after=20), lambda: group.restore(b"new")):
+            work()
+            like_former_release(path)
+            (path / "raft-progress").write_bytes(progress)
+            self.assertEqual(start(path, MANY_SEGMENTS), (group.words, True))
+
+    def test_withoutRaftData(self) -> None:
+        """A server that begins anew is not compared with its former data."""
+        group = self.group()
+        group.run(3)
+        shutil.rmtree(group.paths[0] / "raft")
+        start(group.paths[0], ONE_SEGMENT)
+        self.assertFalse((group.paths[0] / "raft-progress").exists())

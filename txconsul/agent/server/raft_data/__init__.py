@@ -1,0 +1,1 @@
+"""Makes sure that the Raft data of a server belongs together, and to this server."""

@@ -1,0 +1,216 @@
+"""
+Checks before a start that log, vote, snapshots and C{node-id} belong together. This only reads.
+
+Indexes and terms prove nothing, because all clusters count from 1. The evidence is in the IDs of the servers, in the
+checksum of a snapshot's last entry, and in C{raft-progress}. Directories of 0.3.0 have only the IDs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from txconsul.agent.server.peers_file import BadPeers, PeersFile
+from txconsul.agent.server.raft_data.progress import ProgressFile, RaftProgress, entry_checksum
+from txconsul.agent.server.raft_data.set_aside import set_aside_copies, way_back
+from txconsul.consensus.startup import newest_term, read_log_and_configuration
+from txconsul.errors import Corrupt
+from txconsul.interfaces import ILogStore, ISnapshotStore, IStableStore
+from txconsul.raft.configuration import SCAN_BYTES, SCAN_ENTRIES, read_configuration
+from txconsul.raft.log import RaftLog, continues_snapshot
+from txconsul.records.operator.snapshot import SnapshotMeta
+from txconsul.records.raft.log import Configuration
+from txconsul.storage.directory import DataDirectory
+
+
+class RaftData:
+    """
+    The open stores of a server that has not started yet.
+
+    @ivar snapshot: the newest one; index 0 if there is none.
+    @ivar is_empty: whether nothing is stored.
+    @ivar erases_log: whether the start replaces the log with the snapshot.
+    """
+
+    def __init__(
+        self,
+        directory: DataDirectory,
+        log: ILogStore,
+        stable: IStableStore,
+        snapshots: ISnapshotStore,
+        last_entry: Callable[[str], str],
+    ) -> None:
+        """@param last_entry: for the ID of a snapshot, returns the checksum of its last entry, or an empty string."""
+        self._directory = directory
+        self._log = log
+        self._term, self._vote = stable.load()
+        self.snapshot, *self._older_snapshots = snapshots.list() or [SnapshotMeta()]
+        self._last_entry = last_entry(self.snapshot.id) if self.snapshot.index else ""
+        self._peers = PeersFile(directory.raft)
+        self._has_peers_file = self._peers.path.exists()
+        self._progress_path = ProgressFile(directory.path).path
+        self.is_empty = not (self._term or log.last or self.snapshot.index)
+        self.erases_log = not continues_snapshot(log, self.snapshot.index, self.snapshot.term)
+
+    def check(self, node_id: str, stored_id: str | None, progress: RaftProgress) -> None:
+        """
+        Refuse files that do not belong together.
+
+        @param node_id: the ID with which the server starts.
+        @param stored_id: the one in C{node-id}. It differs if the operator has configured another one.
+        @raise Corrupt: the text names the files and the repair.
+        @raise BadPeers: C{peers.json} cannot be used.
+        """
+        if progress.node_id not in ("", node_id, stored_id) and not self._has_peers_file:
+            raise Corrupt(
+                f"{self._directory.node_id}: this server's ID is {node_id}, but {self._progress_path} says that its"
+                f" Raft data is that of {progress.node_id}. One of the two files is from another server. Write the"
+                f" right ID into node-id; or, if {node_id} is right, delete only {self._progress_path}"
+            )
+        self._check_no_gap()
+        if self.snapshot.index:
+            self._check_snapshot_against_log(node_id)
+        self._check_group(node_id, progress)
+        self._check_term(progress)
+        self._check_applied_entry(progress)
+        if self._has_peers_file:
+            self._check_peers_file(node_id)
+
+    def _check_no_gap(self) -> None:
+        try:
+            RaftLog(self._log, snapshot_index=self.snapshot.index, snapshot_term=self.snapshot.term)
+        except Corrupt as error:
+            raise Corrupt(
+                f"{self._directory.raft}: {error}. Put back the missing snapshot or segment{self._copy_hint()}"
+            ) from None
+
+    def _check_snapshot_against_log(self, node_id: str) -> None:
+        log, snapshot = self._log, self.snapshot
+        in_log = entry_checksum(log, snapshot.index, snapshot.term)
+        is_compared = bool(in_log and self._last_entry)
+        # A recovery writes a snapshot with any group, then erases the log, and then deletes its file.
+        is_recovering = self._has_peers_file and bool(in_log) and snapshot.index == log.last
+        low = 1 if self.erases_log else snapshot.configuration_index
+        high = snapshot.configuration_index if is_compared else log.last  # without a checksum, the whole log is read
+        group = _ids(snapshot.configuration)
+        if not is_recovering and (others := _strangers(group, _groups_in(log, low, high))):
+            raise self._foreign_snapshot(f"its servers are {_names(group)}, and those of the log {_names(others)}")
+        if is_compared and in_log != self._last_entry:
+            raise self._foreign_snapshot(f"it ends with another entry {snapshot.index} than the log has")
+        if self.erases_log and self._last_entry and group == {node_id} and self._earlier_groups() == {group}:
+            # No leader sends a snapshot to a single server, and that of a restore ends with no entry of a log.
+            raise self._foreign_snapshot(f"the log lacks its entry {snapshot.index} of term {snapshot.term}")
+
+    def _earlier_groups(self) -> set[frozenset[str]]:
+        """Return the groups of the log and of the older snapshots."""
+        older = [_ids(meta.configuration) for meta in self._older_snapshots]
+        return {*older, *_groups_in(self._log, 1, self._log.last)}
+
+    def _check_group(self, node_id: str, progress: RaftProgress) -> None:
+        """Compare the servers of snapshot or log with those that this server has known before."""
+        log = self._log
+        older = [meta for meta in self._older_snapshots if continues_snapshot(log, meta.index, meta.term)]
+        for group in filter(None, [progress.group, *[_ids(meta.configuration) for meta in older]]):
+            known = {*group, node_id}
+            if not self.snapshot.index:
+                if others := _strangers(known, _groups_in(log, 1, log.last)):
+                    raise self._other_than_before(
+                        f"the log is from another cluster: its servers are {_names(others)}",
+                        f"the group {_names(group)}",
+                    )
+            elif others := _strangers(known, [_ids(self.snapshot.configuration)]):
+                raise self._foreign_snapshot(
+                    f"its servers are {_names(others)}, and this server's group was {_names(group)}"
+                )
+
+    def _check_term(self, progress: RaftProgress) -> None:
+        term, log = self._term, self._log
+        if 0 < term < self.snapshot.term and (not log.last or log.term(log.last) <= term):
+            raise Corrupt(
+                f"{self._snapshot_path()}: this snapshot is of term {self.snapshot.term}, but raft/vote has only"
+                f" reached term {term}. If the snapshot was copied here, move it out of the data directory. If not,"
+                " raft/vote is an older copy, and this server could vote twice"
+            )
+        newest_term(term, log, self.snapshot)
+        if term < progress.term or (term == progress.term and progress.vote not in ("", self._vote)):
+            raise self._other_than_before(
+                f"the vote is older, or from another server: it is for {self._vote or 'nobody'} in term {term}",
+                f"a vote for {progress.vote or 'nobody'} in term {progress.term}",
+            )
+
+    def _check_applied_entry(self, progress: RaftProgress) -> None:
+        index, term = progress.entry_index, progress.entry_term
+        in_log = entry_checksum(self._log, index, term) if index else ""
+        entry = f"entry {index} of term {term}"
+        if in_log and progress.entry_checksum not in ("", in_log):
+            raise self._other_than_before("the log is from another cluster", f"another {entry}")
+        if (self.snapshot.term, self.snapshot.index) >= (term, index):
+            return
+        if not in_log:
+            raise self._other_than_before(
+                "acknowledged writes are missing, because the log is older, damaged or from another server, or a"
+                " snapshot is gone",
+                entry,
+            )
+        if self.erases_log:
+            raise self._foreign_snapshot(f"the log does not continue it, and has the later committed {entry}")
+
+    def _check_peers_file(self, node_id: str) -> None:
+        log, latest = read_log_and_configuration(self._log, self.snapshot)
+        if not log.last:
+            return
+        known = _ids(latest) | {node_id}
+        if others := _strangers(known, [_ids(self._peers.configuration(latest))]):
+            raise BadPeers(
+                f"{self._peers.path}: it names {_names(others)}, but neither this server, {node_id}, nor another one of"
+                " its group. Correct the IDs, or delete the file"
+            )
+
+    # ---- errors ----
+
+    def _snapshot_path(self) -> str:
+        return str(self._directory.snapshots / self.snapshot.id)
+
+    def _foreign_snapshot(self, reason: str) -> Corrupt:
+        return Corrupt(
+            f"{self._snapshot_path()}: this snapshot does not belong to the server's other files:"
+            f" {reason}. If it was copied here, move it out of the data directory; 'txconsul snapshot restore' loads"
+            " the data of another cluster. If not, put back the files that were replaced"
+        )
+
+    def _other_than_before(self, found: str, recorded: str) -> Corrupt:
+        return Corrupt(
+            f"{self._directory.raft}: {found}. {self._progress_path} says that this server had {recorded}. Put back the"
+            f" right files. If that file is the wrong one, or a single server is to go on with the data as it is,"
+            f" delete only {self._progress_path}{self._copy_hint()}"
+        )
+
+    def _copy_hint(self) -> str:
+        copies = set_aside_copies(self._directory.path)
+        return f". To go back to the log that an earlier start has set aside, {way_back(copies[-1])}" if copies else ""
+
+
+def _ids(configuration: Configuration) -> frozenset[str]:
+    return frozenset(server.id for server in configuration.servers)
+
+
+def _names(ids: Iterable[str]) -> str:
+    return ", ".join(sorted(ids))
+
+
+def _strangers(known: Iterable[str], groups: Iterable[frozenset[str]]) -> frozenset[str]:
+    """Return the last of some groups if none of them has a known server; otherwise nothing."""
+    group: frozenset[str] = frozenset()
+    for group in groups:
+        if not group.isdisjoint(known):
+            return frozenset()
+    return group
+
+
+def _groups_in(log: ILogStore, low: int, high: int) -> Iterator[frozenset[str]]:
+    """Yield the IDs of each configuration in the log, from the index C{low} up to and including C{high}."""
+    low, high = max(low, log.first, 1), min(high, log.last)
+    while low <= high:
+        for entry in log.entries(low, min(low + SCAN_ENTRIES, high + 1), SCAN_BYTES):
+            if (configuration := read_configuration(entry)) is not None:
+                yield _ids(configuration)
+            low = entry.index + 1

@@ -1,0 +1,49 @@
+"""Says why a server that is not in its own Raft group neither votes nor leads."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from twisted.internet.interfaces import IReactorTime
+
+from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.timers import PeriodicService
+from txconsul.consensus import Consensus
+from txconsul.metrics.jobs import NoJob
+from txconsul.records.operator.client_problems import OUTSIDE_GROUP
+
+#: Seconds between two checks.
+CHECK_SECONDS = 5.0
+#: How many checks in a row must find the server outside. A leader needs some seconds to add it.
+CHECKS_IN_A_ROW = 3
+
+
+class OwnGroupCheck(PeriodicService):
+    """Warns for as long as a server has Raft data whose group lacks its ID."""
+
+    jobs = NoJob("it only compares IDs, and the doctor reports its warning")
+
+    def __init__(
+        self, consensus: Consensus, is_leaving: Callable[[], bool], warnings: AgentWarnings, clock: IReactorTime
+    ) -> None:
+        super().__init__(clock, CHECK_SECONDS, "Checking the Raft group has stopped", now=False)
+        self._consensus = consensus
+        self._is_leaving = is_leaving
+        self._warnings = warnings
+        self._times_outside = 0
+
+    def _act(self) -> None:
+        if not self._consensus.is_outside_group or self._is_leaving():
+            self._times_outside = 0
+            self._warnings.remove(OUTSIDE_GROUP)
+            return
+        self._times_outside += 1
+        if self._times_outside >= CHECKS_IN_A_ROW:
+            group = ", ".join(f"{server.id} at {server.address}" for server in self._consensus.configuration.servers)
+            self._warnings.add(
+                OUTSIDE_GROUP,
+                f"This server is not a member of its own Raft group, so it neither votes nor leads. Its ID is"
+                f" {self._consensus.id}, and the group is {group or 'empty'}. If it is new or was removed, it waits"
+                " until a leader adds it. Otherwise the file node-id, the setting node_id or the folder raft/ is that"
+                " of another server: stop the server, and put back the right one",
+            )

@@ -1,0 +1,104 @@
+"""Writes C{raft-progress} while a server runs, and warns of a log that was set aside."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.interfaces import IReactorTime
+from twisted.python.failure import Failure
+
+from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.server.raft_data.progress import ProgressFile, RaftProgress, entry_checksum
+from txconsul.agent.server.raft_data.set_aside import set_aside_copies, way_back
+from txconsul.agent.timers import PeriodicService
+from txconsul.consensus import Consensus, Observer
+from txconsul.interfaces import ILogStore
+from txconsul.metrics.jobs import Job
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.operator.client_problems import LOG_SET_ASIDE
+from txconsul.storage.disk_thread import Worker
+
+#: Seconds between two writes. After a crash, a copy of the log from within this time is not recognized as older.
+WRITE_SECONDS = 10.0
+
+
+class ProgressRecorder(PeriodicService, Observer):
+    """Writes the file when the server has caught up, at intervals if it has changed, and at the stop."""
+
+    def __init__(
+        self,
+        data_directory: Path,
+        consensus: Consensus,
+        log: ILogStore,
+        warnings: AgentWarnings,
+        clock: IReactorTime,
+        worker: Worker,
+    ) -> None:
+        """@param worker: runs what blocks. It is not closed."""
+        super().__init__(clock, WRITE_SECONDS, "Updating raft-progress has stopped")
+        self._directory = data_directory
+        self._consensus = consensus
+        self._log_store = log
+        self._warnings = warnings
+        self._worker = worker
+        self._written: RaftProgress | None = None
+        self._has_copies = True  # until the directory was read; only a start makes a copy
+        self._errors = ThrottledLog(clock, "txconsul.storage")
+        self._job = Job("raft_progress", clock.seconds)
+        self.jobs = [self._job]
+        consensus.observe(self)
+
+    def caught_up(self) -> None:
+        if self.running:
+            self._write()
+
+    def stopService(self) -> None:
+        """Start the last write. Closing the stores waits for it."""
+        super().stopService()
+        self._write()
+
+    def _act(self) -> Deferred[None]:
+        if self._has_copies:
+            self._worker.run(set_aside_copies, self._directory).addCallback(self._warn_of)
+        return self._write()
+
+    def _warn_of(self, copies: list[Path]) -> None:
+        self._has_copies = bool(copies)
+        if not copies:
+            self._warnings.remove(LOG_SET_ASIDE)
+            return
+        self._warnings.add(
+            LOG_SET_ASIDE,
+            f"The Raft log did not continue the newest snapshot, and was set aside in {copies[-1]}. If the server had"
+            " stopped while it received or restored that snapshot, or if it has a leader among other servers, delete"
+            f" that folder. If the snapshot was copied here by mistake, {way_back(copies[-1])}",
+        )
+
+    def _write(self) -> Deferred[None]:
+        progress = self._present()
+        if progress is None or progress == self._written:
+            return succeed(None)
+        self._written = progress
+        writing = self._worker.run(ProgressFile(self._directory).write, progress)
+        return self._job.track(writing).addErrback(self._on_failure)
+
+    def _on_failure(self, failure: Failure) -> None:
+        self._written = None
+        self._errors.error("write", "Cannot update raft-progress: {error}", error=failure.getErrorMessage())
+
+    def _present(self) -> RaftProgress | None:
+        consensus = self._consensus
+        index, term = consensus.applied_entry()
+        if not index:
+            return None
+        stored_term, vote = consensus.stored_vote
+        return RaftProgress(
+            node_id=consensus.id,
+            group=tuple(server.id for server in consensus.core.configuration_at(index)[1].servers),
+            term=stored_term,
+            vote=vote,
+            entry_index=index,
+            entry_term=term,
+            entry_checksum=entry_checksum(self._log_store, index, term),
+        )
