@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from twisted.internet.defer import succeed
+
 from tests.agent.configuring import ConfigurationTestCase
 from tests.storage.held_worker import HeldWorker
 from txconsul.agent.configuration import AgentConfiguration, ConfigurationError
@@ -16,7 +18,7 @@ class ReloadingTests(ConfigurationTestCase):
         self.hcl = 'log_level = "debug"'
         self.steps: list[str] = []
         self.disk = HeldWorker()
-        self.reloading = Reloading(self.load(), self.read, lambda: [self.prepare], self.disk)
+        self.reloading = Reloading(self.load(), self.read, lambda: [self.prepare], lambda new: succeed(None), self.disk)
 
     def read(self) -> AgentConfiguration:
         """Read the configuration."""

@@ -101,7 +101,13 @@ class Agent(ReportingMultiService):
         self._pid_file = PidFile(configuration.pid_file)
         self._reload_job = Job("reload", clock.seconds)
         self.reloading = reloading.Reloading(
-            configuration, reread, self._reloadable, stores.configuration, TimeSlicer(clock).run, self._reload_job
+            configuration,
+            reread,
+            self._reloadable,
+            lambda new: self._requests.token_guard.check_reload(new.acl.tokens),
+            stores.configuration,
+            TimeSlicer(clock).run,
+            self._reload_job,
         )
 
         self._basic = basic = BasicParts(self, configuration, stores, network, environment, failed, secured)

@@ -10,7 +10,7 @@ Source: Consul's page on agents, reloadable configuration.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Awaitable, Callable, Generator, Iterable
 from contextlib import closing
 from typing import TYPE_CHECKING
 
@@ -66,6 +66,7 @@ class Reloading:
         configuration: AgentConfiguration,
         reread: Callable[[], AgentConfiguration] | None,
         parts: Callable[[], Iterable[Part]],
+        check: Callable[[AgentConfiguration], Awaitable[None]],
         worker: Worker | None = None,
         run_steps: Callable[[Steps[None]], Deferred[None]] = lambda steps: maybeDeferred(finish, steps),
         job: Job | None = None,
@@ -73,6 +74,7 @@ class Reloading:
         """
         @param reread: reads the configuration; None if there are no files to read.
         @param parts: returns the parts to reload.
+        @param check: may refuse a new configuration before the parts get it, after it has asked the servers.
         @param worker: reads the files; None to do that in the caller's thread.
         @param run_steps: runs the steps of a long change.
         @param job: gets the result of each reload.
@@ -83,6 +85,7 @@ class Reloading:
         self._transports = configuration.transports
         self._reread = reread
         self._parts = parts
+        self._check = check
         self._worker = worker or Inline()
         self._lock = DeferredLock()
         self._stopped = False
@@ -113,6 +116,7 @@ class Reloading:
         if self._reread is None or self._stopped:
             return
         configuration = await self._worker.run(self._reread)
+        await self._check(configuration)
         await self._apply(configuration, self._parts)
         self.current = configuration
         for warning in configuration.warnings:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from pathlib import Path
+from typing import Protocol
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
@@ -33,7 +34,16 @@ _KINDS = {
     )
     for name in names
 }
+#: The kinds that requests without a token get.
+DEFAULT_KINDS = ("default", "dns")
 _FILE = "acl-tokens.json"
+
+
+def kind_of(name: str) -> str:
+    """Return the kind of token that has a name in the HTTP API. @raise NotFound: there is none."""
+    if name not in _KINDS:
+        raise NotFound(f'Token "{name}" is unknown')
+    return _KINDS[name]
 
 
 def token_file(data_dir: str, persistent: bool) -> Path | None:
@@ -102,6 +112,22 @@ class AgentTokens:
         """The token for DNS queries."""
         return self._get("dns") or self.default
 
+    def defaults(self) -> dict[str, str]:
+        """Return the tokens in use for requests without a token, by kind, except those that the servers issued."""
+        given = {**self._configured, **self._set}
+        return {kind: given[kind] for kind in DEFAULT_KINDS if given.get(kind)}
+
+    def new_defaults(self, configured: Mapping[str, str]) -> dict[str, str]:
+        """
+        Return the tokens for requests without a token that a reload would bring, by kind. These are the changed ones,
+        and those that an empty token of the HTTP API has hidden.
+        """
+        return {
+            kind: token
+            for kind in DEFAULT_KINDS
+            if (token := configured.get(kind)) and (token != self._configured.get(kind) or self._set.get(kind) == "")
+        }
+
     def set(self, name: str, token: str) -> Deferred[None] | None:
         """
         Set a token. With an empty one, requests have none, whatever the configuration contains.
@@ -110,9 +136,7 @@ class AgentTokens:
             L{WriteFailed}; the token is in use in any case.
         @raise NotFound: there is no token of this name.
         """
-        kind = _KINDS.get(name)
-        if kind is None:
-            raise NotFound(f'Token "{name}" is unknown')
+        kind = kind_of(name)
         changed = self._set.get(kind) != token
         self._set[kind] = token
         if changed:
@@ -165,6 +189,35 @@ class AgentTokens:
         return self._writer.write({self._file: Content(json.encode(self._tokens_to_store()), sync=True)}).addErrback(
             _raise_write_failed
         )
+
+
+class TokenGuard(Protocol):
+    """Decides about each change of an agent's tokens. See L{txconsul.agent.secure.default_tokens}."""
+
+    def set(self, name: str, token: str) -> Deferred[None] | None:
+        """Set a token as L{AgentTokens.set} does, or fail with the reason why it is refused."""
+
+    async def check_reload(self, configured: Mapping[str, str]) -> None:
+        """Check the new C{acl.tokens} of a reload. @raise ConfigurationError: one is refused."""
+
+    def on_changed(self) -> None:
+        """Check the tokens in use, since one has changed."""
+
+
+class OpenTokenGuard:
+    """The L{TokenGuard} of an agent that is not secured. As in Consul, it accepts all tokens."""
+
+    def __init__(self, tokens: AgentTokens) -> None:
+        self._tokens = tokens
+
+    def set(self, name: str, token: str) -> Deferred[None] | None:
+        return self._tokens.set(name, token)
+
+    async def check_reload(self, configured: Mapping[str, str]) -> None:
+        pass
+
+    def on_changed(self) -> None:
+        pass
 
 
 def _raise_write_failed(reason: Failure) -> None:

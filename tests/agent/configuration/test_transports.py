@@ -6,6 +6,7 @@ import os
 from collections.abc import Callable
 from typing import Any
 
+from twisted.internet.defer import succeed
 from twisted.internet.task import Clock
 from twisted.logger import capturedLogs, formatEvent
 from zope.interface import implementer
@@ -60,7 +61,10 @@ class SettingTests(ConfigurationTestCase):
         """Each reload says that a change needs a restart, until the change is taken back."""
         values = iter(["a x=s3cret", "a x=s3cret", "a  x='1'"])
         reloading = Reloading(
-            self.load("-transport", "lan=a x=1"), lambda: self.load("-transport", f"lan={next(values)}"), list
+            self.load("-transport", "lan=a x=1"),
+            lambda: self.load("-transport", f"lan={next(values)}"),
+            list,
+            lambda new: succeed(None),
         )
         with capturedLogs() as events:
             for _ in range(3):

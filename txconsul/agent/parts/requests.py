@@ -28,6 +28,8 @@ from txconsul.agent.server_contact import ServerContact
 from txconsul.agent.stored.cluster_check import ClusterCheck
 from txconsul.agent.stored.responses import StoredResponses
 from txconsul.agent.streaming.health_streams import HealthStreams
+from txconsul.agent.tokens import OpenTokenGuard, TokenGuard
+from txconsul.door.door_context import Ask
 from txconsul.gossip.pool import GossipPool
 
 if TYPE_CHECKING:
@@ -44,6 +46,7 @@ class RequestParts:
     @ivar delegate: the agent's role in the datacenter, server or client.
     @ivar server: None in a client agent.
     @ivar door: gets all requests, through the rate limits; C{context} is what the door needs.
+    @ivar token_guard: gets each change of the agent's tokens.
     @ivar leaves: the leaf certificates of the agent's services.
     """
 
@@ -62,6 +65,7 @@ class RequestParts:
         )
         self.delegate.setServiceParent(basic.parent)
         self.door, self.context = self.delegate.rate_limiters.own, self.delegate.context
+        self.token_guard = _token_guard(basic, self.delegate.door.call)
         cluster.pools.listen(self.delegate.on_event)
         if self.server is None and isinstance(resolver := self.context.token_resolver, RemoteTokenResolver):
             resolver.on_unseen_use = partial(self._report_first_use, resolver, basic, cluster)
@@ -224,13 +228,24 @@ class RequestParts:
 
 def _server_guards(basic: BasicParts, cluster: ClusterParts) -> Callable[[ServerContext], ServerGuards]:
     """Return what makes the guards of a server. Only an agent that is not secured gets the open ones."""
-    if basic.secured is None and not basic.configuration.is_secured:
+    if not basic.configuration.is_secured:
         from txconsul.leader.guards import OpenGuards
 
         return OpenGuards
     from txconsul.agent.secure.guards import SecuredGuards
 
     return partial(SecuredGuards, cluster.dialer, basic.environment)
+
+
+def _token_guard(basic: BasicParts, ask: Ask) -> TokenGuard:
+    """Return the guard of the agent's tokens. Only an agent that is not secured gets the open one."""
+    if not basic.configuration.is_secured:
+        return OpenTokenGuard(basic.tokens)
+    from txconsul.agent.secure.default_tokens import DefaultTokenGuard
+
+    guard = DefaultTokenGuard(basic.tokens, ask, basic.configuration.datacenter, basic.warnings, basic.clock)
+    guard.setServiceParent(basic.parent)
+    return guard
 
 
 def _count_agents(lan: GossipPool) -> int:

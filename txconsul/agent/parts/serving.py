@@ -92,7 +92,7 @@ class ServingParts:
             pools=cluster.pools,
             services=local.registrations,
             events=local.user_events,
-            tokens=basic.tokens,
+            tokens=requests.token_guard,
             cache=requests.cache,
             leaves=requests.leaves,
             builtin_proxy_runs=lambda id, service, token: self._proxies.builtin_proxy_runs(id, service, token),
@@ -307,6 +307,7 @@ class ServingParts:
         tokens, resolver = self._basic.tokens, self._requests.context.token_resolver
         self.api.change_token(tokens.default)
         self._basic.owners.call_listeners()
+        self._requests.token_guard.on_changed()
         if resolver is not None:
             resolver.recover_with(tokens.recovery)
         if self.listeners.dns is not None:

@@ -18,6 +18,7 @@ REFUSED_TOKEN, REFUSED_CERTIFICATE, UNREACHABLE_SERVERS = "refused-agent-token",
 #: The codes of warnings, which servers have too. Each has its words in the doctor's table C{WARNINGS}.
 OUTSIDE_GROUP, LOG_SET_ASIDE = "outside-raft-group", "raft-log-set-aside"
 ACLS_OFF = "acls-off"
+MANAGEMENT_BY_DEFAULT = "management-by-default"
 #: The codes that only servers find.
 WRONG_GOSSIP_KEY, MISSING_GOSSIP_KEY, UNSYNCED_NODE = "wrong-gossip-key", "missing-gossip-key", "unsynced-node"
 #: Follows the name of a pool whose members fetch their keys from the servers.

@@ -41,6 +41,13 @@ WARNINGS: Mapping[str, WarningWords] = {
         "If the server had stopped while it received or restored that snapshot, delete that folder. If the snapshot "
         "was copied there by mistake, follow the steps in the server's log.",
     ),
+    codes.MANAGEMENT_BY_DEFAULT: WarningWords(
+        "Requests without a token get a management token at {}",
+        "The default token or the dns token at {} is a management token: it has acl:write. Anyone who reaches such an "
+        "agent uses that token.",
+        "Replace it with 'txconsul acl set-agent-token', and remove it from acl.tokens. The log there says which one.",
+        CRITICAL,
+    ),
     codes.ACLS_OFF: WarningWords(
         "ACLs are off at {}",
         "ACLs are off at {}, although servers have them. Anyone who reaches such an agent can control it, and a server "
