@@ -17,6 +17,7 @@ from txconsul.agent.monitoring.gauges import runtime_gauges
 from txconsul.agent.monitoring.metric_sinks import sinks_for
 from txconsul.agent.monitoring.telemetry import Telemetry, metrics_for
 from txconsul.agent.requests.cache_settings import CacheBudget
+from txconsul.agent.requests.proxy_tokens import ProxyTokens
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.stored.owners import ItemOwners
@@ -101,7 +102,8 @@ class BasicParts:
         self.tokens = AgentTokens(configuration.acl.tokens, file, self.file_writer)
         if secured is not None:
             self.tokens.use_issued(secured.tokens(configuration))
-        self.owners = ItemOwners(self.local, self.tokens, clock)
+        self.proxy_tokens = ProxyTokens(lambda id: id in self.local.services and not self.local.services[id].deleted)
+        self.owners = ItemOwners(self.local, self.tokens, self.proxy_tokens.has, clock)
         self.unconfirmed = UnconfirmedItems(stored, clock)
         if stored.is_enabled:
             self.local.on_service_added = self.owners.add_service

@@ -19,7 +19,6 @@ from txconsul.agent.mesh.stored_leaves import StoredLeaves
 from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.parts.cluster import ClusterParts
 from txconsul.agent.requests.cache_settings import agent_cache, measure
-from txconsul.agent.requests.proxy_tokens import ProxyTokens
 from txconsul.agent.requests.query_coalescing import QueryCoalescer
 from txconsul.agent.requests.remote_token_resolver import EXTENDING, RemoteTokenResolver
 from txconsul.agent.requests.stored_tokens import StoredTokens, delete_stored_tokens
@@ -52,10 +51,9 @@ class RequestParts:
 
     def __init__(self, basic: BasicParts, cluster: ClusterParts) -> None:
         configuration, environment, clock, budget = basic.configuration, basic.environment, basic.clock, basic.budget
-        local, wait = basic.local, configuration.default_query_time
-        self.proxy_tokens = ProxyTokens(lambda id: id in local.services and not local.services[id].deleted)
+        wait = configuration.default_query_time
+        self.proxy_tokens = basic.proxy_tokens
         self._owners = basic.owners
-        self._owners.is_proxy_token = self.proxy_tokens.has
         self._stored_tokens: StoredTokens | None = None
         self.coalescer = QueryCoalescer(cluster.routing.forwarder, clock, wait, configuration.max_query_time, budget)
 

@@ -22,16 +22,15 @@ TOKENS_MAX = 4
 
 
 class ItemOwners(Service):
-    """
-    The IDs of the local services, by their names, kinds and tokens.
-
-    @ivar is_proxy_token: whether a token is the last one of a registered proxy.
-    """
+    """The IDs of the local services, by their names, kinds and tokens."""
 
     jobs = NoJob("it only keeps an index")
 
-    def __init__(self, local: LocalState, tokens: AgentTokens, clock: IReactorTime) -> None:
-        self.is_proxy_token: Callable[[str], bool] = lambda token: False
+    def __init__(
+        self, local: LocalState, tokens: AgentTokens, is_proxy_token: Callable[[str], bool], clock: IReactorTime
+    ) -> None:
+        """@param is_proxy_token: whether a token is the last one of a registered proxy."""
+        self._is_proxy_token = is_proxy_token
         self._local = local
         self._tokens = tokens
         #: By the ID of a service: the tokens that were authorized for it. The one that was used last is last.
@@ -120,7 +119,7 @@ class ItemOwners(Service):
         current = self.agent_tokens | {entry.token for entry in self._local.services.values() if not entry.deleted}
         for id, used in self._used.items():
             if self.is_registered(id):
-                current |= {next(reversed(used)), *filter(self.is_proxy_token, used)}
+                current |= {next(reversed(used)), *filter(self._is_proxy_token, used)}
         return current
 
     def service_names(self) -> set[str]:
