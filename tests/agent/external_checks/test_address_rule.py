@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from ipaddress import IPv4Address, IPv6Address
 
 from twisted.internet.defer import succeed
 from twisted.internet.protocol import DatagramProtocol, Factory
@@ -12,6 +13,26 @@ from tests.agent.cluster.secured import ROOT, acl
 from tests.agent.external_checks.sites import EXTERNAL, CheckedSite, ExternalTestCase
 from txconsul.agent.external_checks.address_rule import AddressRule, RestrictedNetwork
 from txconsul.net.dialing import CannotDial
+
+#: These are only passed to L{AddressRule.refusal}, which is a pure function. No test may connect to them.
+METADATA_IPV4 = "169.254.169.254 169.254.170.2 100.100.100.200 168.63.129.16 192.0.0.192 100.96.0.96"
+METADATA_IPV6 = "fd00:ec2::254 fd00:ec2::23 fd20:ce::254 fd00:c1::a9fe:a9fe fd00:42::42 fd00:a9fe:a9fe::1"
+METADATA_IPV6 += " fd00:100::100:200"
+
+
+def standard_forms(address: str) -> list[str]:
+    """Return an IPv4 address as NAT64, RFC 2765, ISATAP, 6to4 and Teredo have it."""
+    number = int(IPv4Address(address))
+    prefixes = ("64:ff9b::", "64:ff9b:1::", "::ffff:0:", "2001:db8::5efe:", "2001:db8::200:5efe:")
+    tunnels = (0x2002 << 112 | number << 80 | 1, 0x2001 << 112 | 0x0A000001 << 64 | number ^ 0xFFFFFFFF)
+    return [*(prefix + address for prefix in prefixes), *(str(IPv6Address(tunnel)) for tunnel in tunnels)]
+
+
+def nat64_forms(address: str) -> list[str]:
+    """Return an IPv4 address behind a network's own prefix of each length, as in section 2.4 of RFC 6052."""
+    a, b, c, d = (f"{byte:02x}" for byte in IPv4Address(address).packed)
+    ends = (f"{a}{b}:{c}{d}::", f"1{a}:{b}{c}:{d}::", f"122:{a}{b}:{c}:{d}00::", f"122:3{a}:{b}:{c}{d}::")
+    return [f"2001:db8:{end}" for end in (*ends, f"122:344:{a}:{b}{c}:{d}00:0", f"122:344::{address}")]
 
 
 class RuleTests(SynchronousTestCase):
@@ -31,6 +52,32 @@ class RuleTests(SynchronousTestCase):
             rule = AddressRule(networks.split())
             allowed = [address for address in f"{local} {never} {others}".split() if not rule.refusal(address)]
             self.assertEqual(allowed, expected.split(), networks)
+
+    def test_metadata(self):
+        """The metadata service of each cloud is refused, unless an entry names it."""
+        for address in f"{METADATA_IPV4} {METADATA_IPV6}".split():
+            for networks in ([], ["0.0.0.0/0", "::/0", "fd00::/8", "100.64.0.0/10", "192.0.0.0/24"]):
+                self.assertIn("does not list it", AddressRule(networks).refusal(address), address)
+            self.assertEqual(AddressRule([address]).refusal(address), "")
+        self.assertIn("is a metadata service", AddressRule([]).refusal("FD20:00CE:0::0254%eth0"))
+        for address in ("192.0.0.193", "100.100.100.201", "fd20:ce::255", "fd00:c1::1", "fd00:42::43"):
+            self.assertEqual(AddressRule([]).refusal(address), "")
+
+    def test_embedded(self):
+        """An IPv6 address that leads to a refused IPv4 address is refused too. One that leads to another is not."""
+        rule = AddressRule([])
+        for address in METADATA_IPV4.split():
+            for form in (*standard_forms(address), *nat64_forms(address)):
+                self.assertIn(f"leads to {address}, which", rule.refusal(form), form)
+                self.assertEqual(AddressRule([form]).refusal(form), "")
+                self.assertTrue(AddressRule([f"{form.partition(':')[0] or 0}::/16"]).refusal(form), form)
+            self.assertTrue(rule.refusal(f"::ffff:{address}") and rule.refusal(f"::{address}"), address)
+        for form in (*standard_forms("127.0.0.1"), *standard_forms("169.254.1.1")):
+            self.assertTrue(rule.refusal(form), form)
+        for form in (*standard_forms("10.1.2.3"), *nat64_forms("10.1.2.3"), "2001:db8::7f00:1", "2001:db8::a9fe:1"):
+            self.assertEqual(rule.refusal(form), "")
+        self.assertEqual(AddressRule(["64:ff9b::169.254.0.0/112"]).refusal("64:ff9b::169.254.169.254"), "")
+        self.assertTrue(AddressRule(["64:ff9b::/96"]).refusal("64:ff9b::192.0.0.192"))
 
 
 class NetworkTests(ExternalTestCase):

@@ -7,8 +7,8 @@ address that is connected to, after its name was resolved.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from ipaddress import IPv4Network, IPv6Network, ip_network
+from collections.abc import Iterable, Iterator
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_network
 
 from twisted.internet.defer import Deferred, fail
 from twisted.internet.error import ConnectError
@@ -23,16 +23,33 @@ from txconsul.net.reactor import parse_description
 _SETTING = "external_checks.allowed_cidrs"
 #: No host has these addresses. The unspecified ones lead to the agent's own machine.
 _NO_HOSTS = [*map(ip_network, ("0.0.0.0/8", "224.0.0.0/4", "255.255.255.255/32", "::/128", "ff00::/8"))]
-#: These are reached only if the setting names them. The last three are metadata services of clouds.
+#: The metadata services of clouds. They give the machine's credentials to anyone who asks.
+_METADATA = (
+    *("169.254.169.254", "169.254.170.2", "169.254.170.23", "fd00:ec2::/32"),  # Amazon; most others have the first
+    *("100.100.100.200", "fd00:100::100:200"),  # Alibaba
+    "168.63.129.16",  # Azure
+    "fd20:ce::254",  # Google
+    "fd00:a9fe:a9fe::1",  # Linode
+    *("192.0.0.192", "fd00:c1::a9fe:a9fe"),  # Oracle
+    *("169.254.42.42", "fd00:42::42"),  # Scaleway
+    "169.254.0.23",  # Tencent
+    "100.96.0.96",  # Volcano Engine
+)
+_METADATA_IPV4 = frozenset(IPv4Address(address) for address in _METADATA if ":" not in address)
+#: These are reached only if the setting names them. The first network that has an address counts.
 _LOCAL = {
     ip_network(network): what
     for what, networks in {
         "a loopback address": ("127.0.0.0/8", "::/96"),
-        "a link-local address": ("169.254.0.0/16", "fe80::/10", "64:ff9b::169.254.0.0/112"),
-        "a metadata service": ("100.100.100.200/32", "168.63.129.16/32", "fd00:ec2::/32"),
+        "a link-local address": ("169.254.0.0/16", "fe80::/10"),
+        "a metadata service": _METADATA,
     }.items()
     for network in networks
 }
+#: The networks whose addresses end with an IPv4 address: those of NAT64, and of the older translation of RFC 2765.
+_TRANSLATED = [*map(ip_network, ("64:ff9b::/96", "64:ff9b:1::/48", "::ffff:0:0:0/96"))]
+#: What precedes the IPv4 address at the end of an ISATAP address.
+_ISATAP = (b"\0\0\x5e\xfe", b"\2\0\x5e\xfe")
 #: The most addresses of one name that are tried.
 _ATTEMPTS_MAX = 4
 
@@ -55,10 +72,29 @@ class AddressRule:
         if address is None or any(address in network for network in _NO_HOSTS):
             return f"{text} is not the address of a host"
         listed = [network for network in self._allowed if address in network]
-        for local, what in _LOCAL.items():
-            if address in local and not any(network.prefixlen >= local.prefixlen for network in listed):
-                return f"{address} is {what}, and {_SETTING} does not list it"
+        for target, start in ((address, 0), *(_embedded(address) if isinstance(address, IPv6Address) else ())):
+            local = next((network for network in _LOCAL if target in network), None)
+            if local is not None and not any(network.prefixlen >= start + local.prefixlen for network in listed):
+                subject = f"{address} leads to {target}, which" if start else address
+                return f"{subject} is {_LOCAL[local]}, and {_SETTING} does not list it"
         return "" if listed or not self._allowed else f"{address} is not in {_SETTING}"
+
+
+def _embedded(address: IPv6Address) -> Iterator[tuple[IPv4Address, int]]:
+    """Yield each IPv4 address to which a translator or a tunnel may deliver, with the number of bits before it."""
+    data = address.packed
+    if any(address in network for network in _TRANSLATED) or data[8:12] in _ISATAP:
+        yield IPv4Address(data[12:]), 96
+    if address.sixtofour:
+        yield address.sixtofour, 16
+    if address.teredo:
+        yield from zip(address.teredo, (32, 96), strict=True)
+    # NAT64 may have any prefix, of six lengths, and skips the ninth byte (RFC 6052). An ordinary address can look like
+    # that by chance, so only the exact addresses of metadata services count.
+    data = data[:8] + data[9:]
+    for start in (4, 5, 6, 7, 8, 11):
+        if (target := IPv4Address(data[start : start + 4])) in _METADATA_IPV4:
+            yield target, 8 * (start + (start > 4))
 
 
 @implementer(INetwork)
