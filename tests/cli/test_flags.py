@@ -7,6 +7,7 @@ import os
 import re
 import shlex
 import shutil
+import subprocess
 import time
 from contextlib import chdir
 from importlib import import_module
@@ -126,6 +127,7 @@ class FlagTests(SynchronousTestCase):
         self.patch(remote_exec, "time", SimpleNamespace(sleep=self.effects.append, monotonic=time.monotonic))
         self.patch(debug, "capture_streams", lambda call, plan, wait: self.finish(plan))
         self.patch(os, "execvpe", lambda program, *_: self.finish(program))
+        self.patch(subprocess, "run", lambda words, **_: self.finish(words))
         self.patch(watch, "sleep", self.effects.append)
         self.patch(watch, "run_child", lambda words, *_: self.finish(words))
         self.patch(Firewall, "apply", lambda firewall, rules: self.finish((vars(firewall), rules)))

@@ -51,9 +51,9 @@ def instance(address: str, status: str = "passing", **more: Any) -> CheckService
     )
 
 
-def proxy_of(service: NodeService, mesh: MeshConfigEntry | None = None) -> Proxy:
+def proxy_of(service: NodeService, mesh: MeshConfigEntry | None = None, admin: str = "") -> Proxy:
     """Return a proxy of any kind in C{dc1}, which denies by default."""
-    return make_proxy(service, ROOTS, mesh or MeshConfigEntry(), "dc1", default_allow=False)
+    return make_proxy(service, ROOTS, mesh or MeshConfigEntry(), "dc1", default_allow=False, admin_text=admin)
 
 
 def known(

@@ -11,6 +11,7 @@ from txconsul.records.config_entry.rate_limits import InstanceLevelRateLimits
 from txconsul.records.mesh.certificate_requests import IndexedCARoots
 from txconsul.steps import Steps
 from txconsul.xds.access_logs import usable_access_logs
+from txconsul.xds.admin_address import AdminAddress, admin_address
 from txconsul.xds.builders.routes import UpstreamRouting
 from txconsul.xds.envoy_json import NOT_INSTALLED, EnvoyAPI
 from txconsul.xds.extensions.preparing import customized_options
@@ -29,6 +30,7 @@ class Proxy(Record, frozen=True):
     @ivar check_paths: the checks that its agent sends through it; None if it is only in the catalog.
     @ivar agent_address: the address that this agent advertises.
     @ivar envoy_version: empty if it is unknown.
+    @ivar admin: the address of Envoy's admin interface; None if it is unknown.
     """
 
     service: NodeService
@@ -36,6 +38,7 @@ class Proxy(Record, frozen=True):
     settings: ProxySettings
     roots: IndexedCARoots
     options: ProxyOptions
+    admin: AdminAddress | None
     rate_limits: InstanceLevelRateLimits = InstanceLevelRateLimits()
     check_paths: tuple[ExposePath, ...] | None = None
     agent_address: str = ""
@@ -48,13 +51,17 @@ def make_proxy(
     mesh: MeshConfigEntry,
     datacenter: str,
     default_allow: bool,
+    admin_text: str,
     lacks_defaults: bool = False,
     envoy_api: EnvoyAPI = NOT_INSTALLED,
     envoy_version: str = "",
     dual_stack: bool = False,
 ) -> Proxy:
-    """Parse the settings of a registration."""
+    """Parse the settings of a registration. @param admin_text: the admin interface's address, from Envoy."""
     settings = proxy_settings(service.proxy.config)
+    admin = admin_address(admin_text, service.kind)
+    if service.kind != "connect-proxy":  # sidecars share what they build from equal settings
+        settings = settings._replace(gateway=settings.gateway._replace(admin=admin))
     options = ProxyOptions(
         trust_domain=roots.trust_domain,
         datacenter=datacenter,
@@ -72,6 +79,7 @@ def make_proxy(
         settings=settings,
         roots=roots,
         options=options,
+        admin=admin,
         envoy_version=envoy_version,
     )
 

@@ -26,6 +26,7 @@ from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.protobuf import declare_messages, parse_message
 from txconsul.errors import BadRequest
 from txconsul.xds.access_logs import without_access_logs
+from txconsul.xds.admin_address import METADATA_KEY
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, encode_message
 from txconsul.xds.resource import Resource, Resources
 
@@ -61,6 +62,12 @@ def envoy_version(node: Any) -> str:
     """The version in Envoy's C{Node}, such as C{1.40.2}; empty if it has none."""
     version = node.user_agent_build_version.version
     return f"{version.major_number}.{version.minor_number}.{version.patch}" if version.major_number > 0 else ""
+
+
+def named_admin_address(node: Any) -> str:
+    """Return the address of the admin interface in the metadata of Envoy's C{Node}; empty if it has none."""
+    value = node.metadata.fields.get(METADATA_KEY)
+    return "" if value is None else str(value.string_value)
 
 
 def read_request(data: bytes) -> Any:

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple, TypeVar
 from txconsul.connect.envoy_validation import UINT32_MAX, header_problem
 from txconsul.language.duration import parse_duration
 from txconsul.records.config_entry.service_defaults import HEADERS_KB_MAX
+from txconsul.xds.admin_address import AdminAddress
 from txconsul.xds.envoy_protobuf import DURATION_MAX
 from txconsul.xds.errors import BadSetting, parsed
 
@@ -52,6 +53,7 @@ class GatewaySettings(NamedTuple):
     @ivar resolves_all_names: whether all instances with host names are used, not only one.
     @ivar keepalive: Envoy's C{TcpKeepalive} for connections that leave the datacenter or the mesh; None for none.
     @ivar server_header: the header C{server} of an API gateway's responses; empty for Envoy's, None for none.
+    @ivar admin: the address of Envoy's admin interface, which C{make_proxy} sets; None if it is unknown.
     """
 
     binds_default: bool
@@ -61,6 +63,7 @@ class GatewaySettings(NamedTuple):
     connect_timeout: int
     keepalive: dict[str, int] | None
     server_header: str | None
+    admin: AdminAddress | None
 
 
 class ProxySettings(NamedTuple):
@@ -187,6 +190,7 @@ def _gateway_settings(reader: _Reader) -> GatewaySettings:
         connect_timeout=reader.read("connect_timeout_ms", _read_milliseconds) or 0,
         keepalive=_without_none(keepalive) if has_keepalive else None,
         server_header=None if reader.read("envoy_suppress_envoy_headers", read_boolean) else server_header,
+        admin=None,
     )
 
 

@@ -6,6 +6,7 @@ import json
 import os
 import threading
 from pathlib import Path
+from subprocess import CompletedProcess
 from typing import Any
 from unittest.mock import patch
 
@@ -16,7 +17,11 @@ from tests.waiting import DEADLINE_SECONDS
 from txconsul.cli.commands.mesh import pipe_bootstrap
 
 CERTIFICATE = "-----BEGIN CERTIFICATE-----\nAA==\n-----END CERTIFICATE-----\n"
-TENANCY = {"namespace": "default", "partition": "default"}
+
+
+def metadata(admin: str) -> dict[str, str]:
+    """Return the metadata of an Envoy whose admin interface has this address."""
+    return {"namespace": "default", "partition": "default", "admin_address": admin}
 
 
 class EnvoyTests(SynchronousTestCase):
@@ -62,14 +67,35 @@ class EnvoyTests(SynchronousTestCase):
             found = self.envoy(*flags, *more)
             self.assertEqual((found.status, found.err), (0, ""))
             made = json.loads(found.out)
-            self.assertEqual(made["node"], {"id": "p", "cluster": "web", "metadata": TENANCY})
+            self.assertEqual(made["node"], {"id": "p", "cluster": "web", "metadata": metadata("127.0.0.1:19001")})
             self.assertEqual(made["admin"]["address"]["socket_address"]["port_value"], 19001)
             (cluster,) = made["static_resources"]["clusters"]
             self.assertEqual(
                 cluster["load_assignment"]["endpoints"][0]["lb_endpoints"][0]["endpoint"]["address"], place
             )
-            (service,) = made["dynamic_resources"]["ads_config"]["grpc_services"]
-            self.assertEqual(service["initial_metadata"], [{"key": "x-consul-token", "value": "secret"}])
+            (secret,) = made["static_resources"]["secrets"]
+            self.assertEqual(secret["generic_secret"], {"secret": {"inline_string": "secret"}})
+            self.assertNotIn("initial_metadata", made["dynamic_resources"]["ads_config"]["grpc_services"][0])
+
+    def test_version(self) -> None:
+        """An Envoy that cannot hide its token gets it as metadata, with a warning. The flag has priority."""
+        has_metadata = []
+
+        def become(program: str, words: list[str], environment: dict[str, str]) -> None:
+            has_metadata.append("initial_metadata" in Path(words[2]).read_text(encoding="utf-8"))
+
+        for version, flags, is_old in (
+            ("1.33.2", (), True),
+            ("1.34.0-dev", (), False),
+            ("unknown", (), False),
+            ("1.40.2", ("-envoy-version=1.9",), True),
+            ("1.33.2", ("-ignore-envoy-compatibility",), False),
+        ):
+            done = CompletedProcess([], 0, f"\n/opt/1.2/envoy  version: b2d89e/{version}/Clean/RELEASE\n".encode())
+            with patch("os.execvpe", become), patch("subprocess.run", return_value=done):
+                outcome = self.envoy("-proxy-id=p", "-token=secret", *flags)
+            self.assertEqual((has_metadata.pop(), "shows its token" in outcome.err), (is_old, is_old), version)
+        self.assertIn("is not a version", self.envoy("-proxy-id=p", "-token=a", "-bootstrap", "-envoy-version=x").err)
 
     def test_nomad(self) -> None:
         """Nomad runs the command with these flags. The path of its socket is relative, and its labels are settings."""
@@ -94,7 +120,7 @@ class EnvoyTests(SynchronousTestCase):
         found = self.envoy("-gateway=ingress", *flags, proxy=gateway, services=services)
         self.assertEqual((found.status, found.err), (0, ""))
         made = json.loads(found.out)
-        self.assertEqual(made["node"], {"id": "p", "cluster": "in", "metadata": TENANCY})
+        self.assertEqual(made["node"], {"id": "p", "cluster": "in", "metadata": metadata("127.0.0.1:19000")})
         (ready,) = made["static_resources"]["listeners"]
         self.assertEqual(ready["address"], {"socket_address": {"address": "127.0.0.1", "port_value": 19100}})
         named = self.envoy("-gateway=mesh", *flags, services=services, environment={"CONNECT_PROXY_ID": "p"})
@@ -311,6 +337,15 @@ class SettingsTests(SynchronousTestCase):
         clusters = '{"name": "a"}, {"name": "self_admin"}'
         made = self.bootstrap(envoy_extra_static_clusters_json=clusters, envoy_stats_bind_addr="127.0.0.1:3")
         self.assertEqual(made["static_resources"]["clusters"][1:], [{"name": "a"}, {"name": "self_admin"}])
+
+    def test_adminAddress(self) -> None:
+        """The metadata has the address of the admin interface, also that of a template. A warning says if it cannot."""
+        self.assertEqual(self.bootstrap("-admin-bind=unix:///a")["node"]["metadata"], metadata("unix:///a"))
+        self.bootstrap("-admin-bind=127.0.0.1:0", warning="Use another port than 0")
+        template = {"node": {}, "admin": {"address": {"socket_address": {"address": "::1", "port_value": "7"}}}}
+        made = self.bootstrap(envoy_bootstrap_json_tpl=json.dumps(template))
+        self.assertEqual(made["node"], {"metadata": {"admin_address": "[::1]:7"}})
+        self.bootstrap(envoy_bootstrap_json_tpl='{"admin": {"address": 1}}', warning="admin interface is unknown")
 
     def test_invalid(self) -> None:
         """The error names the setting."""

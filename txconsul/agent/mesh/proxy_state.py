@@ -41,9 +41,11 @@ KINDS: dict[str, Callable[[Queries, Proxy], Steps[ConfigSnapshot | None]]] = {
 class ProxyState:
     """The data of one proxy."""
 
-    def __init__(self, queries: Queries, envoy_version: str) -> None:
+    def __init__(self, queries: Queries, envoy_version: str, admin: str) -> None:
+        """@param admin: the address of Envoy's admin interface. Like the version, it is empty if Envoy names none."""
         self._queries = queries
         self._envoy_version = envoy_version
+        self._admin = admin
         #: The latest result of the query for the central configuration, by the service's name.
         self._defaults: dict[str, ServiceConfigResponse] = {}
 
@@ -64,7 +66,7 @@ class ProxyState:
             name = service_name_of(service)
             defaults = queries.cached(_central_config, None, service) or self._defaults.get(name)
             self._defaults = {} if defaults is None else {name: defaults}
-        proxy = queries.cached(_proxy, None, registration, defaults, self._envoy_version)
+        proxy = queries.cached(_proxy, None, registration, defaults, self._envoy_version, self._admin)
         return None if proxy is None else (yield from KINDS[service.kind](queries, proxy))
 
 
@@ -77,7 +79,11 @@ def _central_config(queries: Queries, service: NodeService) -> ServiceConfigResp
 
 
 def _proxy(
-    queries: Queries, registration: RegisteredProxy, defaults: ServiceConfigResponse | None, envoy_version: str
+    queries: Queries,
+    registration: RegisteredProxy,
+    defaults: ServiceConfigResponse | None,
+    envoy_version: str,
+    admin: str,
 ) -> Proxy | None:
     roots = queries.read("the CA's roots", ca.roots, DCSpecificRequest(datacenter=queries.datacenter), required=True)
     mesh = config_entry(queries, MeshConfigEntry, "mesh", required=True)
@@ -94,6 +100,7 @@ def _proxy(
         mesh,
         queries.datacenter,
         default_allow,
+        admin,
         lacks_defaults,
         api,
         envoy_version,

@@ -243,7 +243,7 @@ class _ProxyQueries:
             # A callback of its own, since the replaced queries may still be subscribers.
             queries = Queries(self._id, token, self._watches, partial(self.schedule_update))
             queries.reads = set()
-            self._current = queries, ProxyState(queries, "")
+            self._current = queries, ProxyState(queries, "", "")
         return self._current
 
     def _replace_queries(self) -> None:

@@ -22,7 +22,7 @@ from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.errors import InvalidRequest, PermissionDenied, TooManyRequests, TxconsulError
 from txconsul.steps import Steps
 from txconsul.xds.config_snapshot import ConfigSnapshot
-from txconsul.xds.delta import Deltas, envoy_version
+from txconsul.xds.delta import Deltas, envoy_version, named_admin_address
 from txconsul.xds.envoy_json import LOADING
 from txconsul.xds.output import Output, ProxyResources, SharedParts
 
@@ -90,7 +90,7 @@ class XDSStream:
         #: Whether this stream runs the queries in the place of L{RegisteredProxies}.
         self._has_taken_over = False
         self._queries = Queries(self._id, token, context.watches, self.schedule_update)
-        self._state = ProxyState(self._queries, envoy_version(node))
+        self._state = ProxyState(self._queries, envoy_version(node), named_admin_address(node))
         self._output: Output | None = None
         self._authorizer: Authorizer | None = None
         self._registration: RegisteredProxy | None = None

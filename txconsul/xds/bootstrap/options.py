@@ -56,6 +56,7 @@ class BootstrapOptions(NamedTuple):
     @ivar addresses: the settings of C{config} that are addresses, resolved.
     @ivar access_logs: the proxy's C{AccessLogs}, as JSON. They apply to the admin interface too.
     @ivar admin_log_path: a file for the access log of the admin interface, without C{access_logs}.
+    @ivar shows_token: whether Envoy is too old to hide the token from its admin interface.
     """
 
     proxy_id: str
@@ -72,6 +73,7 @@ class BootstrapOptions(NamedTuple):
     admin_log_path: str = ""
     prometheus: Prometheus = Prometheus()
     omit_deprecated_tags: bool = False
+    shows_token: bool = False
 
 
 def typed_config(type: str, **fields: object) -> Message:

@@ -19,6 +19,7 @@ from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.services import Locality
 from txconsul.records.health import CRITICAL, PASSING, WARNING
 from txconsul.steps import Steps
+from txconsul.xds.admin_address import AdminAddress
 from txconsul.xds.builders.addresses import address, is_ip, lookup_family
 from txconsul.xds.builders.config_source import config_source
 from txconsul.xds.builders.locality import DISTANCES, NO_LOCALITY, distance, priority_fields
@@ -42,6 +43,7 @@ class Instances(Record, frozen=True):
     @ivar resolves_all_names: whether Envoy resolves all host names, not only that of one healthy instance.
     @ivar lead_nowhere: whether they are gateways with no healthy instance behind them. Then all count as unhealthy.
     @ivar near: the proxy's locality, if the nearest healthy ones get all traffic.
+    @ivar admin: the proxy's admin interface, if it connects without the mesh's TLS. Instances there are left out.
     """
 
     nodes: Sequence[CheckServiceNode] = ()
@@ -50,6 +52,7 @@ class Instances(Record, frozen=True):
     resolves_all_names: bool = False
     lead_nowhere: bool = False
     near: Locality | None = None
+    admin: AdminAddress | None = None
 
     @property
     def has_healthy(self) -> bool:
@@ -72,7 +75,9 @@ def add_endpoints(out: Output, cluster: str, instances: Instances) -> Steps[Mess
     by_name: list[list[Message]] = [[] for _ in DISTANCES]
     for count, instance in enumerate(instances.nodes, 1):
         host, port = host_and_port(instance, use_wan=instances.use_wan)
-        if host and 0 <= port <= PORT_MAX:
+        if instances.admin and (why := instances.admin.refusal(host, port)):
+            out.problem(f"an instance of {cluster} is left out: {why}")
+        elif host and 0 <= port <= PORT_MAX:
             endpoint = _endpoint(instance, host, port, instances)
             groups = by_ip if is_ip(host) else by_name
             groups[0 if near is None else distance(near, instance)].append(prebuilt("LbEndpoint", endpoint))

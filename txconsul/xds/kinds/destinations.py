@@ -19,6 +19,7 @@ from txconsul.records.base import Record
 from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.records.config_entry.service_defaults import DestinationConfig
 from txconsul.steps import Steps
+from txconsul.xds.admin_address import AdminAddress
 from txconsul.xds.builders.addresses import address, lookup_family
 from txconsul.xds.builders.clusters import Cluster, add_cluster_with_instances, outlier_detection
 from txconsul.xds.builders.endpoints import Instances, fixed_endpoint
@@ -100,17 +101,22 @@ def _hosts_by_cluster(out: Output, destination: str, config: DestinationConfig) 
 # ---- at a terminating gateway ----
 
 
-def external_clusters(out: Output, destination: str, config: DestinationConfig) -> dict[str, Message]:
+def external_clusters(
+    out: Output, destination: str, config: DestinationConfig, admin: AdminAddress | None
+) -> dict[str, Message]:
     """The C{discovery} of each cluster of a destination, by the cluster's name."""
     by_name = {
         "type": "LOGICAL_DNS",
         "dns_lookup_family": lookup_family("LOGICAL_DNS", out.options.dual_stack),
         "dns_refresh_rate": duration(_LOOKUP_SECONDS * SECOND),
     }
-    return {
-        name: fixed_endpoint(name, address(host, config.port)) | ({} if canonical_ip(host) else by_name)
-        for name, host in _hosts_by_cluster(out, destination, config).items()
-    }
+    clusters = {}
+    for name, host in _hosts_by_cluster(out, destination, config).items():
+        if admin and (why := admin.refusal(host, config.port)):
+            out.problem(f"the address {host!r} of the destination {destination} is left out: {why}")
+        else:
+            clusters[name] = fixed_endpoint(name, address(host, config.port)) | ({} if canonical_ip(host) else by_name)
+    return clusters
 
 
 # ---- at a sidecar ----

@@ -47,9 +47,8 @@ def add_gateway_cluster(
         outlier_detection={},
         keepalive=settings.keepalive if is_remote else None,
     )
-    yield from add_cluster_with_instances(
-        out, cluster, replace(instances, resolves_all_names=settings.resolves_all_names)
-    )
+    instances = replace(instances, resolves_all_names=settings.resolves_all_names, admin=settings.admin)
+    yield from add_cluster_with_instances(out, cluster, instances)
 
 
 def sni_chain(out: Output, server_name: str, stat_prefix: str, cluster: str) -> Message:

@@ -17,7 +17,7 @@ from txconsul.records.catalog.services import ExposePath
 from txconsul.xds.builders.addresses import address, is_ip
 from txconsul.xds.builders.clusters import Cluster, add_cluster
 from txconsul.xds.builders.custom_resources import LOCAL, LOCAL_CLUSTER, add_custom_cluster, parse_setting
-from txconsul.xds.builders.endpoints import fixed_endpoint
+from txconsul.xds.builders.endpoints import fixed_endpoint, load_assignment
 from txconsul.xds.builders.filters import http_connection_manager
 from txconsul.xds.builders.listeners import add_listener, listener_name
 from txconsul.xds.builders.routes import inline_routes
@@ -35,6 +35,8 @@ CidrRange: 1 address_prefix, 2 prefix_len UInt32Value
 
 _HTTP2 = ("http2", "grpc")
 _LOOPBACK = ("127.0.0.0/8", "::1")
+#: The pages of Envoy's admin interface that a registration may expose. They only show readiness and metrics.
+_PUBLIC_PAGES = ("/ready", "/stats", "/stats/prometheus")
 _NOT_ALPHANUMERIC = re.compile("[^a-zA-Z0-9]+")
 
 
@@ -45,7 +47,8 @@ def add_local_cluster(out: Output, proxy: Proxy) -> None:
         if proxy.settings.local_connect_timeout:
             out.missing(f"the cluster of {LOCAL_CLUSTER} does not get local_connect_timeout_ms")
     else:
-        _add_cluster(out, proxy, LOCAL, _local_address(proxy), proxy.settings.protocol)
+        targets = _without_admin(out, proxy, "the service", _with_fallback(proxy, _local_address(proxy)))
+        _add_cluster(out, proxy, LOCAL, targets, proxy.settings.protocol)
 
 
 def local_action(settings: ProxySettings, cluster: str, default_timeout: str | None = None) -> Message:
@@ -69,7 +72,28 @@ def _local_address(proxy: Proxy) -> Message:
     return address(config.local_service_address or _this_host(proxy), config.local_service_port)
 
 
-def _add_cluster(out: Output, proxy: Proxy, name: str, target: Message, protocol: str) -> None:
+def _with_fallback(proxy: Proxy, target: Message) -> list[Message]:
+    """Return the addresses that Envoy tries in turn. Many programs only use IPv4."""
+    socket = target.get("socket_address")
+    if proxy.options.dual_stack and socket and socket["address"] == LOOPBACK_IPV6:
+        return [target, address(LOOPBACK_IPV4, socket["port_value"])]
+    return [target]
+
+
+def _without_admin(out: Output, proxy: Proxy, subject: str, targets: list[Message]) -> list[Message]:
+    """Return the addresses that do not lead to Envoy's admin interface, and log the others."""
+    allowed = []
+    for target in targets:
+        socket = target.get("socket_address")
+        host, port = (socket["address"], socket["port_value"]) if socket else (target["pipe"]["path"], None)
+        if proxy.admin and (why := proxy.admin.refusal(host, port)):
+            out.problem(f"an address of {subject} is left out: {why}")
+        else:
+            allowed.append(target)
+    return allowed
+
+
+def _add_cluster(out: Output, proxy: Proxy, name: str, targets: list[Message], protocol: str) -> None:
     connections = proxy.settings.max_inbound_connections
     cluster = Cluster(
         name=name,
@@ -77,10 +101,8 @@ def _add_cluster(out: Output, proxy: Proxy, name: str, target: Message, protocol
         connect_timeout=proxy.settings.local_connect_timeout,
         limits={"max_connections": connections} if connections else {},
     )
-    socket, fallbacks = target.get("socket_address"), []
-    if proxy.options.dual_stack and socket and socket["address"] == LOOPBACK_IPV6:  # many programs only use IPv4
-        fallbacks = [address(LOOPBACK_IPV4, socket["port_value"])]
-    add_cluster(out, cluster, fixed_endpoint(name, target, *fallbacks))
+    nowhere = {"type": "STATIC", "load_assignment": load_assignment(name)}
+    add_cluster(out, cluster, fixed_endpoint(name, *targets) if targets else nowhere)
 
 
 def add_exposed_paths(out: Output, proxy: Proxy, paths: Sequence[ExposePath]) -> None:
@@ -106,7 +128,11 @@ def _add_exposed_path(out: Output, proxy: Proxy, path: ExposePath, cluster: str)
     if cluster != LOCAL:
         is_service_port = path.local_path_port == proxy.service.proxy.local_service_port
         target = _local_address(proxy) if is_service_port else address(_this_host(proxy), path.local_path_port)
-        _add_cluster(out, proxy, cluster, target, path.protocol)
+        targets = _with_fallback(proxy, target)
+        # All paths of one port share a cluster, so a path with a refused address must get no listener.
+        if path.path not in _PUBLIC_PAGES and _without_admin(out, proxy, f"the path {path.path}", targets) != targets:
+            return
+        _add_cluster(out, proxy, cluster, targets, path.protocol)
     letters = _NOT_ALPHANUMERIC.sub("", path.path)
     prefix, bind_address = f"exposed_path_{letters}", address(default_host(proxy), path.listener_port)
     if proxy.lacks_defaults:

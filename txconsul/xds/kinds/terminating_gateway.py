@@ -150,7 +150,7 @@ def _add_destination(
 ) -> Steps[dict[str, Message]]:
     """Likewise for the addresses of a destination. Requests keep their Host header, which has selected the address."""
     link, resolver, chains = replace(linked.link, auto_host_rewrite=False), linked.service.resolver, {}
-    for name, discovery in external_clusters(out, linked.service.name, destination).items():
+    for name, discovery in external_clusters(out, linked.service.name, destination, settings.admin).items():
         cluster = Cluster(
             name=name,
             protocol=linked.protocol,

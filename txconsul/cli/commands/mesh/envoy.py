@@ -20,6 +20,7 @@ from txconsul.cli.commands.mesh.envoy_addresses import (
     warn,
 )
 from txconsul.cli.commands.mesh.envoy_environment import envoy_environment
+from txconsul.cli.commands.mesh.envoy_version import VERSION_FLAGS, shows_token
 from txconsul.cli.commands.mesh.gateway_registration import GATEWAY_FLAGS, GATEWAYS, gateway_id, ingress_ready_address
 from txconsul.cli.commands.mesh.own_agent import OwnAgent
 from txconsul.cli.commands.mesh.sidecar_registration import SIDECAR_FLAGS, proxy_id
@@ -29,13 +30,13 @@ from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, INT, STRING, Flag
 from txconsul.language.ip_addresses import LOOPBACK_IPV6
 from txconsul.net.os_errors import system_error
+from txconsul.xds.admin_address import DEFAULT_PORT
 from txconsul.xds.bootstrap.admin_pages import PROMETHEUS, READY
 from txconsul.xds.bootstrap.document import bootstrap
 from txconsul.xds.bootstrap.options import BootstrapOptions, Prometheus, SocketAddress
 from txconsul.xds.errors import BadSetting
 from txconsul.xds.proxy_config import settings
 
-_ADMIN_PORT = 19000
 _KINDS = ("connect-proxy", *GATEWAYS.values())
 #: Without one of these options, hot restart is disabled, so that several Envoys can run on one machine.
 _HOT_RESTART_OPTIONS = frozenset(
@@ -77,8 +78,7 @@ _HOT_RESTART_OPTIONS = frozenset(
     ),
     Flag("bootstrap", BOOL, "Show the bootstrap configuration, and do not run Envoy."),
     Flag("enable-config-gen-logging", BOOL, "Log the steps of this command to standard error."),
-    Flag("envoy-version", STRING, "Without effect: the configuration is the same for all versions."),
-    Flag("ignore-envoy-compatibility", BOOL, "Without effect: the version of Envoy is not checked."),
+    *VERSION_FLAGS,
     *HTTP_FLAGS,
 )
 def run(call: Call) -> int:
@@ -135,7 +135,7 @@ def _read_options(call: Call) -> BootstrapOptions:
     agent, authority = agent_connection(call, own_agent)
     if admin is None:
         admin = resolve(
-            "-admin-bind", LOOPBACK_IPV6 if own_agent.is_dual_stack(registration) else "localhost", _ADMIN_PORT
+            "-admin-bind", LOOPBACK_IPV6 if own_agent.is_dual_stack(registration) else "localhost", DEFAULT_PORT
         )
     _debug(call, f"Found the gRPC interface: host={agent.host} port={agent.port or ''} tls={bool(authority)}")
 
@@ -170,6 +170,7 @@ def _read_options(call: Call) -> BootstrapOptions:
         admin_log_path=log_path,
         prometheus=prometheus,
         omit_deprecated_tags=flags["omit-deprecated-tags"],
+        shows_token=shows_token(call),
     )
 
 
