@@ -12,7 +12,7 @@ from tests.swim.pool import VSN
 from txconsul.steps import Steps
 from txconsul.swim import probing
 from txconsul.swim.delegate import SwimHooks
-from txconsul.swim.members import Address, SwimMember
+from txconsul.swim.members import Address, SwimMember, pack_address
 from txconsul.swim.membership_state import INCARNATION_MAX
 from txconsul.swim.messages import (
     Ack,
@@ -518,7 +518,8 @@ class ExchangeTests(NodeCase):
 
     def test_otherStreams(self) -> None:
         """Pings and messages of the layer above also arrive over streams."""
-        self.assertEqual(self.node.serve(Ping(node="a", seq_no=3), self.now), Ack(seq_no=3))
+        own = pack_address(self.node.members.get("a").address)
+        self.assertEqual(self.node.serve(Ping(node="a", seq_no=3), self.now), Ack(seq_no=3, payload=own))
         self.assertIs(self.node.serve(Ping(node="z", seq_no=3), self.now), None)
         self.assertIs(self.node.serve(User(payload=b"hello"), self.now), None)
         self.assertEqual(self.of(self.out(), UserMessage), [UserMessage(b"hello")])

@@ -142,6 +142,8 @@ class GossipPool(Service):
         self.receive_packet = self._protocol.datagramReceived
         self.accept_stream = StreamFactory(self._protocol).buildProtocol
         self.ping, self.refused_by = self._protocol.ping, self._protocol.refused_by
+        self.locate = self._protocol.locate
+        self.on_conflict: list[Callable[[swim.NameConflict], object]] = []
         self.on_probed: Callable[[], object] = lambda: None
         self.counts = self._protocol.counts
         self.state_bytes = self._protocol.state_bytes
@@ -492,6 +494,8 @@ class GossipPool(Service):
             known=host_of(conflict.known.addr),
             other=host_of(conflict.other.addr),
         )
+        for callback in self.on_conflict:
+            callback(conflict)
 
     def _now(self) -> float:
         return self.clock.seconds()

@@ -29,8 +29,8 @@ from txconsul.net.remote_address import format_address
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.steps import Steps
 from txconsul.swim import outputs as swim
-from txconsul.swim.members import Address
-from txconsul.swim.messages import Alive, BadGossip, ErrorMessage, Ping
+from txconsul.swim.members import Address, unpack_address
+from txconsul.swim.messages import Ack, Alive, BadGossip, ErrorMessage, Ping
 from txconsul.swim.packet import Wrapping
 from txconsul.swim.stream import PushPull, StreamMessage, StreamReader, write_stream
 
@@ -118,7 +118,7 @@ class GossipProtocol(DatagramProtocol):
         self._sending_since: float | None = None
         self.refused_by: dict[Address, None] = {}
         #: Their numbers are negative, unlike those of the node's requests.
-        self._pings: dict[int, Deferred[str]] = {}
+        self._pings: dict[int, Deferred[tuple[str, StreamMessage | None]]] = {}
         self._ping_number = 0
 
     @inlineCallbacks
@@ -276,14 +276,32 @@ class GossipProtocol(DatagramProtocol):
         @param name: of the member there; empty if it is not known.
         @return: the error; empty if it has responded within so many seconds.
         """
+        return self._send_ping(Ping(), address, name, seconds).addCallback(lambda result: result[0])
+
+    def locate(self, address: Address, name: str, seconds: float) -> Deferred[Address | None]:
+        """
+        Ask over a stream whether a member runs at an address. One agent may respond at several.
+
+        @return: the address that it advertises, or the given one if it does not say that; None without a response.
+        """
+
+        def read(result: tuple[str, StreamMessage | None]) -> Address | None:
+            return (unpack_address(ack.payload) or address) if isinstance(ack := result[1], Ack) else None
+
+        return self._send_ping(Ping(node=name), address, name, seconds).addCallback(read)
+
+    def _send_ping(
+        self, ping: Ping, address: Address, name: str, seconds: float
+    ) -> Deferred[tuple[str, StreamMessage | None]]:
+        """@return: the error, and the response."""
         self._ping_number -= 1
         pinged = self._pings[self._ping_number] = Deferred()
-        self.request(swim.StreamRequest(self._ping_number, address, Ping(), self.clock.seconds() + seconds, name))
+        self.request(swim.StreamRequest(self._ping_number, address, ping, self.clock.seconds() + seconds, name))
         return pinged
 
     def response_received(self, request: swim.StreamRequest, response: StreamMessage) -> None:
         """Pass the response to a request to the node."""
-        self._end_request(request, response.error if isinstance(response, ErrorMessage) else "")
+        self._end_request(request, response.error if isinstance(response, ErrorMessage) else "", response)
         if request.number >= 0:
             self._pool.do(lambda node, now: node.answered(request.number, response, now))
 
@@ -293,14 +311,14 @@ class GossipProtocol(DatagramProtocol):
         if request.number >= 0:
             self._pool.do(lambda node, now: node.failed(request.number, reason, now))
 
-    def _end_request(self, request: swim.StreamRequest, error: str) -> None:
+    def _end_request(self, request: swim.StreamRequest, error: str, response: StreamMessage | None = None) -> None:
         self.refused_by.pop(request.to, None)
         if is_key_error(error) or "tls: " in error:
             self.refused_by[request.to] = None
             if len(self.refused_by) > REFUSALS_MAX:
                 del self.refused_by[next(iter(self.refused_by))]
         if (pinged := self._pings.pop(request.number, None)) is not None:
-            pinged.callback(error)
+            pinged.callback((error, response))
         started_at = self._push_pulls.pop(request.number, None)
         if started_at is not None:
             self._pool.on_measured("memberlist.pushPullNode", (self.clock.seconds() - started_at) * 1000)

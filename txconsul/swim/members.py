@@ -154,3 +154,13 @@ class MemberTable:
                 self._own.pop(name, None)
         self._added = [name for name in self._added if name not in names]
         self.places = len(self._base.members) + len(self._added)
+
+
+def pack_address(address: Address) -> bytes:
+    """Encode an address for the response to a ping over a stream. memberlist ignores that payload."""
+    return address[0] + address[1].to_bytes(2, "big")
+
+
+def unpack_address(data: bytes | None) -> Address | None:
+    """Decode the result of L{pack_address}; None for anything else."""
+    return (data[:-2], int.from_bytes(data[-2:], "big")) if data and len(data) in (6, 18) else None

@@ -9,14 +9,14 @@ members. Sources: SWIM section 4; docs/internals/wire/gossip.md, sections 3 and 
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from random import Random
 
 from msgspec.structs import replace
 
 from txconsul.steps import Steps, finish
 from txconsul.swim.delegate import SwimHooks
-from txconsul.swim.members import Address, Base, MemberTable, SwimMember
+from txconsul.swim.members import Address, Base, MemberTable, SwimMember, pack_address
 from txconsul.swim.membership_state import MembershipState
 from txconsul.swim.messages import (
     META_BYTES_MAX,
@@ -207,6 +207,12 @@ class SwimNode:
         """Send a user message to one member, in a packet that may be lost."""
         self.send(to, write_message(User(payload=payload)), name)
 
+    def announce_to(self, addresses: Iterable[Address]) -> None:
+        """Send this node's alive message to some members, in packets that may be lost."""
+        if (me := self.members.get(self.name)) is not None:
+            for address in addresses:
+                self.send(address, write_message(me.alive()))
+
     def schedule_gossip(self, now: float) -> None:
         """Schedule the next gossip if there is something to send. Call this after adding broadcasts."""
         if self._gossip_is_set or not (len(self.membership.broadcasts) or self.delegate.has_broadcasts()):
@@ -264,7 +270,8 @@ class SwimNode:
                     self.emit(LogLine(f"Push/pull failed: {response.error}", True))
             case Ping():
                 if request.node in ("", self.name):
-                    response = Ack(seq_no=request.seq_no)
+                    me = self.members.get(self.name)
+                    response = Ack(seq_no=request.seq_no, payload=pack_address(me.address) if me else None)
                 else:
                     self.emit(LogLine(f"Ignored a stream ping for another node={request.node}", False))
             case User():

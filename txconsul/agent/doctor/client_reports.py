@@ -14,6 +14,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 from twisted.internet.defer import succeed
 
+from txconsul.agent.doctor.copies import CopyFinder
 from txconsul.agent.doctor.gossip_keys import KeyComparison, PingedMembers
 from txconsul.agent.doctor.last_writes import LastWrites
 from txconsul.agent.doctor.problem_groups import ProblemGroups
@@ -79,6 +80,7 @@ class ClientReports:
         self._unreported_since: dict[str, int] = {}
         self._keys = [KeyComparison(context, pools, pool, wall_ns) for pool in (pools.lan, pools.wan) if pool]
         self._pinged = PingedMembers(pools.lan)
+        self._copies = CopyFinder(pools.lan)
         self.last_writes = LastWrites(context, pools.lan)
         pools.listen(self._on_event)
 
@@ -115,6 +117,7 @@ class ClientReports:
         if pool is not self._lan or not isinstance(event, MemberEvent):
             return
         name, is_present = event.member.name, event.kind in (EventKind.JOIN, EventKind.UPDATE)
+        self._copies.on_member(event.member, is_present)
         if is_present and UNREPORTED_TAG in event.member.tags:
             self._unreported_since.setdefault(name, self._wall_ns() // SECOND)
         else:
@@ -138,9 +141,11 @@ class ClientReports:
         """
         groups = ProblemGroups(authorizer)
         pinging = self._pinged.add_to(groups, missed) if self._context.status.is_leader else succeed([])
+        locating = self._copies.add_to(groups)
         comparing = [keys.add_to(groups) for keys in self._keys]
         reporting, not_reporting = await self._context.slices.run(self.add_clients(groups))
         await pinging
+        await locating
         compared = [await comparison for comparison in comparing]
         return MemberProblems(
             groups=groups.result(),

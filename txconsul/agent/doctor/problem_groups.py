@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from txconsul.door.authorizer import Authorizer
@@ -19,6 +20,7 @@ class _Group:
     last: str | None = None
     nodes: list[str] = field(default_factory=list)
     services: set[str] = field(default_factory=set)
+    addresses: set[str] = field(default_factory=set)
 
 
 class ProblemGroups:
@@ -28,12 +30,21 @@ class ProblemGroups:
         self._authorizer = authorizer
         self._groups: dict[tuple[str, str], _Group] = {}
 
-    def add(self, node: str, problem: ClientProblem, since: int = 0, *, is_server: bool = False) -> None:
+    def add(
+        self,
+        node: str,
+        problem: ClientProblem,
+        since: int = 0,
+        *,
+        is_server: bool = False,
+        addresses: Iterable[str] = (),
+    ) -> None:
         """
         Add a problem. Those of one member and one kind must be added one after the other.
 
         @param since: in seconds since 1970; 0 if it is not known.
         @param is_server: its name needs no permission.
+        @param addresses: those of the member. They are shown only with its name.
         """
         may, of_service = self._authorizer.may, problem.code in OF_SERVICES
         kind = problem.code, "" if of_service else problem.name
@@ -44,6 +55,7 @@ class ProblemGroups:
             group.last, group.count = node, group.count + 1
             if len(group.nodes) < GROUP_NAMES_MAX and (is_server or may("read", "node", node)):
                 group.nodes.append(node)
+                group.addresses.update(addresses)
         is_named = of_service and problem.name and group.nodes[-1:] == [node]
         if is_named and len(group.services) < GROUP_NAMES_MAX and may("read", "service", problem.name):
             group.services.add(problem.name)
@@ -59,6 +71,7 @@ class ProblemGroups:
                 services=tuple(sorted(group.services)),
                 figure=group.figure,
                 since=group.since,
+                addresses=tuple(sorted(group.addresses)),
             )
             for (code, name), group in sorted(self._groups.items())
         )

@@ -13,6 +13,7 @@ from twisted.internet.task import deferLater
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.doctor.certificates import file_certificates, lifetime, mesh_certificates
+from txconsul.agent.doctor.copies import CopyAnnouncer
 from txconsul.agent.doctor.member_history import MemberHistory
 from txconsul.agent.doctor.other_datacenters import OtherDatacenters
 from txconsul.agent.doctor.own_obstacle import find_obstacle
@@ -133,6 +134,7 @@ class Reporter:
         self._stored = stored
         self._warnings = warnings
         self.clients = clients
+        self._announcer = CopyAnnouncer(pools.lan)
         self.history = MemberHistory(pools.lan, wall_ns, self._group, self._zone_tag, directory, writer)
         pools.listen(self.history.on_event)
 

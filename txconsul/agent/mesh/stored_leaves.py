@@ -118,7 +118,7 @@ class StoredLeaves:
         for key in self._stored.keys(_KIND):
             (self._stored.keep_confirmed if _token_hash_in(key) in current else self._stored.set_outdated)(_KIND, key)
 
-    def _delete_token(self, secret: str) -> Deferred[object]:
+    def _delete_token(self, secret: str) -> Deferred[None]:
         """Delete the certificates for a token that a server has refused."""
         hash = secret_hash(secret)
         keys = [key for key in self._stored.keys(_KIND) if secret and _token_hash_in(key) == hash]

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from math import inf
 
 import msgspec
-from twisted.internet.defer import Deferred, DeferredList, maybeDeferred
+from twisted.internet.defer import Deferred, DeferredList
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.stored.items import StoredItem, StoredItems, secret_hash
@@ -50,7 +50,7 @@ class StoredTokens:
         self, stored: StoredItems, owners: ItemOwners, unconfirmed: UnconfirmedItems, clock: IReactorTime
     ) -> None:
         self.cached: Callable[[str], TokenPermissions | None] = lambda secret: None
-        self.on_refused: list[Callable[[str], object]] = []
+        self.on_refused: list[Callable[[str], Deferred[None]]] = []
         self.on_used: Callable[[], object] = lambda: None
         self.on_checked = stored.on_checked
         self.clock = clock
@@ -119,10 +119,7 @@ class StoredTokens:
 
     def delete(self, secret: str) -> Deferred[None]:
         """Delete a token that a server has refused. Apply that only after the Deferred has fired."""
-        deleted = [
-            self._stored.delete(_KIND, secret_hash(secret)),
-            *[maybeDeferred(one, secret) for one in self.on_refused],
-        ]
+        deleted = [self._stored.delete(_KIND, secret_hash(secret)), *[delete(secret) for delete in self.on_refused]]
         return DeferredList(deleted, consumeErrors=True).addCallback(lambda _: None)
 
     def to_verify(self) -> list[str]:

@@ -6,7 +6,7 @@ import re
 from typing import Annotated
 
 from txconsul.errors import InvalidRequest
-from txconsul.records.base import OMIT_JSON, Record
+from txconsul.records.base import OMIT_JSON, OMIT_WIRE, Record
 
 #: The codes that an agent reports; see L{ClientProblem}.
 UNKNOWN_TOKEN, MISSING_PERMISSION = "unknown-token", "missing-permission"
@@ -21,6 +21,7 @@ ACLS_OFF = "acls-off"
 MANAGEMENT_BY_DEFAULT = "management-by-default"
 #: The codes that only servers find.
 WRONG_GOSSIP_KEY, MISSING_GOSSIP_KEY, UNSYNCED_NODE = "wrong-gossip-key", "missing-gossip-key", "unsynced-node"
+DUPLICATE_AGENT = "duplicate-agent"
 #: Follows the name of a pool whose members fetch their keys from the servers.
 FETCHED_KEYS = "-secured"
 #: The gossip tag of an agent whose reports fail.
@@ -100,6 +101,7 @@ class ProblemGroup(Record, frozen=True):
     @ivar services: some that the token may read.
     @ivar figure: the worst one; see L{ClientProblem}. For missing gossip keys, the number of members.
     @ivar since: the earliest start, in seconds since 1970; 0 if it is not known.
+    @ivar addresses: for agents that run twice, where those in C{nodes} run.
     """
 
     code: str = ""
@@ -109,6 +111,7 @@ class ProblemGroup(Record, frozen=True):
     services: Annotated[tuple[str, ...], OMIT_JSON] = ()
     figure: Annotated[int, OMIT_JSON] = 0
     since: Annotated[int, OMIT_JSON] = 0
+    addresses: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
 
 
 class MemberProblems(Record, frozen=True):

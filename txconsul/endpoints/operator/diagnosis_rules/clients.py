@@ -188,6 +188,7 @@ def _merge_groups(examination: Examination) -> list[ProblemGroup]:
                 nodes=tuple(nodes[:GROUP_NAMES_MAX]),
                 count=max(group.count, other.count, len(nodes)),
                 services=tuple(sorted({*group.services, *other.services})[:GROUP_NAMES_MAX]),
+                addresses=tuple(sorted({*group.addresses, *other.addresses})[:GROUP_NAMES_MAX]),
                 figure=worst_figure(group.code, group.figure, other.figure),
                 since=min(group.since or other.since, other.since or group.since),
             )
@@ -304,6 +305,17 @@ def _other(group: ProblemGroup, who: str, names: str) -> Finding:
             cause=f"The disk of {names} is {state}{left}.",
             action="Make space on the disk of the data directory. No restart is needed.",
             breaks=tuple(map(conditions.disk, group.nodes)),
+        )
+    if group.code == codes.DUPLICATE_AGENT:
+        where = f", at {join_names(group.addresses)}" if group.addresses else ""
+        return Finding(
+            title=f"More than one agent runs as {who}",
+            cause=f"More than one agent runs as {names}{where}. A data directory may have been copied, as with the "
+            "image of a machine. Such agents can remove each other's services and checks from the catalog.",
+            action="Stop the copy, and start it with an empty data directory and a name of its own. In a secured "
+            "cluster, it needs an invitation. If others may have the copy, also remove the original with "
+            "txconsul operator remove-agent, since both have the same key.",
+            breaks=tuple(map(conditions.registers, group.nodes)),
         )
     if group.code == codes.MISSING_GOSSIP_KEY:
         return _missing_key(group, who, names)

@@ -1,0 +1,102 @@
+"""The doctor names an agent whose copy runs, and none that has moved."""
+
+from tests.agent.secure.operated import OperatedTestCase
+from txconsul.agent.doctor.examiner import SHARED_SECONDS
+from txconsul.testing import MemoryCluster
+from txconsul.testing.memory_agent import MemoryAgent
+
+
+class CopyTests(OperatedTestCase):
+    def start_open(self, servers, clients, **configuration):
+        self.cluster, self.token = MemoryCluster(servers, clients, configuration=configuration).start(), ""
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(10)
+        return self.cluster
+
+    def copy(self, original, **configuration):
+        """Start another agent with the name, ID and files of one."""
+        configuration = {**original.configuration, "node_name": original.name, **configuration}
+        copy = self.cluster.agents["copy"] = MemoryAgent(
+            self.cluster, "copy", "10.0.9.9", original.node_id, configuration
+        )
+        copy.files = dict(original.files)
+        copy.start()
+        return copy
+
+    def findings(self, agent, seconds=3):
+        self.cluster.advance(seconds + SHARED_SECONDS)
+        found = self.get(agent, "/v1/txconsul/diagnosis")["Findings"] or ()
+        return [one for one in found if one["Problem"] == "duplicate-agent"]
+
+    def check(self, original, asked, **configuration):
+        """The finding has the name and both addresses. It lasts for as long as the copy runs."""
+        copy = self.copy(original, **configuration)
+        for seconds in (3, 70):
+            [finding] = self.findings(asked, seconds)
+            self.assertEqual(finding["Nodes"], [original.name])
+            for agent in (original, copy):
+                self.assertIn(f"{agent.address}:8301", finding["Cause"])
+        copy.kill()
+        self.assertEqual(self.findings(asked), [])
+
+    def test_securedClient(self):
+        cluster = self.start(3, 2)
+        self.check(cluster["client1"], cluster["client2"])
+
+    def test_securedServer(self):
+        self.check(self.start(3, 1) and self.followers()[0], self.leader())
+
+    def test_onlyServer(self):
+        """The copy meets only client agents."""
+        cluster = self.start_open(1, 1)
+        self.check(cluster["server1"], cluster["server1"], retry_join=["client1"])
+
+    def test_joinsAtClient(self):
+        """The servers learn of a copy that has talked only to a client agent."""
+        cluster = self.start_open(1, 8)
+        self.check(
+            cluster["client1"],
+            cluster["server1"],
+            retry_join=["client2"],
+            gossip_lan={"gossip_interval": "1h", "probe_interval": "1h"},
+        )
+
+    def test_moved(self):
+        """An agent that starts again at another address is no finding, whether its old machine responds or not."""
+        cluster = self.start_open(3, 2)
+        for number, (name, silent) in enumerate((("client1", True), ("client2", False), ("server3", True))):
+            cluster[name].kill(silent=silent)
+            cluster[name].start(f"10.0.9.{number + 1}")
+            for seconds in (0, 3, 10):
+                self.assertEqual(self.findings(cluster["server1"], seconds), [])
+
+    def test_otherName(self):
+        """A copy that has the host's name is found by its node ID. An agent that was renamed is none."""
+        cluster = self.start_open(1, 2)
+        self.check(cluster["client1"], cluster["server1"], node_name="other")
+        cluster["client2"].kill()
+        cluster["client2"].configuration["node_name"] = "renamed"
+        cluster["client2"].start()
+        self.assertEqual(self.findings(cluster["server1"], 0), [])
+
+    def test_twoAddresses(self):
+        """An agent that advertises a new address is no copy, also if it still responds at the old one."""
+        cluster = self.start_open(1, 1)
+        server, client = cluster["server1"], cluster["client1"]
+        client.kill()
+        client.configuration |= {"advertise_addr": "10.0.9.1"}
+        client.start()
+        lan, asked = server.agent.pools.lan, []
+        locate, old = lan.locate, lan.core.members.get("client1").address
+        lan.locate = lambda address, *rest: asked.append(address) or locate(old, *rest)
+        self.assertEqual((self.findings(server), len(set(asked))), ([], 2))
+
+    def test_permission(self):
+        """The addresses are hidden with the name."""
+        cluster = self.start(1, 1)
+        server = cluster["server1"]
+        self.ask(server, "PUT", "/v1/acl/policy", {"Name": "operator", "Rules": 'operator = "read"'})
+        self.token = self.ask(server, "PUT", "/v1/acl/token", {"Policies": [{"Name": "operator"}]}).json()["SecretID"]
+        self.copy(cluster["client1"])
+        [finding] = self.findings(server)
+        self.assertNotRegex(str(finding), "client1|8301")
