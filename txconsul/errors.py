@@ -8,8 +8,32 @@ that clients get.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+
+_NOT_IN_PATH = r"(?<![\w/])(?<!\w-)"
+#: What secrets look like.
+_SECRETS = "|".join(
+    (
+        r"(?si:-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*-----|$))",
+        r"\b(?:txconsul\d+\.[a-z]+\.)?ey[Jj][\w.-]{16,}",  # an invitation or a JWT
+        _NOT_IN_PATH + r"[\w-]{60,}",  # a line of one
+        _NOT_IN_PATH + r"(?:[A-Za-z0-9+/]{43}=|[A-Za-z0-9+/]{22}==)",  # a gossip key
+        r"(?<=[:-])[A-Za-z0-9+/]{43}$",  # the same in the name of a flag, which ends before "="
+        _NOT_IN_PATH + r"[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}(?![\w/-]|\.\w)",  # a token
+    )
+)
+
+
+def mask_secrets(text: str) -> str:
+    """
+    Replace what looks like a secret in a message that quotes a user's input. It may have been given in a wrong place.
+
+    >>> mask_secrets("open 7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a: no such file")
+    'open 7d1c...(hidden): no such file'
+    """
+    return re.sub(_SECRETS, lambda match: f"{match[0][:4]}...(hidden)", text)
 
 
 def several(problems: Sequence[str]) -> str:
@@ -42,7 +66,7 @@ class ConfigurationError(TxconsulError):
     """
 
     def __init__(self, message: str, key: str = "", file: str = "") -> None:
-        super().__init__(message)
+        super().__init__(mask_secrets(message))
         self.key = key
         self.file = file
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 
+from txconsul.errors import mask_secrets
+
 
 def system_error(error: OSError) -> str:
     """
@@ -22,11 +24,11 @@ def system_error(error: OSError) -> str:
 
 def file_error(error: OSError, name: str, operation: str = "open") -> str:
     """
-    Format an error with a file as Go's PathError does.
+    Format an error with a file as Go's PathError does. A secret that was given as the file's name is hidden.
 
     >>> file_error(FileNotFoundError(2, "whatever"), "a.txt")
     'open a.txt: no such file or directory'
     """
     if isinstance(error, IsADirectoryError) and operation == "open":
         operation = "read"  # Go opens a folder and fails to read it
-    return f"{operation} {name}: {system_error(error)}"
+    return f"{operation} {mask_secrets(name)}: {system_error(error)}"

@@ -18,7 +18,7 @@ from txconsul.agent.joining.retry_join_setup import resolve_entries
 from txconsul.agent.tokens import AgentTokens
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.connect.certificate_parsing import read_certificate
-from txconsul.errors import TxconsulError
+from txconsul.errors import TxconsulError, mask_secrets
 from txconsul.gossip.addresses import address_of, parse
 from txconsul.interfaces import INetwork
 from txconsul.records.mesh.certificate_requests import SignedResponse
@@ -200,7 +200,7 @@ def _read_token(path: str) -> str:
         with open(path, "rb") as file:
             data = file.read(TOKEN_BYTES_MAX + 1)
     except (OSError, ValueError) as error:
-        raise NoIntroToken(f"Failed to read intro token from file: {error}") from None
+        raise NoIntroToken(f"Failed to read intro token from file: {mask_secrets(str(error))}") from None
     if len(data) > TOKEN_BYTES_MAX:
         raise NoIntroToken(f"intro_token_file {path} has more than {TOKEN_BYTES_MAX} bytes")
     token = data.decode("utf-8-sig", "replace").strip()

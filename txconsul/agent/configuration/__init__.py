@@ -21,7 +21,7 @@ from txconsul.agent.configuration.host.info import HostInfo
 from txconsul.agent.configuration.sources import collect
 from txconsul.agent.configuration.start_validation import validate_for_start
 from txconsul.agent.configuration.validation import validate
-from txconsul.errors import ConfigurationError
+from txconsul.errors import ConfigurationError, mask_secrets
 
 __all__ = [
     "AGENT_FLAGS",
@@ -65,4 +65,4 @@ def load(
     validate(configuration, values, host)
     if for_start:
         validate_for_start(configuration)
-    return msgspec.structs.replace(configuration, warnings=tuple(values.warnings))
+    return msgspec.structs.replace(configuration, warnings=tuple(map(mask_secrets, values.warnings)))

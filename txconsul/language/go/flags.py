@@ -19,14 +19,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
-from txconsul.errors import TxconsulError
+from txconsul.errors import TxconsulError, mask_secrets
 from txconsul.language.duration import BadDuration, format_duration, parse_duration
 from txconsul.language.go.quote import quote
 from txconsul.language.go.strconv import NumError, atoi, parse_bool, parse_float, parse_int, parse_uint
 
 
 class FlagError(TxconsulError):
-    """The arguments are invalid. C{str(error)} is Go's message."""
+    """The arguments are invalid. C{str(error)} is Go's message, without what looks like a secret."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(mask_secrets(text))
 
 
 class HelpRequested(TxconsulError):

@@ -12,6 +12,7 @@ import os
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
+from txconsul.errors import mask_secrets
 from txconsul.language.go.flags import Parsed
 from txconsul.language.go.strconv import parse_bool
 from txconsul.language.text_file_decoding import BadText, decode_text
@@ -164,6 +165,6 @@ def _token_of_file(name: str) -> str:
         with open(os.fsencode(name), "rb") as file:
             return decode_text(file.read(), name).strip()
     except OSError as error:
-        raise BadSettings(f"Error loading token file {name} : {file_error(error, name)}") from None
+        raise BadSettings(f"Error loading token file {mask_secrets(name)} : {file_error(error, name)}") from None
     except BadText as error:
         raise BadSettings(f"Error loading token file {error}") from None
