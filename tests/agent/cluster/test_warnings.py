@@ -1,6 +1,6 @@
 """What an agent warns of is in its log, and in the doctor of every agent."""
 
-from tests.agent.cluster.test_client_problems import ACL, ProblemsTestCase
+from tests.agent.cluster.problems import ACL, ProblemsTestCase
 
 
 class ACLsOffTests(ProblemsTestCase):
