@@ -33,6 +33,7 @@ from txconsul.agent.parts.external_checks import ExternalCheckParts
 from txconsul.agent.parts.local import LocalParts
 from txconsul.agent.parts.requests import RequestParts
 from txconsul.agent.parts.serving import ServingParts
+from txconsul.agent.protection.comparison import EarlierStarts, ProtectionComparison
 from txconsul.agent.requests.cache_settings import fetch_limits
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import ReportingMultiService
@@ -92,6 +93,8 @@ class Agent(ReportingMultiService):
         """
         super().__init__()
         clock = network.clock
+        earlier = EarlierStarts(configuration, stores, secured) if configuration.data_dir else None
+        configuration = configuration if earlier is None else earlier.restrict(configuration)
         self._configuration = configuration
         self._received = received
         self.secured = secured
@@ -125,6 +128,8 @@ class Agent(ReportingMultiService):
         self.cache, self.leaves = requests.cache, requests.leaves
         self.listeners, self.job_registry = serving.listeners, basic.job_registry
 
+        consensus = self.server.consensus if configuration.server else None
+        self._protection = None if earlier is None else ProtectionComparison(earlier, basic, cluster, consensus)
         self._certificate = None
         self.secured_parts: SecuredParts | None = None
         if secured is not None:
@@ -218,6 +223,8 @@ class Agent(ReportingMultiService):
             reloading.at_once(lambda configuration: self.tokens.configure(configuration.acl.tokens)),
             *self.listeners.reloadable(),
         ]
+        if self._protection is not None:
+            parts.append(self._protection.prepare)
         if self._change_log_level is not None:
             parts.append(reloading.log_level(self._change_log_level))
         if self.secured_parts is not None:
@@ -273,6 +280,8 @@ class Agent(ReportingMultiService):
             dc=configuration.datacenter,
             data=configuration.data_dir or "in memory",
         )
+        if self._protection is not None:
+            self._protection.compare()
         super().startService()
         self._has_servers.addCallback(self._servers_ready)
         DeferredList([self._has_servers, self._loaded]).addCallback(self._write_to_catalog)

@@ -19,6 +19,7 @@ from txconsul.agent.environment import Environment, this_process
 from txconsul.agent.garbage_collector import PeriodicFreezer
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.monitoring.long_turns import LongTurns
+from txconsul.agent.pools.pools import check_keyrings
 from txconsul.agent.server.last_seen import check_last_seen
 from txconsul.agent.server.stores import Stores, on_disk, volatile
 from txconsul.errors import Corrupt, TxconsulError
@@ -85,14 +86,16 @@ def open_stores(configuration: AgentConfiguration, reactor: IReactor, new_id: Ca
     kv_events = configuration.server and configuration.kv_events.enabled
     if not configuration.data_dir:
         return volatile(reactor, configuration.node_id or new_node_id(), kv_events=kv_events)
-    backend = None
+    node_id, backend = configuration.node_id, None
+    if configuration.is_secured:
+        from txconsul.agent.secure.identity import admitted_node_id
+
+        node_id = admitted_node_id(configuration) or node_id
     if configuration.server:
         from txconsul.agent.server.backends import configured_backend
 
         backend = configured_backend(configuration)
-    return on_disk(
-        configuration.data_dir, reactor, configuration.node_id, backend, new_id=new_node_id, kv_events=kv_events
-    )
+    return on_disk(configuration.data_dir, reactor, node_id, backend, new_id=new_node_id, kv_events=kv_events)
 
 
 def agent_service(
@@ -159,6 +162,7 @@ def open_agent(
     @raise OSError: the data directory cannot be read or written.
     """
     check_last_seen(configuration, environment.now_utc())
+    check_keyrings(configuration)
     stores = open_stores(configuration, reactor, environment.new_id)
     try:
         return agent_service(configuration, stores, network, environment, failed, ended, made, reread, change_log_level)

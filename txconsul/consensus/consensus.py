@@ -134,7 +134,7 @@ class Consensus(ConsensusStatus):
         self._observers = Observers()
         self._driver: Driver | None = None
         self._stopped = False
-        self._caught_up = False
+        self._caught_up = self.has_bootstrapped = False
         self._starting: Deferred[None] | None = None
         self._restoring = UserRestore(self.submit, self.barrier)
 
@@ -168,6 +168,7 @@ class Consensus(ConsensusStatus):
             )
             self._start(await startup.run(bootstrap, recovery))
 
+        self.has_bootstrapped = bootstrap is not None and not self._log_store.last
         self._starting = Deferred.fromCoroutine(work())
         return self._starting
 
@@ -178,6 +179,7 @@ class Consensus(ConsensusStatus):
         invalid.
         """
         self.core.bootstrap(configuration, self._seconds())
+        self.has_bootstrapped = True
         self._schedule_drain()
 
     def _start(self, stored: Stored) -> None:

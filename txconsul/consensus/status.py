@@ -29,10 +29,12 @@ class ConsensusStatus:
 
     @ivar core: the L{RaftCore}, once the server takes part.
     @ivar is_leader: whether this server leads, as far as it knows.
+    @ivar has_bootstrapped: whether this server has created its group since its start.
     """
 
     core: RaftCore
     is_leader: bool
+    has_bootstrapped: bool
     _applier: Applier
     _driver: Driver | None
     _durability: Durability

@@ -93,6 +93,21 @@ class SnapshotFile:
             self._journal.replace()
 
 
+def keyring_in(path: str, content: bytes) -> Keyring:
+    """
+    Decode the content of a keyring file.
+
+    @raise BadKey: it is invalid. The text has the path and the repair.
+    """
+    try:
+        return read_keyring(content)
+    except BadKey as error:
+        raise BadKey(
+            f"keyring {path}: {error}. Copy this file from another agent; or move it away, and set encrypt to the key"
+            " that is in use now"
+        ) from None
+
+
 class KeyringFile:
     """Serf's keyring file."""
 
@@ -118,13 +133,7 @@ class KeyringFile:
             self._ring = configured
             self._journal.replace()
             return configured
-        try:
-            ring = self._ring = read_keyring(b"".join(pieces))
-        except BadKey as error:
-            raise BadKey(
-                f"keyring {path}: {error}. Copy this file from another agent; or move it away, and set encrypt to the"
-                " key that is in use now"
-            ) from None
+        ring = self._ring = keyring_in(path, b"".join(pieces))
         if configured is not None and not set(configured.keys) <= set(ring.keys):
             _log.warn("keyring {path} lacks a configured key: the keys of the file are used", path=path)
         return ring

@@ -261,6 +261,11 @@ class GossipPool(Service):
         return self.node
 
     @property
+    def is_encrypted(self) -> bool:
+        """Whether the pool has keys, or will read them when it is opened."""
+        return self.keyring is not None or self._keyring_file is not None
+
+    @property
     def keyring(self) -> Keyring | None:
         """The pool's keys, once it is open; None if it is not encrypted."""
         return self._protocol.wrapping.keyring

@@ -74,7 +74,6 @@ class SecuredSettingsTests(ConfigurationTestCase):
             self.assertEqual((acl.enabled, acl.default_policy, acl.enable_token_persistence), (True, "deny", True))
             self.assertEqual(loaded.warnings, ())
             self.assertNotIn("s3cret", repr(loaded))
-        self.assertFalse(self.load(host=replace(host_info(), environment={"TXCONSUL_INVITATION": " "})).is_secured)
 
     def test_weakening(self) -> None:
         """Each such setting is refused by its name, also at a later start without flags. No secret is quoted."""

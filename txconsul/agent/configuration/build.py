@@ -274,6 +274,7 @@ def _complete_auto_config(section: Section, values: MergedValues, expander: Expa
         f"Both auto_config.intro_token and the {INTRO_TOKEN_VARIABLE} environment variable are set. Using the value"
         " from the environment variable",
     )
+    values.warn_if(token and not section.enabled, f"{INTRO_TOKEN_VARIABLE} has no effect without auto_config.enabled")
     addresses = tuple(expander.strings("auto_config.server_addresses", section.server_addresses))
     return msgspec.structs.replace(section, intro_token=token or section.intro_token, server_addresses=addresses)
 

@@ -10,6 +10,10 @@ from txconsul.agent.logs.file import log_path
 
 #: The file that makes a data directory that of a secured agent, and the first server's file with the management token.
 SECURED_AGENT_FILE, MANAGEMENT_TOKEN_FILE = "secure/agent.json", "management.token"
+#: A secured agent's trusted roots, and the addresses of its listeners for C{txconsul env}. Neither has a secret.
+ROOTS_FILE, LISTENERS_FILE = "secure/ca.pem", "secure/env.json"
+#: What was in effect at earlier starts. It has no extension, so that no release reads it as configuration.
+PROTECTION_FILE = "protection"
 
 #: The files at the top of the data directory.
 DATA_FILES = frozenset(
@@ -22,6 +26,7 @@ DATA_FILES = frozenset(
         "lock",
         MANAGEMENT_TOKEN_FILE,
         "node-id",
+        PROTECTION_FILE,
         "raft-progress",
         "server_metadata.json",
         "watches.json",

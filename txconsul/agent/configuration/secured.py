@@ -14,7 +14,14 @@ from txconsul.agent.configuration.addresses import ListenAddress
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.configuration.host.info import HostInfo
 from txconsul.agent.configuration.merged_values import MergedValues
-from txconsul.agent.configuration.own_files import MANAGEMENT_TOKEN_FILE, SECURED_AGENT_FILE
+from txconsul.agent.configuration.own_files import (
+    LISTENERS_FILE,
+    MANAGEMENT_TOKEN_FILE,
+    PROTECTION_FILE,
+    ROOTS_FILE,
+    SECURED_AGENT_FILE,
+)
+from txconsul.agent.configuration.protection_file import decode_record
 from txconsul.agent.configuration.sections.transports import DEFAULT_TRANSPORT, FEDERATION_KEY
 from txconsul.agent.configuration.sources import MergedSources
 from txconsul.children import INVITATION_VARIABLE
@@ -80,11 +87,17 @@ def apply_secured_settings(sources: MergedSources, is_dev: bool, host: HostInfo)
     """
     values = MergedValues(sources.values, sources.origins)
     has_file, has_invitation = is_set_up(values.string("data_dir"), host), is_invited(values, host)
+    if not has_file:
+        _refuse_lost_file(values, host)
+    if not has_file and not has_invitation:
+        _check_empty_invitation(values, host, sources.warnings)
     if not (values.flag("secure") or has_invitation or has_file):
         return False
     values.refuse_if(is_dev, "-dev is not possible in a secured cluster, whose agents keep their keys on disk")
     if not has_invitation and not has_file:
         _validate_founder(values)
+    if values.string("invitation_file") and host.environment.get(INVITATION_VARIABLE, "").strip():
+        sources.warnings.append(f"{INVITATION_VARIABLE} is not used, since invitation_file is set")
     _refuse_weakening(values)
     _refuse_management_token(values, host)
     for key in ("bootstrap", "bootstrap_expect"):  # the agent's file says whether it elects itself
@@ -95,6 +108,47 @@ def apply_secured_settings(sources: MergedSources, is_dev: bool, host: HostInfo)
         if not values.is_configured(key):
             sources.add(_nested(key, value))
     return True
+
+
+def _read(name: str, values: MergedValues, host: HostInfo) -> bytes | None:
+    """Return the content of a file of the data directory; None if there is no such file or directory."""
+    data_dir = values.string("data_dir")
+    return host.read_file(os.path.join(data_dir, name)) if data_dir else None
+
+
+def _refuse_lost_file(values: MergedValues, host: HostInfo) -> None:
+    """Refuse a data directory that was secured, and lacks the agent's file. Each of its other files shows that."""
+    # An operator who protects an agent by hand may have given the last two names to files of their own.
+    names = [LISTENERS_FILE] if values.flag("acl.enabled") else [LISTENERS_FILE, ROOTS_FILE, MANAGEMENT_TOKEN_FILE]
+    signs = [name for name in names if _read(name, values, host) is not None]
+    record = decode_record(_read(PROTECTION_FILE, values, host))
+    if record is not None and record.secured_key:
+        signs.append(PROTECTION_FILE)
+    if signs:
+        raise values.refusal(
+            f"the data directory {values.string('data_dir')} is that of a secured agent (see {', '.join(signs)}), but"
+            f" {SECURED_AGENT_FILE} is missing. Put back a copy of that file. Or move the directory to a safe place,"
+            " use 'txconsul operator remove-agent' at another agent, and start with a new invitation. For the only"
+            " server, start with -secure and an empty directory, and restore a snapshot"
+        )
+
+
+def _check_empty_invitation(values: MergedValues, host: HostInfo, warnings: list[str]) -> None:
+    """Refuse an empty invitation where it would make a new agent without any protection. Otherwise warn of it."""
+    if INVITATION_VARIABLE in host.environment:
+        source = INVITATION_VARIABLE
+    elif values.is_configured("invitation_file"):
+        source = "invitation_file"
+    else:
+        return
+    values.refuse_if(
+        not values.flag("secure") and _read("node-id", values, host) is None,
+        f"{source} is empty, so this new agent has no invitation, and would not be secured. Give the invitation. For an"
+        " agent outside of a secured cluster, do not set this at all",
+        "invitation_file",
+    )
+    effect = "-secure makes a new cluster" if values.flag("secure") else "this agent is not in a secured cluster"
+    warnings.append(f"{source} is empty, so there is no invitation: {effect}")
 
 
 def _nested(key: str, value: Any) -> dict[str, object]:

@@ -224,7 +224,13 @@ class Reporter:
             certificates.append(lifetime(ISSUED_CERTIFICATE, issued))
         obstacle = await find_obstacle(self._pools)
         name = self._configuration.node_name
-        return AgentReport(node=name, time=self._wall_ns(), certificates=tuple(certificates), obstacle=obstacle)
+        return AgentReport(
+            node=name,
+            time=self._wall_ns(),
+            certificates=tuple(certificates),
+            obstacle=obstacle,
+            warnings=self._warnings.codes,
+        )
 
     def with_stored_data(self, report: AgentReport) -> AgentReport:
         """Add whether this agent runs on stored data. That needs no permission."""

@@ -9,17 +9,18 @@ from twisted.logger import Logger
 
 from txconsul.agent.configuration.addresses import ListenAddress, is_wildcard
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.configuration.own_files import LISTENERS_FILE
 from txconsul.agent.listeners.https import serves_envoys
 from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.parts.cluster import ClusterParts
 from txconsul.agent.parts.requests import RequestParts
 from txconsul.agent.reloading import Part, Reloading
-from txconsul.agent.secure.agent_file import LISTENERS_FILE
 from txconsul.agent.secure.open_connections import OpenConnections
 from txconsul.agent.secure.renewal import VERSION_TAG, CredentialsRenewal
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.secure.server_calls import SetupCalls
 from txconsul.agent.secure.tls import SecuredTLS
+from txconsul.agent.secure.unused_invitation import report_unused_invitation
 from txconsul.connect.agents_authority import server_name
 from txconsul.errors import DiskFailed, DiskFull
 from txconsul.language.host_port import join_address
@@ -122,7 +123,7 @@ class SecuredParts:
         self._basic.tokens.use_issued(self._secured.tokens(configuration))
 
     async def on_listening(self) -> None:
-        """Write the addresses for C{txconsul env}, and log what is open without a token."""
+        """Write the addresses for C{txconsul env}, and log what is open without a token, and what is not used."""
         configuration, stores = self._basic.configuration, self._basic.stores
         self._reloading.renew(self._users)  # the certificate may have changed while the ports were opened
         if configuration.dns_addresses and self._basic.tokens.dns == self._secured.credentials.dns_token:
@@ -148,6 +149,9 @@ class SecuredParts:
             await stores.files.run(lambda: stores.named_files.write(LISTENERS_FILE, data, is_public=True))
         except (DiskFull, DiskFailed) as error:
             _log.warn("Cannot write the addresses for 'txconsul env': {error}", error=error)
+        if not self._secured.is_new:
+            environment, warnings = self._basic.environment, self._basic.warnings
+            await report_unused_invitation(self._secured, configuration, environment, stores.configuration, warnings)
 
 
 def _reachable(addresses: Iterable[ListenAddress], configuration: AgentConfiguration) -> list[str]:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import os
 from base64 import b64decode
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from random import Random
 
@@ -39,9 +40,11 @@ from txconsul.agent.pools.tags import (
 from txconsul.agent.pools.unused_keyrings import UnusedKeyrings
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.errors import InvalidRequest, TxconsulError
+from txconsul.gossip.files import keyring_in
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
 from txconsul.records.catalog.coordinates import DatacenterMap, Position
+from txconsul.serf.keyring_file import KEYRING_BYTES_MAX
 from txconsul.serf.keyring_tag import RING_TAG, ring_digest
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
@@ -69,6 +72,21 @@ class PoolClosed(TxconsulError):
     """A gossip pool could not be opened. The text has its name and the reason."""
 
     text = "a gossip pool could not be opened"
+
+
+def check_keyrings(configuration: AgentConfiguration) -> None:
+    """
+    Read the keyring files that the pools will use, so that a damaged one stops a start before it changes any file.
+
+    @raise BadKey: one is invalid.
+    """
+    if not configuration.data_dir or configuration.disable_keyring_file or configuration.is_secured:
+        return
+    has_wan = configuration.server and configuration.serf_wan_bind is not None
+    for name in ("local", "remote") if has_wan else ("local",):
+        path = os.path.join(configuration.data_dir, "serf", f"{name}.keyring")
+        with suppress(OSError), open(path, "rb") as file:  # the pool reports a file that it cannot read
+            keyring_in(path, file.read(KEYRING_BYTES_MAX + 1))
 
 
 class Pools(ReportingMultiService):

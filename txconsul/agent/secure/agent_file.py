@@ -5,13 +5,11 @@ from __future__ import annotations
 import os
 
 from txconsul.agent.configuration.own_files import SECURED_AGENT_FILE
+from txconsul.connect.agents_authority import fingerprint
 from txconsul.errors import TxconsulError
 from txconsul.records.secure.cluster import Founding, RecordWithSecrets, ServerCopy, decode
 from txconsul.records.secure.setup import Credentials
 from txconsul.storage.named_files import NamedFiles
-
-#: The trusted roots, and the addresses of the listeners for C{txconsul env}. Neither has a secret.
-ROOTS_FILE, LISTENERS_FILE = "secure/ca.pem", "secure/env.json"
 
 
 class CannotSetUp(TxconsulError):
@@ -25,16 +23,23 @@ class AgentFile(RecordWithSecrets, frozen=True):
     @ivar founding: of the first server of a datacenter, until its state has all of it. Only then does it elect itself.
     @ivar is_founder: whether this is the server that has made the cluster.
     @ivar invitation_addresses: they may be names that still lead to the servers after these have moved.
+    @ivar invitation_root: of the first server of a secondary datacenter: the fingerprint in its invitation.
     """
 
     credentials: Credentials | None = None
     founding: Founding | None = None
     invitation_addresses: tuple[str, ...] = ()
+    invitation_root: str = ""
     is_founder: bool = False
     node_id: str = ""
     node_name: str = ""
     private_key: str = ""
     server_copy: ServerCopy | None = None
+
+    @property
+    def key(self) -> str:
+        """The fingerprint of the agent's public key."""
+        return fingerprint(self.private_key)
 
 
 def read_agent_file(files: NamedFiles, data_dir: str) -> AgentFile | None:

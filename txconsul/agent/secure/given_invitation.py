@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping
 
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.secure.agent_file import CannotSetUp
+from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp
 from txconsul.children import INVITATION_VARIABLE
+from txconsul.connect.agents_authority import fingerprint
+from txconsul.errors import mask_secrets
 from txconsul.records.secure.cluster import CLIENT, DATACENTER
 from txconsul.records.secure.invitation import Invitation, parse_invitation
 
 _BYTES_MAX = 64 * 1024
+_LINE_START = re.compile(r"\W*txconsul\d+\.[a-z]+\.eyJ")
 
 
 def read_invitation(
@@ -28,7 +32,12 @@ def read_invitation(
     is_pipe = os.path.exists(path) and not (os.path.isfile(path) or os.path.isdir(path))
     if not (path or text) or (is_pipe and not may_be_pipe):
         return None
-    source = f"invitation_file {path}" if path else INVITATION_VARIABLE
+    if _LINE_START.match(path) and not os.path.exists(path):
+        raise CannotSetUp(
+            "invitation_file has the invitation itself. Write it into a file and give the name of that, or put it into"
+            f" the variable {INVITATION_VARIABLE}"
+        )
+    source = f"invitation_file {mask_secrets(path)}" if path else INVITATION_VARIABLE
     try:
         if path:
             with open(path, "rb") as file:
@@ -38,6 +47,24 @@ def read_invitation(
         raise CannotSetUp(f"{source}: {error.strerror}") from None
     except ValueError as error:
         raise CannotSetUp(f"{source}: {error}") from None
+
+
+def is_of_own_cluster(invitation: Invitation, file: AgentFile) -> bool:
+    """
+    Return whether an invitation leads to the datacenter of an admitted agent, as far as its file tells.
+
+    That of a new datacenter names a root of the primary, whose earlier roots are unknown here. So the file has the
+    one of the invitation that was used, unless a release before 0.4.0 has written it.
+    """
+    assert file.credentials is not None
+    authority = file.credentials.authority
+    if invitation.role != DATACENTER:
+        return invitation.fingerprint in map(fingerprint, (*authority.roots, *authority.links))
+    others = () if file.server_copy is None else file.server_copy.cluster.datacenters
+    known = {file.invitation_root, *(fingerprint(root) for other in others for root in other.authority.roots)}
+    return invitation.new_datacenter == authority.datacenter and (
+        not file.invitation_root or invitation.fingerprint in known
+    )
 
 
 def check_invitation(invitation: Invitation, configuration: AgentConfiguration) -> None:

@@ -14,9 +14,9 @@ from twisted.logger import Logger
 
 from txconsul.agent.configuration.addresses import is_wildcard
 from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.own_files import MANAGEMENT_TOKEN_FILE, SECURED_AGENT_FILE
+from txconsul.agent.configuration.own_files import MANAGEMENT_TOKEN_FILE, ROOTS_FILE, SECURED_AGENT_FILE
 from txconsul.agent.environment import Environment
-from txconsul.agent.secure.agent_file import ROOTS_FILE, AgentFile
+from txconsul.agent.secure.agent_file import AgentFile
 from txconsul.agent.secure.trust import Trust
 from txconsul.agent.server.stores import Stores
 from txconsul.connect.agents_authority import (

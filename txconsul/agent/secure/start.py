@@ -20,7 +20,8 @@ from txconsul.agent.configuration.own_files import SECURED_AGENT_FILE
 from txconsul.agent.environment import Environment
 from txconsul.agent.links import make_links
 from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp, read_agent_file
-from txconsul.agent.secure.given_invitation import check_invitation, check_names, read_invitation
+from txconsul.agent.secure.given_invitation import check_invitation, read_invitation
+from txconsul.agent.secure.identity import check_identity
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.secure.server_calls import SetupCalls, configured_servers
 from txconsul.agent.server.stores import Stores
@@ -69,7 +70,7 @@ class SecuredStart:
         is_new = file is None or file.credentials is None
         if file is None or is_new:
             file = await self._set_up(file)
-        self._check_identity(file)
+        check_identity(file, self._configuration, stores.node_id)
         credentials = file.credentials
         assert credentials is not None
         self.settings = {
@@ -90,25 +91,6 @@ class SecuredStart:
     async def flush(self) -> None:
         if self.secured is not None:
             await self.secured.flush()
-
-    def _check_identity(self, file: AgentFile) -> None:
-        """@raise CannotSetUp: the settings describe another agent than the one that the servers have admitted."""
-        configuration, credentials = self._configuration, file.credentials
-        assert credentials is not None
-        anew = (
-            f"For another, use 'txconsul operator remove-agent {file.node_name}', and start with a new invitation and"
-            " an empty data directory"
-        )
-        for what, stored, now, advice in (
-            ("node name", file.node_name, configuration.node_name, f"with -node {file.node_name}"),
-            ("node ID", file.node_id, self._stores.node_id, f"with -node-id {file.node_id}"),
-            ("role", credentials.role, self._role, "with -server" if credentials.role == SERVER else "without -server"),
-        ):
-            if stored != now:
-                raise CannotSetUp(
-                    f"the {what} is now {now}, but {self._path} is for the {what} {stored}. Start {advice}. {anew}"
-                )
-        check_names(configuration, credentials.authority.datacenter, credentials.domain, self._path)
 
     @property
     def _role(self) -> str:
@@ -179,6 +161,7 @@ class SecuredStart:
         report = (await self._redeem(file, invitation, request)).report
         if report is None:
             raise CannotSetUp("the server's response to the invitation has no report of its datacenter")
+        file = replace(file, invitation_root=invitation.fingerprint)
         file = with_founding(file, as_secondary(founding, report), invitation.datacenter)
         await self._store(file)
         _log.info(

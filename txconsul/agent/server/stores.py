@@ -181,7 +181,8 @@ def on_disk(
         if effective_id != stored_id:
             store_node_id(directory.node_id, effective_id)
         history = _open_history(directory, reactor) if kv_events else None
-        if not kv_events:
+        if not kv_events and directory.kv_events.exists():
+            _log.warn("kv_events is off, so the history in {path} is deleted", path=str(directory.kv_events))
             _delete_history(directory)
         uses_cache = backend is None or directory.cache.exists()  # a server deletes what it stored as a client
         on_error.pop_all()
@@ -265,7 +266,7 @@ def _stored_node_id(directory: DataDirectory, *, is_configured: bool) -> str | N
             raise DirectoryRefused(
                 f"{error}. Write the node's ID into it; /v1/catalog/nodes of another agent shows it"
             ) from None
-        _log.warn("{error}. It is replaced by the configured node_id", error=error)
+        _log.warn("{error}. It is written again, with the configured or admitted ID", error=error)
         return None
 
 

@@ -19,6 +19,9 @@ REFUSED_TOKEN, REFUSED_CERTIFICATE, UNREACHABLE_SERVERS = "refused-agent-token",
 OUTSIDE_GROUP, LOG_SET_ASIDE = "outside-raft-group", "raft-log-set-aside"
 ACLS_OFF = "acls-off"
 MANAGEMENT_BY_DEFAULT = "management-by-default"
+WEAKER_ACLS, WEAKER_TLS, WEAKER_GOSSIP = "weaker-acls", "weaker-tls", "weaker-gossip"
+NEW_AUTHORITY, NEW_MANAGEMENT_TOKEN, FOREIGN_INVITATION = "new-authority", "new-management-token", "foreign-invitation"
+LOST_RAFT_DATA, FORMER_SERVER = "lost-raft-data", "former-server"
 #: The codes that only servers find.
 WRONG_GOSSIP_KEY, MISSING_GOSSIP_KEY, UNSYNCED_NODE = "wrong-gossip-key", "missing-gossip-key", "unsynced-node"
 DUPLICATE_AGENT = "duplicate-agent"

@@ -61,7 +61,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         probes=tuple(summarize_probes(examination)),
     )
     findings = [
-        *check_warnings(examination),
+        *check_warnings(examination.reports),
         *check_tls(examination),
         *check_servers(examination, servers),
         *check_zones(examination, servers),
@@ -123,7 +123,8 @@ def diagnose_without_token(
     finding = Finding(
         problem=problem, title=title, cause=cause, action=action, severity=CRITICAL, area=SERVERS, needs=needs
     )
-    return _limited(group_by_cause([*check_cut_off_agent(own), finding, *check_stored_data(own)]), datacenter, now)
+    findings = [*check_cut_off_agent(own), finding, *check_warnings([own]), *check_stored_data(own)]
+    return _limited(group_by_cause(findings), datacenter, now)
 
 
 def diagnose_unreachable(datacenter: str, now: int) -> Diagnosis:

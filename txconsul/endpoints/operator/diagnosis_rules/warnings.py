@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from txconsul.endpoints.operator.diagnosis_rules.wording import join_names
 from txconsul.records.operator import client_problems as codes
-from txconsul.records.operator.doctor import AGENT, CRITICAL, WARNING, Examination, Finding
+from txconsul.records.operator.doctor import AGENT, CRITICAL, WARNING, AgentReport, Finding
 
 
 class WarningWords(NamedTuple):
@@ -25,6 +25,9 @@ class WarningWords(NamedTuple):
     severity: str = WARNING
     breaks: Callable[[str], Sequence[str]] = lambda node: ()
 
+
+_CONFIRM = "If you have meant this, delete the file 'protection' in its data directory, and run txconsul reload there."
+_WEAKER = f"The agent's log names the settings. Put back its files, and restart it. {_CONFIRM}"
 
 WARNINGS: Mapping[str, WarningWords] = {
     codes.OUTSIDE_GROUP: WarningWords(
@@ -55,13 +58,60 @@ WARNINGS: Mapping[str, WarningWords] = {
         "Set acl.enabled = true there, and restart the agent.",
         CRITICAL,
     ),
+    codes.WEAKER_ACLS: WarningWords(
+        "Access control is weaker at {}",
+        "ACLs at {} deny less than at an earlier start, or are off.",
+        _WEAKER,
+        CRITICAL,
+    ),
+    codes.WEAKER_TLS: WarningWords(
+        "TLS is weaker at {}",
+        "TLS at {} verifies less than at an earlier start.",
+        _WEAKER,
+        CRITICAL,
+    ),
+    codes.WEAKER_GOSSIP: WarningWords(
+        "Gossip encryption is weaker at {}",
+        "Gossip encryption was required at {} at an earlier start, and is not now.",
+        _WEAKER,
+        CRITICAL,
+    ),
+    codes.NEW_AUTHORITY: WarningWords(
+        "Another CA is trusted at {}",
+        "None of the CAs of an earlier start is trusted at {}. Certificates of other CAs are accepted instead.",
+        f"If ca_file or ca_path is from another cluster, put back the right one, and reload the agent. {_CONFIRM}",
+        CRITICAL,
+    ),
+    codes.NEW_MANAGEMENT_TOKEN: WarningWords(
+        "The initial management token has changed at {}",
+        "acl.tokens.initial_management at {} is another token than before. It gets all permissions too.",
+        f"If the file is from another cluster, put back the right one, and delete that token. {_CONFIRM}",
+    ),
+    codes.FOREIGN_INVITATION: WarningWords(
+        "The invitation of {} is from another cluster",
+        "The invitation that is given to {} is from another cluster or datacenter, and is not used.",
+        "To move an agent, remove it here, and start it with an empty data directory. Otherwise restart it without "
+        "that invitation.",
+    ),
+    codes.LOST_RAFT_DATA: WarningWords(
+        "The Raft data of {} was lost",
+        "The Raft data of {} was missing at a start, and no leader has sent it again. A cluster that was founded "
+        "afterwards has none of the earlier data.",
+        f"Start the other servers, put back a copy of the data directory, or restore a snapshot. {_CONFIRM}",
+        CRITICAL,
+    ),
+    codes.FORMER_SERVER: WarningWords(
+        "{} was a server",
+        "The data directory of {} is that of a server, but the agent runs as a client agent.",
+        f"Set server = true there, and restart the agent. {_CONFIRM}",
+    ),
 }
 
 
-def check_warnings(examination: Examination) -> Iterator[Finding]:
+def check_warnings(reports: Sequence[AgentReport]) -> Iterator[Finding]:
     """Report each warning of the servers once, and each one of the asked client agent."""
     nodes: dict[tuple[str, bool], list[str]] = {}
-    for report in examination.reports:
+    for report in reports:
         for code in report.warnings:
             nodes.setdefault((code, bool(report.address)), []).append(report.node)
     for (code, _), names in nodes.items():

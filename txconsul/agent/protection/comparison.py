@@ -1,0 +1,156 @@
+"""Compares an agent with what its data directory has recorded, at its start and at each reload."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+from twisted.logger import Logger
+
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.configuration.protection_file import IN_GROUP
+from txconsul.agent.protection.record import ProtectionFile
+from txconsul.agent.protection.settings import initial_management_hash, protections, trusted_authorities
+from txconsul.agent.server.last_seen import last_seen_file
+from txconsul.agent.server.stores import Stores
+from txconsul.records.operator.client_problems import FORMER_SERVER, NEW_AUTHORITY, NEW_MANAGEMENT_TOKEN
+
+if TYPE_CHECKING:
+    from txconsul.agent.parts.basic import BasicParts
+    from txconsul.agent.parts.cluster import ClusterParts
+    from txconsul.agent.reloading import Change
+    from txconsul.agent.secure.secured_agent import SecuredAgent
+    from txconsul.consensus import Consensus
+
+_log = Logger("txconsul.agent")
+
+
+class EarlierStarts:
+    """
+    What the data directory says of earlier starts. It is read before the parts of the agent are made.
+
+    @ivar has_lost_raft_data: this is a server that has had Raft data, and has none now.
+    """
+
+    def __init__(self, configuration: AgentConfiguration, stores: Stores, secured: SecuredAgent | None) -> None:
+        self.file = ProtectionFile(configuration.data_dir, stores)
+        had_data = _had_raft_data(configuration, secured) if self.file.is_new else bool(self.file.record.raft)
+        self.has_lost_raft_data = configuration.server and had_data and not (stores.log.last or stores.snapshots.list())
+
+    def restrict(self, configuration: AgentConfiguration) -> AgentConfiguration:
+        """Return the configuration without C{bootstrap}, if the server would found a second cluster with it."""
+        if not (configuration.bootstrap and self.has_lost_raft_data and self.file.record.raft == IN_GROUP):
+            return configuration
+        _log.warn(
+            "bootstrap has no effect: this server has lost its Raft data, and waits for the other servers."
+            " To found a new cluster, start it with an empty data directory"
+        )
+        return replace(configuration, bootstrap=False)
+
+
+def _had_raft_data(configuration: AgentConfiguration, secured: SecuredAgent | None) -> bool:
+    """Return whether other files show that a server has run here. Releases before 0.4.0 kept no record."""
+    if secured is not None:
+        return secured.server_copy is not None and secured.founding is None
+    path = last_seen_file(configuration)
+    return path is not None and os.path.exists(path)
+
+
+class ProtectionComparison:
+    """Warns of what is recorded and is off now, and records what is on. Deleting the file confirms the changes."""
+
+    def __init__(
+        self, earlier: EarlierStarts, basic: BasicParts, cluster: ClusterParts, consensus: Consensus | None
+    ) -> None:
+        """@param consensus: of a server."""
+        self._file, self._warnings = earlier.file, basic.warnings
+        self._configuration, self._secured, self._pools = basic.configuration, basic.secured, cluster.pools
+        self._authorities = trusted_authorities(basic.configuration)
+        self._raft = None
+        if consensus is not None:
+            from txconsul.agent.protection.raft_data import RaftDataRecorder  # client agents do not load Raft
+
+            self._raft = RaftDataRecorder(
+                self._file, self._warnings, consensus, cluster.pools.lan, is_lost=earlier.has_lost_raft_data
+            )
+            cluster.pools.listen(self._raft.on_event)
+
+    def prepare(self, configuration: AgentConfiguration) -> Change:
+        """Prepare the comparison for a reload, which can change only C{tls}. This blocks."""
+        is_confirmed, authorities = self._file.is_deleted(), trusted_authorities(configuration)
+
+        def change() -> None:
+            self._configuration = replace(self._configuration, tls=configuration.tls)
+            self._authorities = authorities
+            if is_confirmed:
+                self._file.forget()
+                if self._raft is not None:
+                    self._raft.forget_loss()
+            self.compare()
+
+        return change
+
+    def compare(self) -> None:
+        """Start and end the warnings, and write the record if it has changed."""
+        if self._secured is not None:  # it refuses weaker settings, and another role
+            self._file.change(secured_key=self._secured.file.key)
+        else:
+            self._file.change(
+                settings=self._compare_settings(),
+                authorities=self._compare_authorities(),
+                initial_management=self._compare_management_token(),
+            )
+            self._warn_if(
+                bool(self._file.record.raft) and not self._configuration.server,
+                FORMER_SERVER,
+                "This agent was a server, and now runs as a client agent, which uses no Raft data. Check 'server'.",
+            )
+        if self._raft is not None:
+            self._raft.update()
+
+    # Each of these returns the value for the record. It keeps what the warning is about.
+
+    def _compare_settings(self) -> tuple[str, ...]:
+        pools = {"LAN": self._pools.lan, "WAN": self._pools.wan}
+        encrypted = {name: pool.is_encrypted for name, pool in pools.items() if pool is not None}
+        recorded = set(self._file.record.settings)
+        for code, settings in protections(self._configuration, encrypted).items():
+            lost = [name for name, is_on in settings.items() if name in recorded and not is_on]
+            self._warn_if(
+                bool(lost),
+                code,
+                f"This agent has less protection than before. It now runs without: {'; '.join(lost)}. Check whether a"
+                " file is missing, empty or from another machine.",
+            )
+            recorded.update(name for name, is_on in settings.items() if is_on)
+        return tuple(sorted(recorded))
+
+    def _compare_authorities(self) -> dict[str, tuple[str, ...]]:
+        """A planned change adds the new CA before it removes the old one, and gives no warning."""
+        before = self._file.record.authorities
+        kept = {name: now for name, now in self._authorities.items() if {*now} & {*before.get(name, now)}}
+        replaced = [name for name, now in self._authorities.items() if now and name not in kept]
+        self._warn_if(
+            bool(replaced),
+            NEW_AUTHORITY,
+            f"This agent trusts none of its earlier CAs in {', '.join(replaced)}, and accepts the certificates of other"
+            " ones. Check whether ca_file or ca_path is from another cluster.",
+        )
+        return before | kept
+
+    def _compare_management_token(self) -> str:
+        before, now = self._file.record.initial_management, initial_management_hash(self._configuration)
+        self._warn_if(
+            bool(before and now and before != now),
+            NEW_MANAGEMENT_TOKEN,
+            "acl.tokens.initial_management is another token than before, and gets all permissions too. If its file is"
+            " from another cluster, put back the right one, and delete that token.",
+        )
+        return before or now
+
+    def _warn_if(self, condition: bool, code: str, text: str) -> None:
+        if condition:
+            self._warnings.add(code, f"{text} {self._file.confirmation}")
+        else:
+            self._warnings.remove(code)

@@ -1,0 +1,72 @@
+"""Records that a server has Raft data, and warns if it starts without it."""
+
+from __future__ import annotations
+
+from txconsul.agent.configuration.protection_file import ALONE, IN_GROUP
+from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.protection.record import ProtectionFile
+from txconsul.consensus import Consensus, Observer
+from txconsul.gossip.pool import GossipPool
+from txconsul.records.operator.client_problems import LOST_RAFT_DATA
+from txconsul.serf.outputs import Event, EventKind, MemberEvent
+from txconsul.serf.server_members import server_of
+
+_LOST = (
+    "This server has lost its Raft data. If other servers have a leader, it gets the data from them. Otherwise put back"
+    " a copy of the data directory, or restore a snapshot."
+)
+_FOUNDED = (
+    "This server has lost its Raft data, and has founded a new, empty cluster. Put back a copy of the data directory,"
+    " or use 'txconsul snapshot restore'."
+)
+
+
+class RaftDataRecorder(Observer):
+    """The warning ends when a leader has sent the data again. After a founding, only an operator ends it."""
+
+    def __init__(
+        self, file: ProtectionFile, warnings: AgentWarnings, consensus: Consensus, lan: GossipPool, *, is_lost: bool
+    ) -> None:
+        """@param is_lost: the server has had data, and starts without it."""
+        self._file = file
+        self._warnings = warnings
+        self._consensus = consensus
+        self._lan = lan
+        self._is_lost = is_lost
+        self._has_met_server = False
+        consensus.observe(self)
+
+    def leader_changed(self, leader: str, address: str) -> None:
+        self.update()
+
+    def caught_up(self) -> None:
+        self.update()
+        self.forget_loss()
+
+    def on_event(self, pool: GossipPool, event: Event) -> None:
+        """Notice another server in the LAN pool, which a leader is about to add to the group."""
+        if self._has_met_server or pool is not self._lan or not isinstance(event, MemberEvent):
+            return
+        if event.kind is EventKind.JOIN and event.member.name != pool.name and server_of(event.member) is not None:
+            self._has_met_server = True
+            self.update()
+
+    def forget_loss(self) -> None:
+        """End the warning, unless the record says that the server has founded a new cluster."""
+        self._is_lost = False
+        self.update()
+
+    def update(self) -> None:
+        """Record the present group, and start or end the warning."""
+        file, servers = self._file, self._consensus.configuration.servers
+        if servers:
+            file.change(
+                raft=IN_GROUP if len(servers) > 1 or self._has_met_server else ALONE,
+                founded_anew=file.record.founded_anew or (self._is_lost and self._consensus.has_bootstrapped),
+            )
+        if file.record.founded_anew:
+            self._warnings.add(LOST_RAFT_DATA, f"{_FOUNDED} {file.confirmation}")
+        elif self._is_lost:
+            self._warnings.add(LOST_RAFT_DATA, _LOST)
+        else:
+            self._warnings.remove(LOST_RAFT_DATA)

@@ -1,0 +1,65 @@
+"""Checks that the file of a secured agent belongs to its data directory and to its settings."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.configuration.own_files import PROTECTION_FILE, SECURED_AGENT_FILE
+from txconsul.agent.configuration.protection_file import decode_record
+from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp, read_agent_file
+from txconsul.agent.secure.given_invitation import check_names
+from txconsul.errors import Corrupt
+from txconsul.records.secure.cluster import CLIENT, SERVER
+from txconsul.storage.directory import load_node_id
+from txconsul.storage.named_files import FilesInDirectory
+
+
+def admitted_node_id(configuration: AgentConfiguration) -> str:
+    """
+    Return the node ID with which the servers have admitted this agent; empty if they have not. This changes no file,
+    and comes before anything that does.
+
+    @raise CannotSetUp: the agent's file is damaged, or is that of another agent.
+    """
+    directory, files = configuration.data_dir, FilesInDirectory(configuration.data_dir)
+    file = read_agent_file(files, directory)
+    if file is None or file.credentials is None:
+        return ""
+    record = decode_record(files.read(PROTECTION_FILE))
+    if record is not None and record.secured_key not in ("", file.key):
+        raise CannotSetUp(
+            f"{SECURED_AGENT_FILE} and {PROTECTION_FILE} in {directory} are from different agents. Put back this"
+            f" agent's own {SECURED_AGENT_FILE}. If you are sure that it is the right one, delete {PROTECTION_FILE}"
+        )
+    try:
+        stored_id = load_node_id(Path(directory, "node-id"))
+    except Corrupt:  # it is written again
+        stored_id = None
+    check_identity(file, configuration, configuration.node_id.lower() or stored_id or file.node_id)
+    return file.node_id
+
+
+def check_identity(file: AgentFile, configuration: AgentConfiguration, node_id: str) -> None:
+    """
+    Compare the settings with the agent that the servers have admitted.
+
+    @param file: with credentials.
+    @raise CannotSetUp: they describe another one.
+    """
+    credentials, path = file.credentials, os.path.join(configuration.data_dir, SECURED_AGENT_FILE)
+    assert credentials is not None
+    role = SERVER if configuration.server else CLIENT
+    for what, stored, now, advice in (
+        ("node name", file.node_name, configuration.node_name, f"with -node {file.node_name}"),
+        ("node ID", file.node_id, node_id, f"with -node-id {file.node_id}"),
+        ("role", credentials.role, role, "with -server" if credentials.role == SERVER else "without -server"),
+    ):
+        if stored != now:
+            raise CannotSetUp(
+                f"the {what} is now {now}, but {path} is for the {what} {stored}. If that file is from another agent,"
+                f" put back the right one. Start {advice} if it is this agent's. For another {what}, use 'txconsul"
+                f" operator remove-agent {file.node_name}', and start with a new invitation and an empty data directory"
+            )
+    check_names(configuration, credentials.authority.datacenter, credentials.domain, path)

@@ -1,0 +1,53 @@
+"""Says what an admitted agent does with an invitation that is still given."""
+
+from __future__ import annotations
+
+from twisted.logger import Logger
+
+from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.environment import Environment
+from txconsul.agent.secure.agent_file import CannotSetUp
+from txconsul.agent.secure.given_invitation import is_of_own_cluster, read_invitation
+from txconsul.agent.secure.secured_agent import SecuredAgent
+from txconsul.records.operator.client_problems import FOREIGN_INVITATION
+from txconsul.storage.disk_thread import Worker
+
+_log = Logger("txconsul.agent")
+
+
+async def report_unused_invitation(
+    secured: SecuredAgent,
+    configuration: AgentConfiguration,
+    environment: Environment,
+    worker: Worker,
+    warnings: AgentWarnings,
+) -> None:
+    """
+    Log that the invitation is not used, and warn if it is from another cluster.
+
+    @param worker: reads its file.
+    """
+    try:
+        invitation = await worker.run(read_invitation, configuration, environment.environment)
+    except CannotSetUp as error:
+        _log.warn("{error}. This agent is admitted already, and needs no invitation", error=error)
+        return
+    if invitation is None:
+        return
+    if is_of_own_cluster(invitation, secured.file):
+        _log.info("The invitation is not used, since this agent is admitted already")
+        return
+    warnings.add(
+        FOREIGN_INVITATION,
+        "The invitation is from another cluster or datacenter, and is not used: this agent stays in the one of its data"
+        f" directory {configuration.data_dir}. To move it, start it with an empty data directory. Otherwise leave out"
+        " the invitation",
+    )
+
+    def compare_again() -> None:
+        """The agent may have been off while its cluster got the root that the invitation names."""
+        if is_of_own_cluster(invitation, secured.file):
+            warnings.remove(FOREIGN_INVITATION)
+
+    secured.listen(compare_again)
