@@ -1,0 +1,1 @@
+"""Agents whose files are missing, damaged or from elsewhere."""
