@@ -45,6 +45,7 @@ class OwnGroupTests(SynchronousTestCase):
             self.assertIn(text, line)
         findings = self.server.ask("GET", "/v1/txconsul/diagnosis").json()["Findings"]
         self.assertIn("outside-raft-group", [one["Problem"] for one in findings])
+        self.assertIn("node-id", findings[0]["Action"])
 
     def test_addedAgain(self):
         """The warning ends when a leader adds the server."""

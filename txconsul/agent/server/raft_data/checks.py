@@ -43,7 +43,8 @@ class RaftData:
         self._directory = directory
         self._log = log
         self._term, self._vote = stable.load()
-        self.snapshot, *self._older_snapshots = snapshots.list() or [SnapshotMeta()]
+        metas: list[SnapshotMeta] = [*snapshots.list()] or [SnapshotMeta()]
+        self.snapshot, self._older_snapshots = metas[0], metas[1:]
         self._last_entry = last_entry(self.snapshot.id) if self.snapshot.index else ""
         self._peers = PeersFile(directory.raft)
         self._has_peers_file = self._peers.path.exists()
@@ -90,7 +91,7 @@ class RaftData:
         # A recovery writes a snapshot with any group, then erases the log, and then deletes its file.
         is_recovering = self._has_peers_file and bool(in_log) and snapshot.index == log.last
         low = 1 if self.erases_log else snapshot.configuration_index
-        high = snapshot.configuration_index if is_compared else log.last  # without a checksum, the whole log is read
+        high = 0 if is_compared and low < log.first else log.last  # the checksum saves reading the whole log
         group = _ids(snapshot.configuration)
         if not is_recovering and (others := _strangers(group, _groups_in(log, low, high))):
             raise self._foreign_snapshot(f"its servers are {_names(group)}, and those of the log {_names(others)}")

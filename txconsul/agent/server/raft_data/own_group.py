@@ -15,7 +15,7 @@ from txconsul.records.operator.client_problems import OUTSIDE_GROUP
 #: Seconds between two checks.
 CHECK_SECONDS = 5.0
 #: How many checks in a row must find the server outside. A leader needs some seconds to add it.
-CHECKS_IN_A_ROW = 3
+CHECKS_IN_A_ROW = 2
 
 
 class OwnGroupCheck(PeriodicService):

@@ -9,8 +9,10 @@ from txconsul.endpoints.operator.diagnosis_rules import conditions
 from txconsul.endpoints.operator.diagnosis_rules.links import explained_silence
 from txconsul.endpoints.operator.diagnosis_rules.separate_clusters import check_separate_clusters
 from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report, failure_tolerance, lags, voters_of
+from txconsul.endpoints.operator.diagnosis_rules.warnings import WARNINGS
 from txconsul.endpoints.operator.diagnosis_rules.wording import force_leave, join_names, only_name
 from txconsul.language.go.time import unpack_time
+from txconsul.records.operator.client_problems import OUTSIDE_GROUP
 from txconsul.records.operator.doctor import (
     ALIVE,
     CRITICAL,
@@ -96,7 +98,9 @@ def _check_quorum(examination: Examination, servers: Sequence[ServerSummary]) ->
             problem="no-cluster",
             title="The servers have not formed a cluster",
             cause=f"The servers have not formed a cluster: {best.node} knows no voting server.",
-            action="Set bootstrap_expect to the number of servers, start as many, and check retry_join.",
+            action=WARNINGS[OUTSIDE_GROUP].action
+            if OUTSIDE_GROUP in best.warnings
+            else "Set bootstrap_expect to the number of servers, start as many, and check retry_join.",
             severity=CRITICAL,
             area=SERVERS,
             breaks=(conditions.COMMITS,),
