@@ -136,6 +136,16 @@ class ForeignFilesTests(GroupTestCase):
             shutil.rmtree(folder)
             self.assertEqual(start(own.paths[0], ONE_SEGMENT), (own.words, True))
 
+    def test_olderSnapshotWithSameID(self) -> None:
+        """It is from 0.3.0, and would erase entries of a later term that the server has applied."""
+        own, other = self.group(), self.group("two", ids_of="own")
+        own.run(1)
+        own.run(10)
+        other.run(8, snapshot_after=8)
+        like_former_release(other.paths[0])
+        self.add_snapshot(other.paths[0], own.paths[0])
+        self.assert_refused(own.paths[0], "has the later committed entry")
+
     def test_logWithSameID(self) -> None:
         own, other = self.group(), self.group("two", ids_of="own")
         for group in (own, other):
