@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import SEED_BASE, long_search
-from txconsul.endpoints.operator.diagnosis_rules import agents, diagnosis
-from txconsul.endpoints.operator.diagnosis_rules.grouping import group_by_cause
+from txconsul.endpoints.operator.doctor import agents, diagnosis
+from txconsul.endpoints.operator.doctor.grouping import group_by_cause
 from txconsul.simulation.seeds import WORLDS, simulate
 from txconsul.simulation.single_faults.expectations import EXPECTATIONS
 from txconsul.simulation.single_faults.world import FAULTS, SOURCES, DoctorWorld, seed_of

@@ -9,7 +9,7 @@ from txconsul.api.catalog import coordinates, failing, nodes_and_services, prepa
 from txconsul.api.kv import browsing, extensions, keys, sessions
 from txconsul.api.kv import events as kv_events
 from txconsul.api.mesh import ca, config_entries, config_validation, discovery_chain, federation, intentions
-from txconsul.api.operator import cluster, diagnosis, feature_gates, keyring, replication_sources, snapshot, timeline
+from txconsul.api.operator import cluster, doctor, feature_gates, keyring, replication_sources, snapshot, timeline
 from txconsul.api.secure import agents as secured_agents
 from txconsul.api.secure import datacenters, invitations
 
@@ -37,7 +37,7 @@ _ALWAYS = [
     *pools.ROUTES,
     *services.ROUTES,
     *cluster.ROUTES,
-    *diagnosis.ROUTES,
+    *doctor.ROUTES,
     *timeline.ROUTES,
     *feature_gates.ROUTES,
     *replication_sources.ROUTES,

@@ -15,7 +15,7 @@ from tests.agent.cluster.connected import Connected
 from tests.agent.doctor.faults import KEY, ROOT, UNKNOWN, FaultTestCase, expired
 from tests.cli.invoking import invoke
 from tests.net.tls.issued import SERVER, STRANGER
-from txconsul.endpoints.operator import diagnosis_rules
+from txconsul.endpoints.operator import doctor
 
 OTHER_KEY = "A" * 43 + "="
 #: The findings whose commands are not run here, and why.
@@ -181,7 +181,7 @@ class TableTests(SynchronousTestCase):
     def test_complete(self):
         """Each kind of finding with commands is in L{FAULTS} or L{NOT_RUN}."""
         problems = set()
-        for path in Path(diagnosis_rules.__file__).parent.glob("*.py"):
+        for path in Path(doctor.__file__).parent.glob("*.py"):
             for node in ast.walk(ast.parse(path.read_text())):
                 fields = {one.arg: one.value for one in node.keywords} if isinstance(node, ast.Call) else {}
                 if "commands" in fields and isinstance(fields.get("problem"), ast.Constant):

@@ -12,7 +12,7 @@ from tests.agent.doctor.faults import ROOT, FaultTestCase, expired
 from tests.cli.invoking import FakeAgent, answer, invoke
 from tests.net.tls.issued import SERVER, STRANGER
 from txconsul.agent.doctor.start_times import UNSEEN_SECONDS, StartTimes
-from txconsul.endpoints.operator.diagnosis_rules.grouping import group_by_cause
+from txconsul.endpoints.operator.doctor.grouping import group_by_cause
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.records.operator.doctor import CRITICAL, WARNING, Diagnosis, Finding

@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.doctor.faults import UNKNOWN, FaultTestCase
 from txconsul.agent.doctor import other_datacenters
-from txconsul.endpoints.operator.diagnosis_rules.datacenters import replication_of_acls, replication_of_jobs
+from txconsul.endpoints.operator.doctor.datacenters import replication_of_acls, replication_of_jobs
 from txconsul.language.go.time import pack_time
 from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.operator.jobs import FAILING, OK, RETRYING, JobStatus

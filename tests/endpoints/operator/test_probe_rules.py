@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.endpoints.operator.diagnosis_rules.diagnosis import diagnose
+from txconsul.endpoints.operator.doctor.diagnosis import diagnose
 from txconsul.records.operator.doctor import AgentReport, Examination, KnownServer
 from txconsul.records.operator.jobs import RETRYING, JobStatus
 from txconsul.records.operator.probes import PROBE_TITLES, ProbeResult

@@ -25,7 +25,7 @@ from txconsul.agent.requests.routing import Routing
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.operator.cluster import report_problems
-from txconsul.endpoints.operator.diagnosis_rules.clients import is_known_problem
+from txconsul.endpoints.operator.doctor.clients import is_known_problem
 from txconsul.errors import InvalidRequest
 from txconsul.gossip.pool import GossipPool
 from txconsul.language.duration import SECOND

@@ -34,7 +34,7 @@ from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server
 from txconsul.endpoints.operator.cluster import diagnose_datacenter, dismiss_server
-from txconsul.endpoints.operator.diagnosis_rules.diagnosis import (
+from txconsul.endpoints.operator.doctor.diagnosis import (
     UNCHECKED_TOKEN,
     diagnose,
     diagnose_unreachable,

@@ -13,7 +13,7 @@ from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.acl.queries import replication_status
 from txconsul.endpoints.operator.cluster import replication_state
-from txconsul.endpoints.operator.diagnosis_rules.datacenters import replication_of_acls
+from txconsul.endpoints.operator.doctor.datacenters import replication_of_acls
 from txconsul.errors import TxconsulError
 from txconsul.metrics.jobs import public_text
 from txconsul.net.shared_results import SharedResults

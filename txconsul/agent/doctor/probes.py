@@ -20,8 +20,8 @@ from txconsul.door.method_registry import as_server, call_method
 from txconsul.endpoints.catalog.reads import node_services
 from txconsul.endpoints.kv import keys
 from txconsul.endpoints.operator import status
-from txconsul.endpoints.operator.diagnosis_rules.primaries import NO_COMMON_PRIMARY, compare_primaries
-from txconsul.endpoints.operator.diagnosis_rules.wording import join_names
+from txconsul.endpoints.operator.doctor.primaries import NO_COMMON_PRIMARY, compare_primaries
+from txconsul.endpoints.operator.doctor.wording import join_names
 from txconsul.errors import (
     CallLost,
     LeadershipLost,

@@ -23,7 +23,7 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timers import cancel, in_background
 from txconsul.endpoints.operator.cluster import report_problems
-from txconsul.endpoints.operator.diagnosis_rules.agents import CLOCK_MAX
+from txconsul.endpoints.operator.doctor.agents import CLOCK_MAX
 from txconsul.errors import CallLost, CallTimedOut, PermissionDenied, ServerUnreachable, TxconsulError, Unavailable
 from txconsul.language.duration import SECOND
 from txconsul.metrics.jobs import NoJob

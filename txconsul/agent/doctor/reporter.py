@@ -30,9 +30,9 @@ from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server
 from txconsul.endpoints.catalog.check_changes import changed_checks
 from txconsul.endpoints.catalog.external_checks import checks_not_run
-from txconsul.endpoints.operator.diagnosis_rules.agents import SLOW_SYNC
-from txconsul.endpoints.operator.diagnosis_rules.datacenters import replication_of_jobs
-from txconsul.endpoints.operator.diagnosis_rules.links import PINGS_MIN
+from txconsul.endpoints.operator.doctor.agents import SLOW_SYNC
+from txconsul.endpoints.operator.doctor.datacenters import replication_of_jobs
+from txconsul.endpoints.operator.doctor.links import PINGS_MIN
 from txconsul.endpoints.operator.feature_gates import unimplemented_gates
 from txconsul.errors import NO_SPACE
 from txconsul.language.duration import SECOND

@@ -21,7 +21,7 @@ from txconsul.agent.timers import cancel, in_background
 from txconsul.backoff import Backoff
 from txconsul.consensus import Consensus
 from txconsul.endpoints.operator import status
-from txconsul.endpoints.operator.diagnosis_rules.separate_clusters import WAY_OUT
+from txconsul.endpoints.operator.doctor.separate_clusters import WAY_OUT
 from txconsul.errors import TxconsulError
 from txconsul.gossip.pool import GossipPool
 from txconsul.metrics.jobs import NoJob

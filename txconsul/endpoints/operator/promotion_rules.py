@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from txconsul.endpoints.operator.diagnosis_rules.wording import format_age, join_names, plain_error
+from txconsul.endpoints.operator.doctor.wording import format_age, join_names, plain_error
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.records.operator.jobs import JobStatus

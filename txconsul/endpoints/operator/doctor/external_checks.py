@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from txconsul.endpoints.operator.diagnosis_rules.wording import NAMES_MAX, join_names
+from txconsul.endpoints.operator.doctor.wording import NAMES_MAX, join_names
 from txconsul.records.operator.doctor import NODES, WARNING, Examination, Finding
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from txconsul.endpoints.operator.diagnosis_rules import conditions
-from txconsul.endpoints.operator.diagnosis_rules.wording import join_names
+from txconsul.endpoints.operator.doctor import conditions
+from txconsul.endpoints.operator.doctor.wording import join_names
 from txconsul.records.operator.doctor import CRITICAL, SERVERS, AgentReport, Examination, Finding
 
 #: The advice of the doctor, and of the log.

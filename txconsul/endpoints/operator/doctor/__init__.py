@@ -4,7 +4,7 @@ The rules of C{txconsul operator doctor}: from what agents report to what is wro
 Each rule is a pure function. A rule says nothing about a healthy datacenter.
 """
 
-from txconsul.endpoints.operator.diagnosis_rules.certificates import expires_soon
-from txconsul.endpoints.operator.diagnosis_rules.diagnosis import diagnose
+from txconsul.endpoints.operator.doctor.certificates import expires_soon
+from txconsul.endpoints.operator.doctor.diagnosis import diagnose
 
 __all__ = ["diagnose", "expires_soon"]

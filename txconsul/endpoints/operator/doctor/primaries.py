@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from txconsul.endpoints.operator.diagnosis_rules import conditions
-from txconsul.endpoints.operator.diagnosis_rules.wording import join_names
+from txconsul.endpoints.operator.doctor import conditions
+from txconsul.endpoints.operator.doctor.wording import join_names
 from txconsul.records.operator.doctor import CRITICAL, SERVERS, WARNING, Examination, Finding, PrimaryChoice
 
 #: The problem of datacenters that were joined without ACLs and without C{primary_datacenter}. That may be intended.

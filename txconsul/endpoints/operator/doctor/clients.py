@@ -11,12 +11,12 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from txconsul.endpoints.operator.diagnosis_rules import conditions
-from txconsul.endpoints.operator.diagnosis_rules.agents import service_token_advice
-from txconsul.endpoints.operator.diagnosis_rules.certificates import check_certificates
-from txconsul.endpoints.operator.diagnosis_rules.network import witnesses_of_clients
-from txconsul.endpoints.operator.diagnosis_rules.warnings import WARNINGS, warning_finding
-from txconsul.endpoints.operator.diagnosis_rules.wording import format_size, join_names
+from txconsul.endpoints.operator.doctor import conditions
+from txconsul.endpoints.operator.doctor.agents import service_token_advice
+from txconsul.endpoints.operator.doctor.certificates import check_certificates
+from txconsul.endpoints.operator.doctor.network import witnesses_of_clients
+from txconsul.endpoints.operator.doctor.warnings import WARNINGS, warning_finding
+from txconsul.endpoints.operator.doctor.wording import format_size, join_names
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.metrics.jobs import KINDS

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from txconsul.endpoints.operator.diagnosis_rules import conditions
-from txconsul.endpoints.operator.diagnosis_rules.agents import CLOCK_MAX
-from txconsul.endpoints.operator.diagnosis_rules.wording import DAY, format_age, join_names, only_name
+from txconsul.endpoints.operator.doctor import conditions
+from txconsul.endpoints.operator.doctor.agents import CLOCK_MAX
+from txconsul.endpoints.operator.doctor.wording import DAY, format_age, join_names, only_name
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.operator.doctor import (

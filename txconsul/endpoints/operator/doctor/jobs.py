@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import asdict
 
-from txconsul.endpoints.operator.diagnosis_rules import conditions
-from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report
-from txconsul.endpoints.operator.diagnosis_rules.wording import format_age, join_names, only_name, plain_error
+from txconsul.endpoints.operator.doctor import conditions
+from txconsul.endpoints.operator.doctor.server_summary import best_report
+from txconsul.endpoints.operator.doctor.wording import format_age, join_names, only_name, plain_error
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.records.operator.doctor import CRITICAL, JOBS, PEERING_JOB, WARNING, Examination, Finding, JobSummary

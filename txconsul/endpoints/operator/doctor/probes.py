@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import asdict, replace
 
-from txconsul.endpoints.operator.diagnosis_rules import conditions
-from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report, voters_of
-from txconsul.endpoints.operator.diagnosis_rules.wording import join_names, only_name
+from txconsul.endpoints.operator.doctor import conditions
+from txconsul.endpoints.operator.doctor.server_summary import best_report, voters_of
+from txconsul.endpoints.operator.doctor.wording import join_names, only_name
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.operator.doctor import (

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from txconsul.endpoints.operator.diagnosis_rules import conditions
-from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report
-from txconsul.endpoints.operator.diagnosis_rules.wording import force_leave, join_names, only_name
+from txconsul.endpoints.operator.doctor import conditions
+from txconsul.endpoints.operator.doctor.server_summary import best_report
+from txconsul.endpoints.operator.doctor.wording import force_leave, join_names, only_name
 from txconsul.language.go.quote import quote
 from txconsul.records.operator.doctor import (
     ALIVE,

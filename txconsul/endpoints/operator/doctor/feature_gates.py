@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report
+from txconsul.endpoints.operator.doctor.server_summary import best_report
 from txconsul.records.operator.doctor import SERVERS, WARNING, Examination, Finding
 
 

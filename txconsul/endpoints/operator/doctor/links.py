@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from txconsul.endpoints.operator.diagnosis_rules import conditions
-from txconsul.endpoints.operator.diagnosis_rules.wording import join_names
+from txconsul.endpoints.operator.doctor import conditions
+from txconsul.endpoints.operator.doctor.wording import join_names
 from txconsul.language.go.time import unpack_time
 from txconsul.records.operator.doctor import (
     CERTIFICATES,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from txconsul.endpoints.operator.diagnosis_rules.clients import checked_members, unchecked_members
-from txconsul.endpoints.operator.diagnosis_rules.network import witnesses_of_clients
-from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report
-from txconsul.endpoints.operator.diagnosis_rules.wording import join_names, plain_error
+from txconsul.endpoints.operator.doctor.clients import checked_members, unchecked_members
+from txconsul.endpoints.operator.doctor.network import witnesses_of_clients
+from txconsul.endpoints.operator.doctor.server_summary import best_report
+from txconsul.endpoints.operator.doctor.wording import join_names, plain_error
 from txconsul.records.operator.doctor import PEERING_JOB, Examination, JobSummary, Summary
 from txconsul.records.operator.jobs import BACKUPS, RETRYING, WAITING
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
-from txconsul.endpoints.operator.diagnosis_rules import conditions
-from txconsul.endpoints.operator.diagnosis_rules.wording import (
+from txconsul.endpoints.operator.doctor import conditions
+from txconsul.endpoints.operator.doctor.wording import (
     NODES_MAX,
     format_age,
     format_size,

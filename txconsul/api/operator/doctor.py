@@ -6,7 +6,7 @@ from txconsul.api.actions import API, IGNORED, RouteCall
 from txconsul.api.request_target import RequestTarget
 from txconsul.api.route_definition import Route, calls, datacenter, reads, render_value
 from txconsul.endpoints.operator import cluster
-from txconsul.endpoints.operator.diagnosis_rules.datacenters import list_datacenters
+from txconsul.endpoints.operator.doctor.datacenters import list_datacenters
 from txconsul.errors import BadRequest
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse

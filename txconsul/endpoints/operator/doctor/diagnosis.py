@@ -4,35 +4,35 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from txconsul.endpoints.operator.diagnosis_rules import conditions
-from txconsul.endpoints.operator.diagnosis_rules.agents import check_agents, check_stored_data
-from txconsul.endpoints.operator.diagnosis_rules.certificates import (
+from txconsul.endpoints.operator.doctor import conditions
+from txconsul.endpoints.operator.doctor.agents import check_agents, check_stored_data
+from txconsul.endpoints.operator.doctor.certificates import (
     agreed_time,
     check_certificates,
     summarize_certificates,
 )
-from txconsul.endpoints.operator.diagnosis_rules.clients import check_cut_off_agent, with_member_findings
-from txconsul.endpoints.operator.diagnosis_rules.coverage import checked, not_checked, retrying
-from txconsul.endpoints.operator.diagnosis_rules.datacenters import (
+from txconsul.endpoints.operator.doctor.clients import check_cut_off_agent, with_member_findings
+from txconsul.endpoints.operator.doctor.coverage import checked, not_checked, retrying
+from txconsul.endpoints.operator.doctor.datacenters import (
     check_isolation,
     check_replication,
     checked_secondaries,
     unchecked_secondaries,
 )
-from txconsul.endpoints.operator.diagnosis_rules.external_checks import check_external_checks
-from txconsul.endpoints.operator.diagnosis_rules.feature_gates import check_feature_gates
-from txconsul.endpoints.operator.diagnosis_rules.flapping import check_flapping
-from txconsul.endpoints.operator.diagnosis_rules.grouping import group_by_cause
-from txconsul.endpoints.operator.diagnosis_rules.jobs import check_jobs, summarize_jobs
-from txconsul.endpoints.operator.diagnosis_rules.links import check_links, check_tls
-from txconsul.endpoints.operator.diagnosis_rules.network import check_datacenters, check_network
-from txconsul.endpoints.operator.diagnosis_rules.primaries import check_primaries
-from txconsul.endpoints.operator.diagnosis_rules.probes import check_probes, commits_nothing, summarize_probes, verdict
-from txconsul.endpoints.operator.diagnosis_rules.request_limits import check_request_limits
-from txconsul.endpoints.operator.diagnosis_rules.server_summary import failure_tolerance, summarize_servers
-from txconsul.endpoints.operator.diagnosis_rules.servers import START_MISSING_SERVERS, START_SERVERS, check_servers
-from txconsul.endpoints.operator.diagnosis_rules.warnings import check_warnings
-from txconsul.endpoints.operator.diagnosis_rules.zones import check_zones
+from txconsul.endpoints.operator.doctor.external_checks import check_external_checks
+from txconsul.endpoints.operator.doctor.feature_gates import check_feature_gates
+from txconsul.endpoints.operator.doctor.flapping import check_flapping
+from txconsul.endpoints.operator.doctor.grouping import group_by_cause
+from txconsul.endpoints.operator.doctor.jobs import check_jobs, summarize_jobs
+from txconsul.endpoints.operator.doctor.links import check_links, check_tls
+from txconsul.endpoints.operator.doctor.network import check_datacenters, check_network
+from txconsul.endpoints.operator.doctor.primaries import check_primaries
+from txconsul.endpoints.operator.doctor.probes import check_probes, commits_nothing, summarize_probes, verdict
+from txconsul.endpoints.operator.doctor.request_limits import check_request_limits
+from txconsul.endpoints.operator.doctor.server_summary import failure_tolerance, summarize_servers
+from txconsul.endpoints.operator.doctor.servers import START_MISSING_SERVERS, START_SERVERS, check_servers
+from txconsul.endpoints.operator.doctor.warnings import check_warnings
+from txconsul.endpoints.operator.doctor.zones import check_zones
 from txconsul.language.go.time import pack_time
 from txconsul.records.operator.doctor import (
     CRITICAL,

@@ -7,8 +7,8 @@ from typing import Any
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.endpoints.operator.diagnosis_rules import diagnose
-from txconsul.endpoints.operator.diagnosis_rules.agents import CLOCK_MAX, SLOW_SYNC
+from txconsul.endpoints.operator.doctor import diagnose
+from txconsul.endpoints.operator.doctor.agents import CLOCK_MAX, SLOW_SYNC
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.records.operator.doctor import (

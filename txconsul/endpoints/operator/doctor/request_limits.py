@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
-from txconsul.endpoints.operator.diagnosis_rules.wording import join_names
+from txconsul.endpoints.operator.doctor.wording import join_names
 from txconsul.records.operator.doctor import CRITICAL, SERVERS, WARNING, Examination, Finding, RefusingLimit
 
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from txconsul.endpoints.operator.diagnosis_rules import conditions
-from txconsul.endpoints.operator.diagnosis_rules.links import explained_silence
-from txconsul.endpoints.operator.diagnosis_rules.separate_clusters import check_separate_clusters
-from txconsul.endpoints.operator.diagnosis_rules.server_summary import best_report, failure_tolerance, lags, voters_of
-from txconsul.endpoints.operator.diagnosis_rules.warnings import WARNINGS
-from txconsul.endpoints.operator.diagnosis_rules.wording import force_leave, join_names, only_name
+from txconsul.endpoints.operator.doctor import conditions
+from txconsul.endpoints.operator.doctor.links import explained_silence
+from txconsul.endpoints.operator.doctor.separate_clusters import check_separate_clusters
+from txconsul.endpoints.operator.doctor.server_summary import best_report, failure_tolerance, lags, voters_of
+from txconsul.endpoints.operator.doctor.warnings import WARNINGS
+from txconsul.endpoints.operator.doctor.wording import force_leave, join_names, only_name
 from txconsul.language.go.time import unpack_time
 from txconsul.records.operator.client_problems import OUTSIDE_GROUP
 from txconsul.records.operator.doctor import (
