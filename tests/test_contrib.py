@@ -15,7 +15,7 @@ from typing import Any
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from tests.waiting import DEADLINE_SECONDS
-from txconsul.agent.configuration import agent_flags, load
+from txconsul.configuration import agent_flags, load
 
 ROOT = Path(__file__).resolve().parent.parent
 CONTRIB = ROOT / "contrib"

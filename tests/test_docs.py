@@ -19,8 +19,8 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from tests.waiting import eventually
 from txconsul import __version__
-from txconsul.agent.configuration import agent_flags, load
-from txconsul.agent.configuration.decode import decode
+from txconsul.configuration import agent_flags, load
+from txconsul.configuration.decode import decode
 from txconsul.language.hcl import values as hcl
 from txconsul.testing import MemoryCluster, TestServer
 

@@ -39,7 +39,7 @@ PACKAGES = {
     4: ["door", "endpoints"],
     5: ["api", "ui", "dns", "rpc_api"],
     6: [
-        *("agent", "leader", "providers", "proxy", "simulation", "testing"),
+        *("configuration", "agent", "leader", "providers", "proxy", "simulation", "testing"),
         *("cli", "client", "embedding", "tap", "__main__"),
     ],
 }

@@ -8,8 +8,8 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.configuration import AgentConfiguration, ConfigurationError, HostInfo, agent_flags, load
-from txconsul.agent.configuration.host.network_interfaces import Interface
+from txconsul.configuration import AgentConfiguration, ConfigurationError, HostInfo, agent_flags, load
+from txconsul.configuration.host.network_interfaces import Interface
 
 INTERFACES = (
     Interface("lo", ipaddress.ip_interface("127.0.0.1/8"), loopback=True),

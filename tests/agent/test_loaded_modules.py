@@ -41,7 +41,7 @@ import sys
 from txconsul.system.twisted_imports import import_twisted
 import_twisted()
 from twisted.internet import reactor
-from txconsul.agent.configuration import AgentFlags, load
+from txconsul.configuration import AgentFlags, load
 from txconsul.agent.startup import assemble
 from txconsul.agent.startup_validation import validate_configuration
 flags = AgentFlags(hcl=[f'bind_addr = "127.0.0.1" data_dir = "{sys.argv[1]}"'])
@@ -60,7 +60,7 @@ print(*sys.modules)
             "txconsul.agent.auto_config",
             "txconsul.agent.certificates.auto_encrypt",
             "txconsul.agent.certificates.automatic",
-            "txconsul.agent.configuration.host.sockaddr",
+            "txconsul.configuration.host.sockaddr",
             "txconsul.agent.external_checks",
             "txconsul.agent.remote_exec",
             "txconsul.connect.discovery_chain",

@@ -11,15 +11,15 @@ from tests.agent.certificates.issued import SERVER, Files
 from tests.agent.configuring import ConfigurationTestCase
 from tests.endpoints.serving import Served
 from txconsul.agent import reloading
-from txconsul.agent.configuration import AgentConfiguration
-from txconsul.agent.configuration.schema import SETTINGS
-from txconsul.agent.configuration.sections.agent import SOA
-from txconsul.agent.configuration.setting_declaration import Section
 from txconsul.agent.listeners.dns import reloadable_dns
 from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.local_state import LocalState
 from txconsul.agent.monitoring.telemetry import Telemetry
 from txconsul.agent.server.settings import reloadable_snapshots
+from txconsul.configuration import AgentConfiguration
+from txconsul.configuration.schema import SETTINGS
+from txconsul.configuration.sections.agent import SOA
+from txconsul.configuration.setting_declaration import Section
 from txconsul.errors import ConfigurationError, RetryElsewhere, TooManyRequests
 from txconsul.http.server import HTTPFactory
 from txconsul.metrics.metrics import Metrics

@@ -6,8 +6,8 @@ from twisted.internet.defer import succeed
 
 from tests.agent.configuring import ConfigurationTestCase
 from tests.storage.held_worker import HeldWorker
-from txconsul.agent.configuration import AgentConfiguration, ConfigurationError
 from txconsul.agent.reloading import Change, Reloading
+from txconsul.configuration import AgentConfiguration, ConfigurationError
 from txconsul.errors import Unavailable
 
 

@@ -10,8 +10,8 @@ from twisted.internet import reactor
 from twisted.trial.unittest import TestCase
 
 from tests.agent.configuring import host_info
-from txconsul.agent.configuration import agent_flags, load
 from txconsul.agent.startup import host_node_id, open_stores
+from txconsul.configuration import agent_flags, load
 from txconsul.testing.contracts.stores import entries
 
 RANDOM = "11111111-2222-4333-8444-555555555555"

@@ -32,7 +32,7 @@ from txconsul.cli.dispatch import command_function, dispatch
 from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.testing import MemoryCluster
 
-#: The flags of the agent are settings; see tests/agent/configuration/test_flags.py.
+#: The flags of the agent are settings; see tests/configuration/test_flags.py.
 FLAGS = {name: command_function(row).flags for name, row in COMMANDS.items() if row.target and name != ("agent",)}
 WITHOUT_EFFECT = re.compile("[Ww]ithout effect|no effect|which is the default|Not available")
 #: These need a process or a data directory, so their own modules test the effects. Here they must only read each flag.

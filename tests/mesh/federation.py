@@ -7,9 +7,9 @@ from typing import Any
 
 from tests.mesh.harness import Address, Cluster, MeshTestCase, examples, new_address
 from tests.real.process import COMMAND
-from txconsul.agent.configuration import load
-from txconsul.agent.configuration.flags import AgentFlags
-from txconsul.agent.configuration.sections.transports import FEDERATION_KEY
+from txconsul.configuration import load
+from txconsul.configuration.flags import AgentFlags
+from txconsul.configuration.sections.transports import FEDERATION_KEY
 
 ALIVE = 1
 

@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.isolation import require_isolation, run_isolated
 from tests.waiting import DEADLINE_SECONDS
-from txconsul.agent.configuration.addresses import ListenAddress, wildcard_last
+from txconsul.configuration.addresses import ListenAddress, wildcard_last
 from txconsul.net.datagrams import open_datagrams
 from txconsul.net.listeners import open_listener
 from txconsul.net.stream import address_of

@@ -22,8 +22,8 @@ from tests.providers.sample_plugins import (
     ignore_cancellation,
     returning,
 )
-from txconsul.agent.configuration import agent_flags, load
 from txconsul.agent.startup_validation import validate_configuration
+from txconsul.configuration import agent_flags, load
 from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import read_certificate
 from txconsul.connect.spiffe import AuthorityID, ServerID

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 import txconsul.testing
 from tests.counting import at_most_lines
-from txconsul.agent.configuration import ConfigurationError
+from txconsul.configuration import ConfigurationError
 from txconsul.testing import Conditions, MemoryCluster, Response
 
 

@@ -11,8 +11,8 @@ from twisted.internet.error import ConnectionRefusedError
 from twisted.names.client import Resolver
 from twisted.trial.unittest import TestCase
 
-from txconsul.agent.configuration import ConfigurationError
 from txconsul.agent.listeners import listeners
+from txconsul.configuration import ConfigurationError
 from txconsul.http import server as http_server
 from txconsul.testing import TestServer
 

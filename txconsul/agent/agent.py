@@ -20,7 +20,6 @@ from txconsul import CONSUL_VERSION, __version__
 from txconsul.agent import reloading
 from txconsul.agent.catalog_sync import registration_of
 from txconsul.agent.certificates.mesh_roots import MeshRoots
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.graceful_leave import GracefulLeave
 from txconsul.agent.introspection.agent_self import agent_info
@@ -41,6 +40,7 @@ from txconsul.agent.watches.actions import handler_of
 from txconsul.agent.watches.last_reported_state import Cursors
 from txconsul.agent.watches.watch_definitions import ConfiguredWatch, configured_watches
 from txconsul.agent.watches.watcher import Watcher, Watchers
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.driver import TimeSlicer
 from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork

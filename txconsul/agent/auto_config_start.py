@@ -9,11 +9,11 @@ from twisted.logger import Logger
 from txconsul.agent.auto_config.client import AutoConfigRequest, ReceivedConfiguration
 from txconsul.agent.certificates.automatic import request_until_issued
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.links import make_links
 from txconsul.agent.mesh.leaf_requests import SigningContext
 from txconsul.agent.server.stores import Stores
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
 from txconsul.rpc.dialer import Dialer

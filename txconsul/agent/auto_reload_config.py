@@ -15,9 +15,9 @@ from contextlib import suppress
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.own_files import DATA_FILES
 from txconsul.agent.timers import PeriodicService
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.own_files import DATA_FILES
 from txconsul.metrics.jobs import NoJob
 from txconsul.storage.disk_thread import Inline, Worker
 

@@ -12,7 +12,6 @@ import msgspec
 from twisted.internet.defer import Deferred
 
 from txconsul import CONSUL_VERSION
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.delegate import Delegate
 from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.agent.local.config_entry_merging import ServiceEntries
@@ -22,6 +21,7 @@ from txconsul.agent.pools.pools import Pools
 from txconsul.agent.requests.default_token import with_token
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens import AgentTokens
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.interfaces import INetwork
 from txconsul.leader.catalog.member_registration import own_registration
 from txconsul.records.catalog.nodes import RegisterRequest

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator
 from twisted.internet.defer import Deferred
 
 from txconsul.agent import reloading
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.pools.pools import Pools
@@ -21,6 +20,7 @@ from txconsul.agent.requests.routing import Routing
 from txconsul.agent.requests.shared_tokens import SharedTokens
 from txconsul.agent.requests.stored_tokens import StoredTokens
 from txconsul.agent.timers import ReportingMultiService
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import AgentStatus, DoorContext, RequestForwarder
 from txconsul.endpoints.methods import METHODS

@@ -17,9 +17,9 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.timers import in_background
+from txconsul.configuration.agent_configuration import AgentConfiguration
 
 if TYPE_CHECKING:
     from txconsul.agent.server.server_leave import ServerLeave

@@ -8,9 +8,9 @@ from typing import NamedTuple
 from zope.interface import Invalid
 from zope.interface.verify import verifyObject
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.merged_values import MergedValues
-from txconsul.agent.configuration.sections.transports import LINKS, hide_secrets, installed_transports
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.merged_values import MergedValues
+from txconsul.configuration.sections.transports import LINKS, hide_secrets, installed_transports
 from txconsul.errors import ConfigurationError, TxconsulError
 from txconsul.interfaces import IMetricSink, INetwork, ITransportProvider
 from txconsul.net.tls.certificates import TLSUnusable

@@ -14,10 +14,10 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.agent import Agent, reopen_log
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import cancel
+from txconsul.configuration.agent_configuration import AgentConfiguration
 
 if TYPE_CHECKING:
     from txconsul.agent.auto_config.client import ReceivedConfiguration

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.grpc_services.catalog_registration import CatalogRegistration
 from txconsul.agent.grpc_services.dataplane import DataplaneService
 from txconsul.agent.grpc_services.dns import dns_methods
@@ -16,6 +15,7 @@ from txconsul.agent.grpc_services.server_discovery import ServerDiscoveryService
 from txconsul.agent.grpc_services.xds_capacity import XDSCapacity
 from txconsul.agent.mesh.proxy_registration import RegistrationSource
 from txconsul.agent.requests.routing import Routing
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.dns.server import DNSServer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.rate_limits import RateLimiter

@@ -18,9 +18,9 @@ from twisted.internet.defer import Deferred, DeferredLock, maybeDeferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.sections.transports import LINKS
 from txconsul.agent.monitoring.telemetry import Telemetry, rules_for
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.sections.transports import LINKS
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.metrics.jobs import Job
 from txconsul.steps import Steps, finish

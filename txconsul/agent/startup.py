@@ -14,7 +14,6 @@ from twisted.logger import ILogObserver, Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.agent import Agent
-from txconsul.agent.configuration import AgentConfiguration
 from txconsul.agent.environment import Environment, this_process
 from txconsul.agent.garbage_collector import PeriodicFreezer
 from txconsul.agent.logs.file import LogFile
@@ -22,6 +21,7 @@ from txconsul.agent.monitoring.long_turns import LongTurns
 from txconsul.agent.pools.pools import check_keyrings
 from txconsul.agent.server.last_seen import check_last_seen
 from txconsul.agent.server.stores import Stores, on_disk, volatile
+from txconsul.configuration import AgentConfiguration
 from txconsul.errors import Corrupt, TxconsulError
 from txconsul.interfaces import INetwork
 from txconsul.net.direct import DirectNetwork

@@ -19,22 +19,22 @@ from typing import Any, cast
 import msgspec
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration import AgentConfiguration, HostInfo, load
-from txconsul.agent.configuration.flags import AgentFlags
-from txconsul.agent.configuration.merged_values import MergedValues
-from txconsul.agent.configuration.sections.transports import DEFAULT_TRANSPORT
-from txconsul.agent.configuration.secured import is_set_up
-from txconsul.agent.configuration.start_validation import validate_tls
 from txconsul.agent.links import TransportFileError, has_wan_link, make_links
 from txconsul.agent.listeners.dns import dns_settings
 from txconsul.agent.local.check_settings import check_environment, check_limits
 from txconsul.agent.local.config_file_definitions import convert_definitions as configured_definitions
 from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.agent.local.running_checks import validate_check
-from txconsul.agent.logs.file import log_path
 from txconsul.agent.monitoring.metric_sinks import sinks_for
 from txconsul.agent.unsupported_settings import check
 from txconsul.agent.watches.watch_definitions import configured_watches
+from txconsul.configuration import AgentConfiguration, HostInfo, load
+from txconsul.configuration.flags import AgentFlags
+from txconsul.configuration.merged_values import MergedValues
+from txconsul.configuration.own_files import log_path
+from txconsul.configuration.sections.transports import DEFAULT_TRANSPORT
+from txconsul.configuration.secured import is_set_up
+from txconsul.configuration.start_validation import validate_tls
 from txconsul.dns.message import make_name
 from txconsul.errors import ConfigurationError, TxconsulError
 from txconsul.interfaces import INetwork

@@ -10,10 +10,10 @@ from collections.abc import Mapping
 
 import msgspec
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.merged_values import MergedValues
-from txconsul.agent.configuration.schema import SETTINGS
 from txconsul.api.body_limits import BODY_BYTES_MAX
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.merged_values import MergedValues
+from txconsul.configuration.schema import SETTINGS
 from txconsul.plugins import CA_PROVIDERS
 
 

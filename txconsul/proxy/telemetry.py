@@ -13,10 +13,10 @@ from socket import gethostname
 
 import msgspec
 
-from txconsul.agent.configuration.sections.agent import TelemetrySection
 from txconsul.agent.monitoring.gauges import runtime_gauges
 from txconsul.agent.monitoring.metric_sinks import sinks_for
 from txconsul.agent.monitoring.telemetry import Telemetry, metrics_for
+from txconsul.configuration.sections.agent import TelemetrySection
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import INetwork
 

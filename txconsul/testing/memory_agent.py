@@ -16,12 +16,12 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 
 from txconsul.agent.agent import Agent
-from txconsul.agent.configuration import AgentConfiguration, HostInfo, agent_flags, load
 from txconsul.agent.environment import Environment
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.startup import agent_service
 from txconsul.agent.unsupported_settings import check
 from txconsul.children import INVITATION_VARIABLE
+from txconsul.configuration import AgentConfiguration, HostInfo, agent_flags, load
 from txconsul.language.duration import SECOND
 from txconsul.net.http.client import request
 from txconsul.net.http.http1 import Response

@@ -12,10 +12,10 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from txconsul.agent.agent import Agent
-from txconsul.agent.configuration import AgentConfiguration, ConfigurationError, agent_flags, load
 from txconsul.agent.environment import this_process
 from txconsul.agent.server.stores import volatile
 from txconsul.agent.unsupported_settings import check
+from txconsul.configuration import AgentConfiguration, ConfigurationError, agent_flags, load
 from txconsul.net.http.client import request
 from txconsul.net.http.http1 import Response
 from txconsul.net.interfaces import IReactor

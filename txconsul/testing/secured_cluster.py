@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from txconsul.agent.configuration.own_files import MANAGEMENT_TOKEN_FILE
+from txconsul.configuration.own_files import MANAGEMENT_TOKEN_FILE
 from txconsul.door.token_resolver import has_replicated_tokens
 
 if TYPE_CHECKING:

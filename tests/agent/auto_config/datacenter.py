@@ -13,7 +13,7 @@ from twisted.logger import capturedLogs, formatEvent
 
 from tests.agent.auto_config.intro_tokens import authorization, intro_token
 from tests.agent.certificates.issued import BEHIND, SERVER, VERIFIED, Files
-from txconsul.agent.configuration import AgentConfiguration
+from txconsul.configuration import AgentConfiguration
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC, MemoryAgent
 

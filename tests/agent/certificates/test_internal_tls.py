@@ -16,7 +16,7 @@ from tests.agent.certificates.issued import CA, CLIENT, FOREIGN_SERVER, MESH, PR
 from tests.agent.configuring import ConfigurationTestCase
 from tests.net.tls.issued import STRANGER, certificate_pem
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration import AgentConfiguration
+from txconsul.configuration import AgentConfiguration
 from txconsul.net.tls.certificates import TLSUnusable
 from txconsul.net.tls.errors import untrusted_reason
 from txconsul.testing import MemoryCluster

@@ -9,8 +9,8 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.cluster.replicas import FAST, ReplicaTestCase, counter
-from txconsul.agent.configuration import ConfigurationError
 from txconsul.agent.pools import tags
+from txconsul.configuration import ConfigurationError
 from txconsul.leader import raft_membership
 from txconsul.raft import autopilot
 from txconsul.testing import MemoryCluster

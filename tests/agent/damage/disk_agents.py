@@ -11,11 +11,11 @@ from unittest.mock import patch
 
 from twisted.python.failure import Failure
 
-from txconsul.agent.configuration import HostInfo, agent_flags, load
 from txconsul.agent.environment import Environment
 from txconsul.agent.server import stores
 from txconsul.agent.startup import open_agent
 from txconsul.agent.startup_validation import validate_configuration
+from txconsul.configuration import HostInfo, agent_flags, load
 from txconsul.errors import TxconsulError
 from txconsul.net.http.client import request
 from txconsul.net.memory import MemoryNetwork

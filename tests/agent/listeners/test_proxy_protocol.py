@@ -14,8 +14,8 @@ from twisted.names import dns
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.net.protocols import Idle
-from txconsul.agent.configuration import agent_flags, load
 from txconsul.agent.listeners.proxy_protocol import HEADER_SECONDS_MAX, ProxyProtocolHeader, parse_header
+from txconsul.configuration import agent_flags, load
 from txconsul.net.connection_limit import connections_allowed
 from txconsul.testing import MemoryCluster, memory_agent
 from txconsul.testing.memory_cluster import CLIENT_ADDRESS

@@ -10,9 +10,9 @@ from twisted.internet.task import Clock
 from tests.agent.configuring import ConfigurationTestCase
 from tests.agent.local_agent import NoNetwork
 from tests.net.tls.issued import CA, CLIENT, certificate_pem, key_pem
-from txconsul.agent.configuration import AgentConfiguration
 from txconsul.agent.local.check_settings import check_environment, check_identity, check_limits
 from txconsul.agent.local.running_checks import CheckLimits
+from txconsul.configuration import AgentConfiguration
 from txconsul.net.dialing import TLSOptions
 from txconsul.net.tls.certificates import ANONYMOUS, TLSUnusable
 

@@ -8,8 +8,8 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
-from txconsul.agent.definitions.conversion import from_configuration
 from txconsul.agent.local.running_checks import CheckLimits
+from txconsul.configuration.definitions.conversion import from_configuration
 from txconsul.records.catalog.services import ServiceDefinition
 from txconsul.records.health import CRITICAL, PASSING
 

@@ -15,7 +15,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.storage.held_worker import HeldWorker
 from tests.waiting import DEADLINE_SECONDS
-from txconsul.agent.configuration.sections.audit import AuditSink
 from txconsul.agent.logs import syslog
 from txconsul.agent.monitoring.audit_sinks import (
     FLUSH_BYTES,
@@ -25,6 +24,7 @@ from txconsul.agent.monitoring.audit_sinks import (
     AuditSinks,
     opener,
 )
+from txconsul.configuration.sections.audit import AuditSink
 from txconsul.net import unix_sender
 
 

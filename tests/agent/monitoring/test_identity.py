@@ -6,9 +6,9 @@ import json
 from typing import Any
 
 from tests.agent.configuring import ConfigurationTestCase
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.introspection.agent_self import xds
 from txconsul.agent.monitoring.debug_config import debug_config, without_secrets
+from txconsul.configuration.agent_configuration import AgentConfiguration
 
 
 class IdentityTests(ConfigurationTestCase):

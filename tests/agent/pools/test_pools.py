@@ -19,12 +19,12 @@ import txconsul.agent.pools.pools
 from tests.agent.configuring import host_info
 from tests.real.process import own_address
 from tests.waiting import eventually, working_seconds
-from txconsul.agent.configuration import agent_flags, load
 from txconsul.agent.graceful_leave import GracefulLeave
 from txconsul.agent.pools.join_addresses import CannotJoin
 from txconsul.agent.pools.members import member_of, members_of
 from txconsul.agent.pools.metrics import QUEUE_SECONDS, PoolMetrics
 from txconsul.agent.pools.pools import PoolClosed, Pools
+from txconsul.configuration import agent_flags, load
 from txconsul.errors import InvalidRequest
 from txconsul.gossip.pool import GossipPool, JoinFailed
 from txconsul.metrics.metrics import Metrics

@@ -13,8 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.configuring import ConfigurationTestCase
 from txconsul import __version__
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.pools.tags import FEATURES, LANRules, WANRules, client_tags, server_tags
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import server_of

@@ -10,9 +10,9 @@ from random import Random
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.configuring import host_info
-from txconsul.agent.configuration import agent_flags, load
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.unused_keyrings import FILE
+from txconsul.configuration import agent_flags, load
 from txconsul.testing import MemoryCluster
 
 FIRST, SECOND, THIRD = (bytes([number]) * 32 for number in (1, 2, 3))

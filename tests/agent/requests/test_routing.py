@@ -11,8 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.configuring import host_info
 from tests.endpoints.serving import Served
-from txconsul.agent.configuration import agent_flags, load
 from txconsul.agent.requests.routing import Routing
+from txconsul.configuration import agent_flags, load
 from txconsul.door.door_context import NextHop
 from txconsul.errors import NoKnownServers, NoPathToDatacenter, ServerUnreachable
 from txconsul.metrics.metrics import Metrics

@@ -9,8 +9,8 @@ from pathlib import Path
 from twisted.internet.task import Clock
 
 from tests.agent.configuring import ConfigurationTestCase
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.server.last_seen import WRITE_SECONDS, AwayTooLong, LastSeen, check_last_seen, last_seen_file
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.storage.disk_thread import Inline
 
 WEEK = 7 * 24 * 3600.0

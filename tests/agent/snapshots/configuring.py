@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from txconsul.agent.configuration import agent_flags, load
-from txconsul.agent.configuration.sections.snapshot_agent import SnapshotAgent
+from txconsul.configuration import agent_flags, load
+from txconsul.configuration.sections.snapshot_agent import SnapshotAgent
 
 
 def settings(keys: dict[str, Any]) -> SnapshotAgent:

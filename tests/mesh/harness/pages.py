@@ -11,10 +11,10 @@ from unittest import SkipTest
 
 from tests import ROOT
 from tests.mesh.harness.agent import new_directory
-from txconsul.agent.configuration import load
-from txconsul.agent.configuration.flags import AgentFlags
-from txconsul.agent.definitions.conversion import from_configuration
 from txconsul.codec.json import to_json
+from txconsul.configuration import load
+from txconsul.configuration.definitions.conversion import from_configuration
+from txconsul.configuration.flags import AgentFlags
 from txconsul.records.catalog.services import ServiceDefinition
 
 #: A code block with its language, or a heading with its level.

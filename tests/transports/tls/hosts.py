@@ -14,7 +14,7 @@ from twisted.logger import formatEvent, globalLogPublisher
 
 from tests.agent.certificates.issued import CA, CLIENT, VERIFIED, Files
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration import AgentConfiguration, HostInfo, agent_flags, load
+from txconsul.configuration import AgentConfiguration, HostInfo, agent_flags, load
 from txconsul.connect import signing
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.memory import Wire

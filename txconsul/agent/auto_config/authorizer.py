@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 
-from txconsul.agent.configuration.sections.auto_config import AutoConfigAuthorization
+from txconsul.configuration.sections.auto_config import AutoConfigAuthorization
 from txconsul.door.acl_context import LoginIdentity
 from txconsul.errors import InvalidRequest, PermissionDenied, TxconsulError, invalid_as
 from txconsul.interfaces import INetwork

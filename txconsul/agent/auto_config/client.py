@@ -13,10 +13,10 @@ from txconsul.agent.auto_config import messages
 from txconsul.agent.auto_config.messages import InitialConfigurationRequest, InitialConfigurationResponse
 from txconsul.agent.certificates.automatic import RESPONSE_SECONDS, read_identity
 from txconsul.agent.checks.programs import program_starter
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.joining.retry_join_setup import resolve_entries
 from txconsul.agent.tokens import AgentTokens
 from txconsul.codec.gomsgpack import BadMessage
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect.certificate_parsing import read_certificate
 from txconsul.errors import TxconsulError, mask_secrets
 from txconsul.gossip.addresses import address_of, parse
@@ -54,7 +54,7 @@ class ReceivedConfiguration:
 
     @property
     def settings(self) -> Mapping[str, object]:
-        """The settings for L{load<txconsul.agent.configuration.load>}. They never switch a verification of TLS off."""
+        """The settings for L{load<txconsul.configuration.load>}. They never switch a verification of TLS off."""
         settings = dict(self.response.settings if self.response else {})
         # The agent has it for RPC anyway. For HTTPS it has no effect, but would need a CA.
         settings.pop("tls.defaults.verify_outgoing", None)

@@ -13,8 +13,8 @@ from functools import partial
 
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.joining.server_search import AddressSource, HostPort
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.errors import TxconsulError
 from txconsul.gossip.addresses import parse
 from txconsul.language.host_port import join_address

@@ -24,9 +24,9 @@ from txconsul.agent.auto_config.messages import (
 )
 from txconsul.agent.certificates.automatic import RESPONSE_SECONDS
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.pools.pools import Pools
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect.spiffe import AgentID
 from txconsul.door.method_registry import call_method
 from txconsul.door.server_context import ServerContext

@@ -26,11 +26,11 @@ from twisted.logger import Logger, LogLevel
 from txconsul.agent.certificates.acceptance import Acceptance, AcceptanceCheck
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.certificates.stored_certificate import StoredCertificate
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.mesh.leaf_certificates import LeafCertificates
 from txconsul.agent.mesh.leaf_requests import SigningContext, Subject
 from txconsul.agent.timers import ReportingMultiService, cancel, in_background
 from txconsul.backoff import Backoff
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect import signing
 from txconsul.connect.ca_settings import AuthoritySettings
 from txconsul.connect.spiffe import UNKNOWN_DOMAIN

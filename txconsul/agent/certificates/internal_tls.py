@@ -20,8 +20,8 @@ from twisted.internet.ssl import CertificateOptions
 from twisted.logger import Logger
 
 from txconsul.agent.certificates.mutual_tls import MutualConnections, MutualSettings, identity_problem
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.sections.cluster import TLSProtocol
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.sections.cluster import TLSProtocol
 from txconsul.door.agent_context import Introduction
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, TLSUnusable, identity
 from txconsul.net.tls.client import ClientTLS

@@ -11,7 +11,6 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import deferLater
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.doctor.certificates import file_certificates, lifetime, mesh_certificates
 from txconsul.agent.doctor.copies import CopyAnnouncer
 from txconsul.agent.doctor.member_history import MemberHistory
@@ -25,6 +24,7 @@ from txconsul.agent.introspection.host_info import DiskUsage
 from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.stored.items import StoredItems
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server

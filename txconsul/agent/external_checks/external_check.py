@@ -15,11 +15,11 @@ from twisted.internet.interfaces import IDelayedCall
 
 from txconsul.agent.checks.check_runner import CheckRunner, Thresholds
 from txconsul.agent.checks.output_limits import truncate_output
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.external_checks.restricted_check import ExternalEnvironment, RestrictedCheck
 from txconsul.agent.external_checks.result_writer import CatalogChange
 from txconsul.agent.local.running_checks import TIMEOUT_GRACE_SECONDS
 from txconsul.agent.timers import cancel
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.external_checks import PROBE, AssignedCheck, external_type
 from txconsul.records.catalog.services import NodeService

@@ -18,7 +18,6 @@ from twisted.internet.defer import TimeoutError as DeferredTimeout
 from twisted.internet.interfaces import IDelayedCall
 from twisted.logger import Logger
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.external_checks.address_rule import AddressRule
 from txconsul.agent.external_checks.external_check import ExternalCheck, ShareContext
@@ -29,6 +28,7 @@ from txconsul.agent.requests.default_token import WatchableCaller, with_token
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens import AgentTokens
 from txconsul.backoff import Backoff
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.method_registry import call_method
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints import txn

@@ -16,7 +16,6 @@ import msgspec
 from twisted.internet.defer import Deferred
 
 from txconsul import CONSUL_VERSION, RELEASE_DATE, __version__
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.delegate import Delegate
 from txconsul.agent.introspection.host_info import machine
 from txconsul.agent.introspection.profiles import Profiles
@@ -28,6 +27,7 @@ from txconsul.agent.monitoring.telemetry import Telemetry
 from txconsul.agent.pools.members import member_of, members_of
 from txconsul.agent.pools.pools import Pools
 from txconsul.codec.json import PlainMap
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.errors import NotFound
 from txconsul.records.catalog.coordinates import Position
 from txconsul.storage.disk_thread import Worker

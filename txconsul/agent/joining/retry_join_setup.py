@@ -16,7 +16,6 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.checks.programs import Start
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.joining.discovery import Discovery, is_discovered, redact_entry
 from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
 from txconsul.agent.joining.server_search import AddressSource, ServerSearch, entry_source
@@ -24,6 +23,7 @@ from txconsul.agent.pools.join_addresses import resolve
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.server_contact import ServerContact
 from txconsul.agent.timers import ReportingMultiService
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.errors import TxconsulError
 from txconsul.gossip.addresses import parse
 from txconsul.gossip.pool import GossipPool

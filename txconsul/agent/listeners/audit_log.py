@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.sections.audit import AuditSink
 from txconsul.agent.environment import Environment
 from txconsul.agent.logs.file import CannotLog
 from txconsul.api.request_dispatch import APIDispatcher
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.sections.audit import AuditSink
 from txconsul.door.authorizer import Authorizer
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse

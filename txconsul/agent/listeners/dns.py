@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import socket
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.reloading import Change, Part
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.dns.catalog_lookups import IDoor
 from txconsul.dns.server import DNSServer
 from txconsul.dns.settings import DNSSettings

@@ -10,8 +10,8 @@ from __future__ import annotations
 import socket
 from contextlib import suppress
 
-from txconsul.agent.configuration.addresses import wildcard_last
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.addresses import wildcard_last
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.net.listeners import open_listener
 
 

@@ -16,10 +16,10 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.ssl import CertificateOptions
 from zope.interface import implementer
 
-from txconsul.agent.configuration.addresses import wildcard_last
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.listeners.https import grpc_options
 from txconsul.agent.listeners.ports import Ports
+from txconsul.configuration.addresses import wildcard_last
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.interfaces import INetwork
 from txconsul.net.connection_limit import ClientLimit
 from txconsul.net.dialing import TLSHandshake, factory_for

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from ipaddress import ip_network
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.listeners.ui_metrics_proxy import metrics_fetcher
 from txconsul.api.request_target import ReadDefaults
 from txconsul.api.route_definition import Route
 from txconsul.api.route_table import ROUTES, ROUTES_WITH_ACL
 from txconsul.api.settings import HTTPSettings
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND
 from txconsul.storage.disk_thread import Worker

@@ -9,8 +9,8 @@ from weakref import WeakKeyDictionary
 from cryptography.x509 import Certificate
 from twisted.internet.ssl import CertificateOptions
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.sections.cluster import TLSProtocol
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.sections.cluster import TLSProtocol
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, identity
 from txconsul.net.tls.contexts import RenewableOptions, server_options, version_arguments
 

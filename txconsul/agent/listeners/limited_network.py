@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory
 from zope.interface import implementer
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.http.server import TOO_MANY_CONNECTIONS
 from txconsul.interfaces import INetwork
 from txconsul.net.connection_limit import ConnectionLimit, LimitedFactory, connections_allowed

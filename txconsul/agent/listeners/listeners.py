@@ -14,10 +14,6 @@ from twisted.python.failure import Failure
 
 from txconsul.agent import reloading
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration.addresses import wildcard_last
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.listen_addresses import datagram_addresses
-from txconsul.agent.configuration.sections.agent import HTTP
 from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.dns import dns_server, reloadable_dns
@@ -31,6 +27,10 @@ from txconsul.api.client_request_counts import RequestCounting
 from txconsul.api.large_bodies import authorize_archive
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.api.request_log import RequestLog
+from txconsul.configuration.addresses import wildcard_last
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.listen_addresses import datagram_addresses
+from txconsul.configuration.sections.agent import HTTP
 from txconsul.dns.catalog_lookups import IDoor
 from txconsul.dns.server import DNSServer
 from txconsul.errors import Unavailable

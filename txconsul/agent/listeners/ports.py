@@ -11,9 +11,9 @@ from twisted.internet.interfaces import IAddress, IListeningPort, IProtocolFacto
 from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
-from txconsul.agent.configuration.addresses import ListenAddress
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.sections.agent import UnixSockets
+from txconsul.configuration.addresses import ListenAddress
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.sections.agent import UnixSockets
 from txconsul.interfaces import INetwork
 from txconsul.process import CannotStart
 

@@ -6,8 +6,8 @@ import os
 
 from txconsul.agent.checks.check_types import CheckEnvironment, cached_plugins
 from txconsul.agent.checks.programs import program_starter
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.local.running_checks import CheckLimits
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import OutgoingTLS
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, identity

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple, TypeVar
 
-from txconsul.agent.definitions.conversion import from_configuration
-from txconsul.agent.definitions.plan import ServicePlan, plan_registration
 from txconsul.agent.local.registration_rules import validate_runnable
+from txconsul.configuration.definitions.conversion import from_configuration
+from txconsul.configuration.definitions.plan import ServicePlan, plan_registration
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.language.go.quote import quote
 from txconsul.records.agent import CheckDefinition

@@ -10,10 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from txconsul.agent.definitions.plan import ServicePlan, complete_sidecar, plan_registration
-from txconsul.agent.definitions.sidecar import ids_of, with_sidecars
 from txconsul.agent.local.maintenance import is_maintenance_id, maintenance_id
 from txconsul.agent.local_state import LocalState
+from txconsul.configuration.definitions.plan import ServicePlan, complete_sidecar, plan_registration
+from txconsul.configuration.definitions.sidecar import ids_of, with_sidecars
 from txconsul.door.authorizer import Authorizer
 from txconsul.endpoints.acl.write_permissions import require_for_mesh_gateway, require_service_write
 from txconsul.endpoints.mesh.envoy_customizations import require_for_service

@@ -11,10 +11,10 @@ from ipaddress import ip_address
 
 import msgspec
 
-from txconsul.agent.configuration.addresses import is_wildcard
-from txconsul.agent.configuration.definition_validation import check_problem, metadata_problem, weight_problem
-from txconsul.agent.definitions.conversion import to_configuration
-from txconsul.agent.definitions.plan import ServicePlan
+from txconsul.configuration.addresses import is_wildcard
+from txconsul.configuration.definition_validation import check_problem, metadata_problem, weight_problem
+from txconsul.configuration.definitions.conversion import to_configuration
+from txconsul.configuration.definitions.plan import ServicePlan
 from txconsul.endpoints.mesh.service_validation import check_tagged_addresses, port_problem, service_problem
 from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.records.catalog.services import CheckType, NodeService, ServiceAddress

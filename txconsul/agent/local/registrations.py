@@ -13,9 +13,6 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.agent.checks.check_types import kind_of
-from txconsul.agent.configuration.definition_validation import check_problem
-from txconsul.agent.definitions.conversion import to_configuration
-from txconsul.agent.definitions.plan import plan_registration
 from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.agent.local.definition_loading import DefinitionLoader
 from txconsul.agent.local.exposed_checks import ExposedChecks
@@ -28,6 +25,9 @@ from txconsul.agent.local.running_checks import RunningChecks
 from txconsul.agent.local.stored_changes import StoredChanges
 from txconsul.agent.local_state import LocalState
 from txconsul.agent.timers import PeriodicService
+from txconsul.configuration.definition_validation import check_problem
+from txconsul.configuration.definitions.conversion import to_configuration
+from txconsul.configuration.definitions.plan import plan_registration
 from txconsul.door.agent_context import Stored
 from txconsul.errors import BadRequest, InvalidRequest, NotFound
 from txconsul.language.duration import SECOND

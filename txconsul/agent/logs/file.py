@@ -15,26 +15,15 @@ from collections.abc import Callable
 from contextlib import suppress
 from threading import Lock
 
+from txconsul.configuration.own_files import log_path
 from txconsul.errors import TxconsulError
 
-#: The name of the file if the path ends with a slash.
-NAME = "consul.log"
 #: The default age for rotation, in seconds.
 ROTATE_SECONDS = 24 * 3600.0
 
 
 class CannotLog(TxconsulError):
     """The log file cannot be written. The message has its path and the reason."""
-
-
-def log_path(configured: str) -> str:
-    """
-    Return the path of the log file.
-
-    >>> log_path("/var/log/"), log_path("/var/log/agent.log")
-    ('/var/log/consul.log', '/var/log/agent.log')
-    """
-    return os.path.join(configured, NAME) if configured.endswith(os.sep) else configured
 
 
 class LogFile:

@@ -17,10 +17,10 @@ from typing import Protocol
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import LogEvent, Logger
 
-from txconsul.agent.configuration.sections.audit import AuditSink
 from txconsul.agent.logs.file import CannotLog, LogFile
 from txconsul.agent.logs.syslog import Syslog, known_facility
 from txconsul.agent.timers import cancel
+from txconsul.configuration.sections.audit import AuditSink
 from txconsul.metrics.jobs import Job
 from txconsul.storage.disk_thread import Inline, Worker
 

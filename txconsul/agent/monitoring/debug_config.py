@@ -16,12 +16,12 @@ from operator import attrgetter
 from typing import Any
 
 from txconsul import CONSUL_VERSION, RELEASE_DATE
-from txconsul.agent.configuration.addresses import ListenAddress
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.listen_addresses import datagram_addresses
-from txconsul.agent.configuration.schema import COMPUTED, SETTINGS
-from txconsul.agent.configuration.value_types import BOOL, DURATION, FLOAT, INT, STRING, Scalar, ValueKind
 from txconsul.codec.json import PlainMap, to_plain
+from txconsul.configuration.addresses import ListenAddress
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.listen_addresses import datagram_addresses
+from txconsul.configuration.schema import COMPUTED, SETTINGS
+from txconsul.configuration.value_types import BOOL, DURATION, FLOAT, INT, STRING, Scalar, ValueKind
 from txconsul.connect.ca_settings import is_common_setting
 from txconsul.language.duration import SECOND, BadDuration, format_duration, parse_duration
 

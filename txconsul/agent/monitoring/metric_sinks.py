@@ -8,8 +8,8 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.configuration.sections.agent import TelemetrySection
-from txconsul.agent.configuration.sections.transports import hide_secrets, parse_choice
+from txconsul.configuration.sections.agent import TelemetrySection
+from txconsul.configuration.sections.transports import hide_secrets, parse_choice
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.interfaces import IMetricExporter, IMetricExporterFactory, INetwork
 from txconsul.language.go.quote import quote

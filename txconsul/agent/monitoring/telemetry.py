@@ -12,11 +12,11 @@ from typing import Literal
 from twisted.application.service import Service
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
-from txconsul.agent.configuration.sections.agent import TelemetrySection
 from txconsul.agent.event_stream import EventStream
 from txconsul.agent.monitoring.metric_sinks import MetricSink
 from txconsul.agent.timers import cancel
 from txconsul.codec import json
+from txconsul.configuration.sections.agent import TelemetrySection
 from txconsul.errors import Unavailable
 from txconsul.metrics.metrics import INTERVAL_SECONDS, Metrics
 from txconsul.metrics.prefix_filter import PrefixRules

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 from twisted.python.failure import Failure
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.environment import Environment
 from txconsul.agent.introspection.host_info import DiskUsage, host_gauges
@@ -24,6 +23,7 @@ from txconsul.agent.stored.owners import ItemOwners
 from txconsul.agent.stored.unconfirmed import UnconfirmedItems
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens import AgentTokens, token_file
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.following import ServersBack
 from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import JobRegistry

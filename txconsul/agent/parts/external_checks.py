@@ -6,12 +6,12 @@ from functools import partial
 
 from twisted.application.service import Service
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.sections.external_checks import ExternalChecksSection
 from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.reloading import Change
 from txconsul.agent.requests.default_token import WatchableCaller
 from txconsul.agent.timers import ReportingMultiService
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.sections.external_checks import ExternalChecksSection
 
 
 class ExternalCheckParts(ReportingMultiService):

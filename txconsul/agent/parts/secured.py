@@ -7,9 +7,6 @@ from collections.abc import Callable, Iterable
 
 from twisted.logger import Logger
 
-from txconsul.agent.configuration.addresses import ListenAddress, is_wildcard
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.own_files import LISTENERS_FILE
 from txconsul.agent.listeners.https import serves_envoys
 from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.parts.cluster import ClusterParts
@@ -21,6 +18,9 @@ from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.secure.server_calls import SetupCalls
 from txconsul.agent.secure.tls import SecuredTLS
 from txconsul.agent.secure.unused_invitation import report_unused_invitation
+from txconsul.configuration.addresses import ListenAddress, is_wildcard
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.own_files import LISTENERS_FILE
 from txconsul.connect.agents_authority import server_name
 from txconsul.errors import DiskFailed, DiskFull
 from txconsul.language.host_port import join_address

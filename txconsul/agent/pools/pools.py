@@ -21,9 +21,6 @@ from twisted.internet.error import CannotListenError
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.configuration.addresses import ListenAddress
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.sections.cluster import Gossip
 from txconsul.agent.pools.dns_over_tcp import Nameserver
 from txconsul.agent.pools.flood_join import FloodJoin
 from txconsul.agent.pools.join_addresses import join_all
@@ -39,6 +36,9 @@ from txconsul.agent.pools.tags import (
 )
 from txconsul.agent.pools.unused_keyrings import UnusedKeyrings
 from txconsul.agent.timers import ReportingMultiService
+from txconsul.configuration.addresses import ListenAddress
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.sections.cluster import Gossip
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.gossip.files import keyring_in
 from txconsul.gossip.pool import GossipPool

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from txconsul import CONSUL_VERSION, __version__
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.rpc import frames
 from txconsul.rpc.snapshot.messages import SIZED_SNAPSHOTS

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from twisted.logger import Logger
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.links import Links
 from txconsul.agent.pools.pools import Pools
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import ISecureNetwork
 from txconsul.records.operator.doctor import WAN_CALLS, WAN_GOSSIP, WAN_REMEDIES

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 from twisted.logger import Logger
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.protection_file import IN_GROUP
 from txconsul.agent.protection.record import ProtectionFile
 from txconsul.agent.protection.settings import initial_management_hash, protections, trusted_authorities
 from txconsul.agent.server.last_seen import last_seen_file
 from txconsul.agent.server.stores import Stores
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.protection_file import IN_GROUP
 from txconsul.records.operator.client_problems import FORMER_SERVER, NEW_AUTHORITY, NEW_MANAGEMENT_TOKEN
 
 if TYPE_CHECKING:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from txconsul.agent.configuration.protection_file import ALONE, IN_GROUP
 from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.protection.record import ProtectionFile
+from txconsul.configuration.protection_file import ALONE, IN_GROUP
 from txconsul.consensus import Consensus, Observer
 from txconsul.gossip.pool import GossipPool
 from txconsul.records.operator.client_problems import LOST_RAFT_DATA

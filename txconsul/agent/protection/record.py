@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.configuration.own_files import PROTECTION_FILE
-from txconsul.agent.configuration.protection_file import ProtectionRecord, decode_record
 from txconsul.agent.server.stores import Stores
+from txconsul.configuration.own_files import PROTECTION_FILE
+from txconsul.configuration.protection_file import ProtectionRecord, decode_record
 from txconsul.errors import DiskFailed, DiskFull
 
 _log = Logger("txconsul.agent")

@@ -6,7 +6,7 @@ from hashlib import sha256
 
 from OpenSSL import crypto
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.net.tls.certificates import identity
 from txconsul.records.operator.client_problems import WEAKER_ACLS, WEAKER_GOSSIP, WEAKER_TLS
 

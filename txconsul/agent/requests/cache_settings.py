@@ -13,11 +13,11 @@ from random import Random
 from twisted.application.service import Service
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.requests.agent_cache import AgentCache
 from txconsul.agent.requests.default_token import WatchableCaller
 from txconsul.agent.stored.responses import StoredResponses
 from txconsul.caching.entry import FetchLimits
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.driver import Alarm
 from txconsul.endpoints.methods import METHODS
 from txconsul.interfaces import IMetricSink

@@ -10,7 +10,7 @@ from typing import Any, Protocol, TypeVar
 from msgspec.structs import replace
 from zope.interface import implementer
 
-from txconsul.agent.configuration.sections.cluster import ACL
+from txconsul.configuration.sections.cluster import ACL
 from txconsul.interfaces import ICaller
 from txconsul.records.query import Context
 

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.recent_user_events import is_new_leader
 from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.requests.long_replies import LongReplies
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.method_registry import Read
 from txconsul.driver import Driver, TimeSlicer
 from txconsul.endpoints.methods import METHODS

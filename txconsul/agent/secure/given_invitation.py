@@ -6,9 +6,9 @@ import os
 import re
 from collections.abc import Mapping
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp
 from txconsul.children import INVITATION_VARIABLE
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect.agents_authority import fingerprint
 from txconsul.errors import mask_secrets
 from txconsul.records.secure.cluster import CLIENT, DATACENTER

@@ -5,11 +5,11 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.own_files import PROTECTION_FILE, SECURED_AGENT_FILE
-from txconsul.agent.configuration.protection_file import decode_record
 from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp, read_agent_file
 from txconsul.agent.secure.given_invitation import check_names
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.own_files import PROTECTION_FILE, SECURED_AGENT_FILE
+from txconsul.configuration.protection_file import decode_record
 from txconsul.errors import Corrupt
 from txconsul.records.secure.cluster import CLIENT, SERVER
 from txconsul.storage.directory import load_node_id

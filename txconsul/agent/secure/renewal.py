@@ -9,7 +9,6 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.joining.server_search import HostPort
 from txconsul.agent.pools.pools import Pools
@@ -18,6 +17,7 @@ from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.secure.server_calls import SetupCalls, configured_servers
 from txconsul.agent.timers import cancel, in_background
 from txconsul.backoff import Backoff, spread_seconds
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect.agents_authority import fingerprint, server_name
 from txconsul.driver import Alarm
 from txconsul.errors import TxconsulError

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, DeferredLock, succeed
 from twisted.logger import Logger
 
-from txconsul.agent.configuration.addresses import is_wildcard
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.own_files import MANAGEMENT_TOKEN_FILE, ROOTS_FILE, SECURED_AGENT_FILE
 from txconsul.agent.environment import Environment
 from txconsul.agent.secure.agent_file import AgentFile
 from txconsul.agent.secure.trust import Trust
 from txconsul.agent.server.stores import Stores
+from txconsul.configuration.addresses import is_wildcard
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.own_files import MANAGEMENT_TOKEN_FILE, ROOTS_FILE, SECURED_AGENT_FILE
 from txconsul.connect.agents_authority import (
     CERTIFICATE_SECONDS,
     EARLY_SECONDS,

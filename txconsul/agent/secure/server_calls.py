@@ -10,11 +10,11 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.checks.programs import program_starter
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.joining.retry_join_setup import resolve_entries
 from txconsul.agent.pools.join_addresses import resolve
 from txconsul.agent.timers import cancel
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect.agents_authority import self_signed
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.interfaces import INetwork

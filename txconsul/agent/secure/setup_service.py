@@ -37,10 +37,10 @@ from txconsul.serf.server_members import server_of
 
 if TYPE_CHECKING:
     from txconsul.agent.certificates.internal_tls import InternalTLS
-    from txconsul.agent.configuration.agent_configuration import AgentConfiguration
     from txconsul.agent.pools.pools import Pools
     from txconsul.agent.server.port import OwnPort
     from txconsul.agent.server.server import ServerService
+    from txconsul.configuration.agent_configuration import AgentConfiguration
     from txconsul.interfaces import INetwork
 
 #: The most requests that a follower passes to the leader at a time. They count towards its limit of connections there.

@@ -15,8 +15,6 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.own_files import SECURED_AGENT_FILE
 from txconsul.agent.environment import Environment
 from txconsul.agent.links import make_links
 from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp, read_agent_file
@@ -26,6 +24,8 @@ from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.secure.server_calls import SetupCalls, configured_servers
 from txconsul.agent.server.stores import Stores
 from txconsul.backoff import Backoff
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.own_files import SECURED_AGENT_FILE
 from txconsul.connect.agents_authority import credentials_for, new_founding, new_private_key
 from txconsul.connect.known_datacenters import as_secondary
 from txconsul.errors import DiskFailed, DiskFull, TxconsulError

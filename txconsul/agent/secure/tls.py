@@ -18,9 +18,9 @@ from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IOpenSS
 from zope.interface import implementer
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.secure.trust import NotTrusted, VerifiedPeer
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect.agents_authority import ordinary_chain
 from txconsul.net.tls.certificates import certificates, pair
 from txconsul.net.tls.contexts import select_protocol

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from twisted.logger import Logger
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.environment import Environment
 from txconsul.agent.secure.agent_file import CannotSetUp
 from txconsul.agent.secure.given_invitation import is_of_own_cluster, read_invitation
 from txconsul.agent.secure.secured_agent import SecuredAgent
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.records.operator.client_problems import FOREIGN_INVITATION
 from txconsul.storage.disk_thread import Worker
 

@@ -14,11 +14,11 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from zope.interface.verify import verifyObject
 
-from txconsul.agent.configuration import AgentConfiguration
-from txconsul.agent.configuration.sections.transports import hide_secrets
 from txconsul.agent.server.raft_data.checks import RaftData
 from txconsul.agent.server.raft_data.progress import ProgressFile, entry_checksum
 from txconsul.agent.server.raft_data.set_aside import set_aside
+from txconsul.configuration import AgentConfiguration
+from txconsul.configuration.sections.transports import hide_secrets
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import ILogStore, IMetricSink, IRaftStoreProvider, ISnapshotStore, IStableStore
 from txconsul.plugins import RAFT_BACKENDS, PluginError

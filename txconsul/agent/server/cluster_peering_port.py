@@ -19,11 +19,11 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.certificates.server_certificate import CHECK_SECONDS, ServerCertificate
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.server.server import ServerService
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import decode, encode
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.peering import exchange_secret
 from txconsul.errors import BadRequest, Unavailable

@@ -14,7 +14,6 @@ from twisted.python.failure import Failure
 from txconsul.agent import reloading
 from txconsul.agent.certificates.auto_encrypt import MeshTrust
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.listeners.rate_limiters import RateLimiters
@@ -40,6 +39,7 @@ from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.snapshots.schedule import ArchiveNames, Archiving, ScheduledSnapshots
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens import AgentTokens
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.door_context import Ask, RequestForwarder
 from txconsul.door.server_context import ServerContext

@@ -15,12 +15,12 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.checks.programs import Start
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.joining.discovery import CannotDiscover, Discovery, is_discovered, redact_entry
 from txconsul.agent.joining.retry_join import JoinSettings, RetryJoin
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.timers import ReportingMultiService, cancel, in_background
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.errors import Unavailable
 from txconsul.gossip.addresses import BadAddress, parse
 from txconsul.gossip.pool import GossipPool

@@ -17,8 +17,8 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.timers import PeriodicService
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.errors import DiskFailed, TxconsulError
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.metrics.jobs import Job

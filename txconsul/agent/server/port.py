@@ -16,12 +16,12 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.grpc_services.forwarded import forwarded_methods
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.server.native_tls import NativeTLS
 from txconsul.agent.server.server import ServerService
 from txconsul.api.body_limits import BODY_BYTES_MAX
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.rate_limits import RateLimiter
 from txconsul.errors import InvalidRequest, TxconsulError
 from txconsul.gossip.pool import GossipPool

@@ -6,10 +6,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
-from txconsul.agent.configuration.mesh_validation import parse_bootstrap_entry
-from txconsul.agent.configuration.sections.kv_replication import replications_of
 from txconsul.agent.reloading import Part, at_once
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.mesh_validation import parse_bootstrap_entry
+from txconsul.configuration.sections.kv_replication import replications_of
 from txconsul.consensus import Consensus, SnapshotPolicy
 from txconsul.language.duration import SECOND
 from txconsul.leader.catalog.coordinates import PERIOD_SECONDS

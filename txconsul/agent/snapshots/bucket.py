@@ -17,8 +17,8 @@ from contextlib import contextmanager
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from txconsul.agent.configuration.sections.snapshot_agent import S3Storage
 from txconsul.agent.snapshots.storage import StorageFailed
+from txconsul.configuration.sections.snapshot_agent import S3Storage
 
 if TYPE_CHECKING:
     from botocore.client import BaseClient

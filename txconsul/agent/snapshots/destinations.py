@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from txconsul.agent.configuration.sections.snapshot_agent import SnapshotAgent
 from txconsul.agent.snapshots.storage import Directory, Storage
+from txconsul.configuration.sections.snapshot_agent import SnapshotAgent
 
 
 def storages_of(settings: SnapshotAgent) -> list[Storage]:

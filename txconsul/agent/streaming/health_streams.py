@@ -18,9 +18,9 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.configuration.agent_configuration import AgentConfiguration
 from txconsul.agent.pools.recent_user_events import is_new_leader
 from txconsul.agent.streaming.subscription import Shared, Subscription
+from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.blocking_query import wait_seconds
 from txconsul.door.door_context import NextHop, RequestForwarder
 from txconsul.door.forwarding import CACHE_SOURCE

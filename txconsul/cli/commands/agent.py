@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from txconsul.agent.configuration.flags import AGENT_FLAGS, agent_flags
 from txconsul.cli.command_call import Call, command
+from txconsul.configuration.flags import AGENT_FLAGS, agent_flags
 from txconsul.errors import TxconsulError
 
 
@@ -23,8 +23,8 @@ def run(call: Call) -> int:
 
           $ txconsul agent -server -bootstrap-expect=1 -data-dir=/var/lib/txconsul
     """
-    from txconsul.agent.configuration import load
     from txconsul.agent.listeners.early_http import open_early
+    from txconsul.configuration import load
 
     try:
         flags = agent_flags(call.arguments)

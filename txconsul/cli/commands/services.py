@@ -228,9 +228,9 @@ def _definitions_of_files(call: Call) -> list[ServiceDefinition]:
 
     @raise Failed: a file cannot be read, or is no configuration.
     """
-    from txconsul.agent.configuration import ConfigurationError, load
-    from txconsul.agent.configuration.flags import AgentFlags
-    from txconsul.agent.definitions.conversion import from_configuration
+    from txconsul.configuration import ConfigurationError, load
+    from txconsul.configuration.definitions.conversion import from_configuration
+    from txconsul.configuration.flags import AgentFlags
     from txconsul.records.catalog.services import ServiceDefinition
 
     try:

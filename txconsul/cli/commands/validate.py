@@ -31,9 +31,9 @@ def run(call: Call) -> None:
         raise Failed("-config-format must be either 'hcl' or 'json")
     from twisted.internet.task import Clock
 
-    from txconsul.agent.configuration import ConfigurationError
-    from txconsul.agent.configuration.flags import AgentFlags
     from txconsul.agent.startup_validation import load_and_validate
+    from txconsul.configuration import ConfigurationError
+    from txconsul.configuration.flags import AgentFlags
 
     with failing("Config validation failed", ConfigurationError):
         configuration = load_and_validate(

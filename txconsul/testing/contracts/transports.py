@@ -17,8 +17,8 @@ from twisted.python.components import proxyForInterface
 from zope.interface.verify import verifyObject
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.configuration import agent_flags, load
 from txconsul.cli.commands.tls.certificates import CLIENT_AUTH, SERVER_AUTH, new_authority, read_authority, save
+from txconsul.configuration import agent_flags, load
 from txconsul.interfaces import INetwork, ITransportProvider
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.direct import DirectNetwork

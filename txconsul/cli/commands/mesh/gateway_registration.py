@@ -93,8 +93,8 @@ def _parse_address(flag: str, text: str) -> tuple[str, int]:
     """Host and port in a flag's value, which may be a template. The host may be empty."""
     with failing(f"-{flag}", ValueError, TxconsulError):
         if "{{" in text:
-            from txconsul.agent.configuration.host.network_interfaces import read_interfaces
-            from txconsul.agent.configuration.host.sockaddr import expand
+            from txconsul.configuration.host.network_interfaces import read_interfaces
+            from txconsul.configuration.host.sockaddr import expand
 
             text = expand(text, read_interfaces)
         return split_address(text, _PORT)

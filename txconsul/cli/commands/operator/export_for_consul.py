@@ -102,8 +102,8 @@ def run(call: Call) -> None:
 
 
 def _read_agent(directory: str) -> AgentFile:
-    from txconsul.agent.configuration.own_files import SECURED_AGENT_FILE
     from txconsul.agent.secure.agent_file import AgentFile
+    from txconsul.configuration.own_files import SECURED_AGENT_FILE
     from txconsul.records.secure.cluster import decode
 
     path = os.path.join(directory, SECURED_AGENT_FILE)

@@ -1,0 +1,119 @@
+"""Declarations of settings, and their documentation."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated
+
+from tests import ROOT
+from tests.agent.configuring import ConfigurationTestCase
+from txconsul.agent.unsupported_settings import keys_without_effect
+from txconsul.configuration.schema import SETTINGS, keys
+from txconsul.configuration.setting_declaration import (
+    Section,
+    Type,
+    computed_field,
+    iter_settings,
+    section,
+    setting,
+)
+from txconsul.configuration.settings_reference import reference
+from txconsul.configuration.value_types import BOOL, DURATION, INT, STRING
+
+DOCUMENT = ROOT / "docs" / "configuration.md"
+
+
+class Door(Section, frozen=True, kw_only=True):
+    """A section."""
+
+    open: bool = setting("Let everything in.", "Open", True, flag="open")
+    width: float = setting("How wide.", "Width", "2s", dev="1s")
+    colour: Annotated[tuple[str, ...], Type(STRING)] = setting("", key="paint.colour")
+
+
+class House(Section, frozen=True, kw_only=True):
+    """Several."""
+
+    front: Door = section("front.", "Front", reload=True)
+    back: Door = section("back.", "Back.", defaults={"width": "9s"}, unused=("open",))
+    doors: int = computed_field("Doors")
+
+
+class DeclarationTests(ConfigurationTestCase):
+    """The results of a declaration."""
+
+    def test_keys(self) -> None:
+        """A setting's key is its field's name, or the declared one, after the section's prefix."""
+        found = [(one.key, one.path, one.debug, one.type.kind) for one in iter_settings(House)]
+        self.assertEqual(
+            found,
+            [
+                ("front.open", "front.open", "FrontOpen", BOOL),
+                ("front.width", "front.width", "FrontWidth", DURATION),
+                ("paint.colour", "front.colour", "", STRING),
+                ("back.open", "back.open", "Back.Open", BOOL),
+                ("back.width", "back.width", "Back.Width", DURATION),
+                ("paint.colour", "back.colour", "", STRING),
+                ("", "doors", "Doors", INT),
+            ],
+        )
+
+    def test_sectionsDiffer(self) -> None:
+        """One class may be several sections, with other defaults and without some effects."""
+        found = {one.path: one for one in iter_settings(House)}
+        self.assertEqual((found["front.width"].default, found["back.width"].default), ("2s", "9s"))
+        self.assertEqual((found["front.open"].help, found["back.open"].help), ("Let everything in.", ""))
+        self.assertEqual((found["front.open"].reload, found["back.open"].reload), (True, False))
+
+    def test_valuesAreNeeded(self) -> None:
+        """A declaration is no value: a section without one cannot be made."""
+        self.assertRaises(TypeError, Door, open=True)
+
+    def test_unique(self) -> None:
+        """No two settings have the same key, flag or name in /v1/agent/self."""
+        for name in ("flag", "debug", "path"):
+            found = [getattr(one, name) for one in SETTINGS.values() if getattr(one, name)]
+            self.assertEqual(len(found), len(set(found)), name)
+        self.assertEqual([key for key, one in SETTINGS.items() if key != one.key], [])
+        self.assertEqual(set(SETTINGS) - set(keys()), set())
+
+
+class EffectTests(ConfigurationTestCase):
+    """Settings with and without an effect."""
+
+    def test_documented(self) -> None:
+        """The document ends with the tables as they are now."""
+        self.assertTrue(
+            DOCUMENT.read_text(encoding="utf-8").endswith(reference()),
+            "replace the tables by what python -m txconsul.configuration.settings_reference prints",
+        )
+
+    def test_examplesAreTaken(self) -> None:
+        """The document's configurations are ones."""
+        examples = re.findall(r"^```hcl\n(.*?)^```", DOCUMENT.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
+        loaded = [self.load(hcl=example) for example in examples]
+        self.assertEqual([one.bind_address for one in loaded], ["0.0.0.0", "10.1.2.3"])
+        self.assertEqual(
+            loaded[0].node_meta["note"],
+            "After <<-, the indentation of the last line\nis removed from every line.\n",
+        )
+
+    def test_setWithoutEffect(self) -> None:
+        """Only settings without an effect are named, not old keys or fixed settings."""
+        values = {"data_dir": "x", "license_path": "x", "ca_file": "x", "ae_interval": "5s"}
+        self.assertEqual(keys_without_effect(dict.fromkeys(values, "a.hcl"), values), ["license_path"])
+
+    def test_neutral(self) -> None:
+        """A value that changes nothing is not named. Its opposite is."""
+        neutral = {key: one.neutral for key, one in SETTINGS.items() if one.neutral is not None}
+        self.assertGreater(len(neutral), 4)
+        self.assertEqual(keys_without_effect(dict.fromkeys(neutral, "a.hcl"), neutral), [])
+        for key, value in {"disable_update_check": False, "experiments": ["a"]}.items():
+            self.assertEqual(keys_without_effect({key: "a.hcl"}, {key: value}), [key])
+        nothing = {"experiments": [], "license_path": ""}
+        self.assertEqual(keys_without_effect(dict.fromkeys(nothing, "a.hcl"), nothing), [])
+
+    def test_loaded(self) -> None:
+        """The values are those that were merged."""
+        it = self.load(hcl="disable_update_check = true experiments = [] ports { grpc = -1 } limits { rpc_rate = -1 }")
+        self.assertEqual(keys_without_effect(it.origins, it.raw), [])

@@ -1,0 +1,67 @@
+"""The files that an agent writes. They are not configuration, also if they are in a configuration directory."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+
+#: The file that makes a data directory that of a secured agent, and the first server's file with the management token.
+SECURED_AGENT_FILE, MANAGEMENT_TOKEN_FILE = "secure/agent.json", "management.token"
+#: A secured agent's trusted roots, and the addresses of its listeners for C{txconsul env}. Neither has a secret.
+ROOTS_FILE, LISTENERS_FILE = "secure/ca.pem", "secure/env.json"
+#: What was in effect at earlier starts. It has no extension, so that no release reads it as configuration.
+PROTECTION_FILE = "protection"
+
+#: The name of the log file, if C{log_file} is a directory.
+_LOG_NAME = "consul.log"
+#: The files at the top of the data directory.
+DATA_FILES = frozenset(
+    name + suffix
+    for name in (
+        "acl-bootstrap-reset",
+        "acl-tokens.json",
+        "auto-config.json",
+        "format",
+        "lock",
+        MANAGEMENT_TOKEN_FILE,
+        "node-id",
+        PROTECTION_FILE,
+        "raft-progress",
+        "server_metadata.json",
+        "watches.json",
+    )
+    for suffix in ("", ".new", ".tmp")  # while the file is replaced
+)
+
+
+def log_path(configured: str) -> str:
+    """
+    Return the path of the log file.
+
+    >>> log_path("/var/log/"), log_path("/var/log/agent.log")
+    ('/var/log/consul.log', '/var/log/agent.log')
+    """
+    return os.path.join(configured, _LOG_NAME) if configured.endswith(os.sep) else configured
+
+
+def is_own_file(path: str, values: Mapping[str, object]) -> bool:
+    """
+    Whether this is a file of the data directory, the PID file, or a log file.
+
+    @param values: the merged configuration.
+    """
+    path = os.path.realpath(path)
+    directory, name = os.path.split(path)
+    data_dir, pid_file, log_file = (str(values.get(key) or "") for key in ("data_dir", "pid_file", "log_file"))
+    if "\0" in data_dir + pid_file + log_file:  # refused later
+        return False
+    if data_dir and name in DATA_FILES and directory == os.path.realpath(data_dir):
+        return True
+    if pid_file and path == os.path.realpath(pid_file):
+        return True
+    if not log_file:
+        return False
+    stem, extension = os.path.splitext(os.path.realpath(log_path(log_file)))
+    rotated = re.escape(stem) + r"-\d{19}" + re.escape(extension or ".log")
+    return path == stem + extension or re.fullmatch(rotated, path) is not None
