@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import long_search, seeds
 from tests.simulation.planted_errors import PlantedErrorCase
-from txconsul.agent.requests import remote_token_resolver
+from txconsul.agent.tokens import remote_token_resolver
 from txconsul.door import token_resolver
 from txconsul.endpoints import replicated_writes
 from txconsul.endpoints.catalog import failover_race

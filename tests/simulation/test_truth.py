@@ -11,7 +11,7 @@ from tests import SEED_BASE, long_search
 from tests.simulation.random_writes import RULE_SETS
 from tests.simulation.truth import TruthWorld
 from txconsul.agent.requests import agent_cache
-from txconsul.agent.requests.default_token import DefaultToken
+from txconsul.agent.tokens.default_token import DefaultToken
 from txconsul.dns.catalog_lookups import Lookups
 from txconsul.door import long_reads
 from txconsul.door.token_watches import TokenWatches

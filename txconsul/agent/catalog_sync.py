@@ -18,9 +18,9 @@ from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.agent.local_state import LocalState
 from txconsul.agent.pools.coordinate_sender import CoordinateSender
 from txconsul.agent.pools.pools import Pools
-from txconsul.agent.requests.default_token import with_token
 from txconsul.agent.timers import ReportingMultiService
-from txconsul.agent.tokens import AgentTokens
+from txconsul.agent.tokens.agent_tokens import AgentTokens
+from txconsul.agent.tokens.default_token import with_token
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.interfaces import INetwork
 from txconsul.leader.catalog.member_registration import own_registration

@@ -14,12 +14,12 @@ from txconsul.agent import reloading
 from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.pools.pools import Pools
-from txconsul.agent.requests.deleted_tokens import DeletedTokens
-from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.requests.routing import Routing
-from txconsul.agent.requests.shared_tokens import SharedTokens
-from txconsul.agent.requests.stored_tokens import StoredTokens
 from txconsul.agent.timers import ReportingMultiService
+from txconsul.agent.tokens.deleted_tokens import DeletedTokens
+from txconsul.agent.tokens.remote_token_resolver import RemoteTokenResolver
+from txconsul.agent.tokens.shared_tokens import SharedTokens
+from txconsul.agent.tokens.stored_tokens import StoredTokens
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import AgentStatus, DoorContext, RequestForwarder

@@ -85,7 +85,7 @@ class AuthMethodTypes(Protocol):
 class PrimaryTokenCache(Protocol):
     """
     The tokens that a server of a secondary datacenter has requested from the primary.
-    L{txconsul.agent.requests.remote_token_resolver.RemoteTokenResolver} implements it.
+    L{txconsul.agent.tokens.remote_token_resolver.RemoteTokenResolver} implements it.
     """
 
     def cached(self, secret: str) -> tuple[ACLTokenResponse, float] | None:
@@ -102,7 +102,7 @@ class PrimaryTokenCache(Protocol):
 
 
 class TokenUseSource(Protocol):
-    """When tokens were last used; L{txconsul.agent.requests.token_usage.TokenUsage} implements it."""
+    """When tokens were last used; L{txconsul.agent.tokens.token_usage.TokenUsage} implements it."""
 
     def seen_here(self, accessors: Sequence[str]) -> ServerTokenUse:
         """What this server knows."""

@@ -237,7 +237,7 @@ class LocalServices(Protocol):
 
 
 class OwnTokens(Protocol):
-    """The tokens of an agent's own requests; L{txconsul.agent.tokens.TokenGuard} implements it."""
+    """The tokens of an agent's own requests; L{txconsul.agent.tokens.agent_tokens.TokenGuard} implements it."""
 
     def set(self, name: str, token: str) -> Stored:
         """Replace one of the agent's own tokens, such as C{default} or C{agent}."""

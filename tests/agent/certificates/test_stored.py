@@ -421,7 +421,7 @@ class TokenTests(_WithService):
         self.client.ask("PUT", "/v1/agent/token/default", {"Token": SECRET}, ROOT)
         with (
             patch("txconsul.agent.stored.owners.TOKENS_MAX", 1),
-            patch("txconsul.agent.requests.stored_tokens.TOKENS_MAX", 1),
+            patch("txconsul.agent.tokens.stored_tokens.TOKENS_MAX", 1),
         ):
             for digit in "1234":
                 self.make_token(secret := SECRET.replace("7", digit))

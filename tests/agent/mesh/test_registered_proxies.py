@@ -14,7 +14,7 @@ from txconsul.agent.mesh.leaf_certificates import LeafCertificates
 from txconsul.agent.mesh.queries import SharedWatch
 from txconsul.agent.requests.agent_cache import AgentCache
 from txconsul.agent.requests.cache_settings import CACHED
-from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
+from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
 from txconsul.testing.cache_disk import CacheDisk
 from txconsul.xds.envoy_protobuf import ENDPOINT, LISTENER
 from txconsul.xds.envoy_protobuf import SECRET as SECRETS

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
+from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
 from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import Context, QueryOptions

@@ -14,7 +14,7 @@ from txconsul.agent.auto_config.messages import InitialConfigurationRequest, Ini
 from txconsul.agent.certificates.automatic import RESPONSE_SECONDS, read_identity
 from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.joining.retry_join_setup import resolve_entries
-from txconsul.agent.tokens import AgentTokens
+from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.connect.certificate_parsing import read_certificate

@@ -16,7 +16,7 @@ from twisted.logger import Logger
 
 from txconsul.agent.certificates.automatic import RESPONSE_SECONDS
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.tokens import AgentTokens
+from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.endpoints.mesh.ca import sign_agent_certificate
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job

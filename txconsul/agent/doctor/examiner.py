@@ -29,7 +29,7 @@ from txconsul.agent.doctor.waiting import (
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import is_waiting_replica
 from txconsul.agent.requests.routing import Routing
-from txconsul.agent.tokens import AgentTokens
+from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server

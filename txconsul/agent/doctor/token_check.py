@@ -13,7 +13,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 from txconsul.agent.doctor.waiting import HEAD_START_SECONDS, AllFailed, first_result
-from txconsul.agent.requests.remote_token_resolver import UNKNOWN_ACCESSOR, RemoteTokenResolver
+from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR, RemoteTokenResolver
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.door.door_context import DoorContext
 from txconsul.errors import Unavailable

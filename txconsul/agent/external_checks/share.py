@@ -24,9 +24,9 @@ from txconsul.agent.external_checks.external_check import ExternalCheck, ShareCo
 from txconsul.agent.external_checks.ping import ping
 from txconsul.agent.external_checks.restricted_check import ExternalEnvironment
 from txconsul.agent.external_checks.result_writer import CatalogChange, ResultWriter
-from txconsul.agent.requests.default_token import WatchableCaller, with_token
 from txconsul.agent.timers import cancel
-from txconsul.agent.tokens import AgentTokens
+from txconsul.agent.tokens.agent_tokens import AgentTokens
+from txconsul.agent.tokens.default_token import WatchableCaller, with_token
 from txconsul.backoff import Backoff
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.method_registry import call_method

@@ -35,7 +35,7 @@ from txconsul.agent.local.catalog_diff import (
 )
 from txconsul.agent.local_state import EVERYTHING, LocalService, LocalState
 from txconsul.agent.timers import cancel
-from txconsul.agent.tokens import AgentTokens
+from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.backoff import Backoff, spread_seconds
 from txconsul.door.rate_limits import ANTI_ENTROPY
 from txconsul.driver import TimeSlicer

@@ -20,7 +20,7 @@ from txconsul.agent.local_state import (
     LocalState,
     with_servers_addresses,
 )
-from txconsul.agent.tokens import AgentTokens
+from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.codec import json
 from txconsul.door.long_reads import in_steps
 from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from twisted.internet.task import deferLater
 
 from txconsul.agent.mesh.queries import Queries
-from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
+from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
 from txconsul.caching.entry import RETENTION_SECONDS
 from txconsul.connect.sni import internal_server_name
 from txconsul.door.method_registry import call_method

@@ -15,7 +15,7 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.mesh.blocking_watch import BlockingWatch, Query
 from txconsul.agent.mesh.proxy_sources import ProxySources
-from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
+from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Method, call_method
 from txconsul.door.read_responses import ReadResponse

@@ -25,8 +25,8 @@ from txconsul.agent.mesh.proxy_sources import ProxySources
 from txconsul.agent.mesh.proxy_state import KINDS, ProxyState, service_name_of
 from txconsul.agent.mesh.queries import Queries, SharedWatches
 from txconsul.agent.mesh.update_rate import UpdateRate
-from txconsul.agent.requests.proxy_tokens import ProxyTokens
-from txconsul.agent.tokens import AgentTokens
+from txconsul.agent.tokens.agent_tokens import AgentTokens
+from txconsul.agent.tokens.proxy_tokens import ProxyTokens
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.errors import PermissionDenied, TxconsulError
 from txconsul.metrics.jobs import NoJob

@@ -8,10 +8,10 @@ import msgspec
 from twisted.internet.defer import Deferred, DeferredList
 
 from txconsul.agent.mesh.leaf_requests import Subject
-from txconsul.agent.requests.stored_tokens import StoredTokens
 from txconsul.agent.stored.items import StoredItem, StoredItems, secret_hash
 from txconsul.agent.stored.owners import ItemOwners
 from txconsul.agent.stored.unconfirmed import UnconfirmedItems
+from txconsul.agent.tokens.stored_tokens import StoredTokens
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
 from txconsul.records.mesh.certificate_requests import IssuedCert

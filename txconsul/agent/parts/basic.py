@@ -16,13 +16,13 @@ from txconsul.agent.monitoring.gauges import runtime_gauges
 from txconsul.agent.monitoring.metric_sinks import sinks_for
 from txconsul.agent.monitoring.telemetry import Telemetry, metrics_for
 from txconsul.agent.requests.cache_settings import CacheBudget
-from txconsul.agent.requests.proxy_tokens import ProxyTokens
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.stored.owners import ItemOwners
 from txconsul.agent.stored.unconfirmed import UnconfirmedItems
 from txconsul.agent.timers import ReportingMultiService
-from txconsul.agent.tokens import AgentTokens, token_file
+from txconsul.agent.tokens.agent_tokens import AgentTokens, token_file
+from txconsul.agent.tokens.proxy_tokens import ProxyTokens
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.following import ServersBack
 from txconsul.interfaces import INetwork
@@ -103,7 +103,7 @@ class BasicParts:
         if secured is not None:
             self.tokens.use_issued(secured.tokens(configuration))
         self.proxy_tokens = ProxyTokens(lambda id: id in self.local.services and not self.local.services[id].deleted)
-        self.owners = ItemOwners(self.local, self.tokens, self.proxy_tokens.has, clock)
+        self.owners = ItemOwners(self.local, self.tokens.in_use, self.proxy_tokens.has, clock)
         self.unconfirmed = UnconfirmedItems(stored, clock)
         if stored.is_enabled:
             self.local.on_service_added = self.owners.add_service

@@ -19,7 +19,7 @@ from txconsul.agent.parts.cluster import ClusterParts
 from txconsul.agent.parts.local import LocalParts
 from txconsul.agent.parts.requests import RequestParts
 from txconsul.agent.reloading import Part, Reloading
-from txconsul.agent.requests.default_token import with_token
+from txconsul.agent.tokens.default_token import with_token
 from txconsul.rpc.dialer import Dialer
 
 if TYPE_CHECKING:

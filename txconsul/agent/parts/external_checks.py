@@ -8,8 +8,8 @@ from twisted.application.service import Service
 
 from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.reloading import Change
-from txconsul.agent.requests.default_token import WatchableCaller
 from txconsul.agent.timers import ReportingMultiService
+from txconsul.agent.tokens.default_token import WatchableCaller
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.sections.external_checks import ExternalChecksSection
 

@@ -12,7 +12,7 @@ from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.parts.cluster import ClusterParts
 from txconsul.agent.parts.requests import RequestParts
 from txconsul.agent.pools.recent_user_events import UserEvents
-from txconsul.agent.requests.default_token import with_token
+from txconsul.agent.tokens.default_token import with_token
 from txconsul.endpoints.mesh.central_config import resolve_service_config
 from txconsul.language.duration import SECOND
 from txconsul.records.query import ReadRequest

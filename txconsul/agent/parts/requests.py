@@ -20,14 +20,14 @@ from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.parts.cluster import ClusterParts
 from txconsul.agent.requests.cache_settings import agent_cache, measure
 from txconsul.agent.requests.query_coalescing import QueryCoalescer
-from txconsul.agent.requests.remote_token_resolver import EXTENDING, RemoteTokenResolver
-from txconsul.agent.requests.stored_tokens import StoredTokens, delete_stored_tokens
 from txconsul.agent.server.last_seen import LastSeen, last_seen_file
 from txconsul.agent.server_contact import ServerContact
 from txconsul.agent.stored.cluster_check import ClusterCheck
 from txconsul.agent.stored.responses import StoredResponses
 from txconsul.agent.streaming.health_streams import HealthStreams
-from txconsul.agent.tokens import OpenTokenGuard, TokenGuard
+from txconsul.agent.tokens.agent_tokens import OpenTokenGuard, TokenGuard
+from txconsul.agent.tokens.remote_token_resolver import EXTENDING, RemoteTokenResolver
+from txconsul.agent.tokens.stored_tokens import StoredTokens, delete_stored_tokens
 from txconsul.door.door_context import Ask
 from txconsul.gossip.pool import GossipPool
 
@@ -108,7 +108,7 @@ class RequestParts:
         self, resolver: RemoteTokenResolver, basic: BasicParts, cluster: ClusterParts, accessor: str
     ) -> None:
         """Most agents never have to report the use of a token, and do not load this code."""
-        from txconsul.agent.requests.token_use_sender import TokenUseSender
+        from txconsul.agent.tokens.token_use_sender import TokenUseSender
 
         sender = TokenUseSender(cluster.pools, cluster.routing, lambda: basic.tokens.agent)
         sender.setServiceParent(self.delegate)

@@ -27,8 +27,8 @@ from txconsul.agent.parts.cluster import ClusterParts
 from txconsul.agent.parts.local import LocalParts
 from txconsul.agent.parts.requests import RequestParts
 from txconsul.agent.reloading import Reloading
-from txconsul.agent.requests.default_token import with_token
 from txconsul.agent.timeline.collector import TimelineCollector
+from txconsul.agent.tokens.default_token import with_token
 from txconsul.api.agent.readiness import readiness_routes
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.dns.server import DNSServer

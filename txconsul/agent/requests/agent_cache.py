@@ -22,12 +22,12 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.agent.requests.default_token import WatchableCaller
-from txconsul.agent.requests.proxy_tokens import PROXY_SOURCE
 from txconsul.agent.requests.stored_entries import EntryStorage, Loaded, as_response, is_refusal
 from txconsul.agent.stored.response_owners import ResponseKey
 from txconsul.agent.stored.responses import StoredResponses
 from txconsul.agent.timers import cancel
+from txconsul.agent.tokens.default_token import WatchableCaller
+from txconsul.agent.tokens.proxy_tokens import PROXY_SOURCE
 from txconsul.caching.core import Cache, CancelFetch, Changed, Deliver, DeliverError, Fetch
 from txconsul.caching.entry import CachedResponse, CachedType, CacheEntry, CacheOptions, FetchLimits, WaitingRequest
 from txconsul.codec.gomsgpack import encode

@@ -14,8 +14,8 @@ from twisted.application.service import Service
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.requests.agent_cache import AgentCache
-from txconsul.agent.requests.default_token import WatchableCaller
 from txconsul.agent.stored.responses import StoredResponses
+from txconsul.agent.tokens.default_token import WatchableCaller
 from txconsul.caching.entry import FetchLimits
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.driver import Alarm

@@ -18,7 +18,7 @@ from twisted.logger import Logger
 
 from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.timers import cancel, in_background
-from txconsul.agent.tokens import DEFAULT_KINDS, AgentTokens, kind_of
+from txconsul.agent.tokens.agent_tokens import DEFAULT_KINDS, AgentTokens, kind_of
 from txconsul.backoff import Backoff
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
@@ -44,7 +44,7 @@ _log = Logger("txconsul.agent")
 
 
 class DefaultTokenGuard(Service):
-    """The L{TokenGuard<txconsul.agent.tokens.TokenGuard>} of a secured agent."""
+    """The L{TokenGuard<txconsul.agent.tokens.agent_tokens.TokenGuard>} of a secured agent."""
 
     jobs = NoJob("its result is a warning, and the doctor has its own finding for missing servers")
 

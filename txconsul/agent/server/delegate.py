@@ -18,10 +18,7 @@ from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.pools.pools import Pools
-from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
 from txconsul.agent.requests.routing import Routing
-from txconsul.agent.requests.shared_tokens import SharedTokens
-from txconsul.agent.requests.token_usage import TokenUsage
 from txconsul.agent.server.acl_bootstrap_reset import BootstrapReset
 from txconsul.agent.server.bootstrap_expect import BootstrapExpect, MissingBootstrap
 from txconsul.agent.server.cluster_peering_port import PeerPort, call_peer
@@ -38,7 +35,10 @@ from txconsul.agent.server.stores import Stores
 from txconsul.agent.snapshots.destinations import storages_of
 from txconsul.agent.snapshots.schedule import ArchiveNames, Archiving, ScheduledSnapshots
 from txconsul.agent.timers import ReportingMultiService
-from txconsul.agent.tokens import AgentTokens
+from txconsul.agent.tokens.agent_tokens import AgentTokens
+from txconsul.agent.tokens.remote_token_resolver import RemoteTokenResolver
+from txconsul.agent.tokens.shared_tokens import SharedTokens
+from txconsul.agent.tokens.token_usage import TokenUsage
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.door_context import Ask, RequestForwarder

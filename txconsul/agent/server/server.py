@@ -16,8 +16,6 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.environment import Environment
-from txconsul.agent.requests.remote_token_resolver import RemoteTokenResolver
-from txconsul.agent.requests.replicated_token_resolver import ReplicatedTokenResolver
 from txconsul.agent.server.datacenter_members import Alone
 from txconsul.agent.server.kv_history import EventRecorder
 from txconsul.agent.server.leader_duties import LeaderDuties
@@ -28,6 +26,8 @@ from txconsul.agent.server.snapshot_archives import SnapshotArchives
 from txconsul.agent.server.state_machine_metrics import MeasuredMachine
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import ReportingMultiService, cancel
+from txconsul.agent.tokens.remote_token_resolver import RemoteTokenResolver
+from txconsul.agent.tokens.replicated_token_resolver import ReplicatedTokenResolver
 from txconsul.consensus import Consensus, Observer
 from txconsul.consensus.entry_times import EntryTimes
 from txconsul.consensus.read_indexes import Leaders, ReadIndexes

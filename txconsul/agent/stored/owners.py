@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
@@ -10,7 +10,6 @@ from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.local_state import LocalState
 from txconsul.agent.timers import cancel
-from txconsul.agent.tokens import AgentTokens
 from txconsul.driver import Alarm, TimeSlicer
 from txconsul.metrics.jobs import NoJob
 from txconsul.steps import Steps
@@ -27,12 +26,19 @@ class ItemOwners(Service):
     jobs = NoJob("it only keeps an index")
 
     def __init__(
-        self, local: LocalState, tokens: AgentTokens, is_proxy_token: Callable[[str], bool], clock: IReactorTime
+        self,
+        local: LocalState,
+        agent_tokens: Callable[[], Iterable[str]],
+        is_proxy_token: Callable[[str], bool],
+        clock: IReactorTime,
     ) -> None:
-        """@param is_proxy_token: whether a token is the last one of a registered proxy."""
+        """
+        @param agent_tokens: returns L{agent_tokens}.
+        @param is_proxy_token: whether a token is the last one of a registered proxy.
+        """
         self._is_proxy_token = is_proxy_token
         self._local = local
-        self._tokens = tokens
+        self._agent_tokens = agent_tokens
         #: By the ID of a service: the tokens that were authorized for it. The one that was used last is last.
         self._used: dict[str, dict[str, None]] = {}
         #: By the ID of a terminating gateway: the names of its linked services.
@@ -107,8 +113,7 @@ class ItemOwners(Service):
     @property
     def agent_tokens(self) -> set[str]:
         """The tokens of the agent itself, of DNS, and of requests without one. The anonymous token is empty."""
-        tokens = self._tokens
-        return {tokens.agent, tokens.default, tokens.dns, tokens.registration or tokens.default}
+        return set(self._agent_tokens())
 
     def service_tokens(self) -> list[str]:
         """The tokens that services use."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from txconsul.acl.token_policies import policies_of
-from txconsul.agent.requests.stored_tokens import TokenPermissions
+from txconsul.agent.tokens.stored_tokens import TokenPermissions
 from txconsul.door.authorizer import TokenAuthorizer
 from txconsul.language.go.time import unpack_time
 from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken

@@ -10,8 +10,8 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.requests.stored_tokens import StoredTokens
 from txconsul.agent.timers import cancel, in_background
+from txconsul.agent.tokens.stored_tokens import StoredTokens
 from txconsul.door.door_context import Ask, NextHop, RequestForwarder
 from txconsul.door.method_registry import call_method
 from txconsul.door.token_resolver import ACLNotFound

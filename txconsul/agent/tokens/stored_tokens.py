@@ -1,7 +1,7 @@
 """
 The stored permissions of the tokens that the agent and its services use, by a hash of the secret.
 
-They continue the cache of L{RemoteTokenResolver<txconsul.agent.requests.remote_token_resolver.RemoteTokenResolver>}
+They continue the cache of L{RemoteTokenResolver<txconsul.agent.tokens.remote_token_resolver.RemoteTokenResolver>}
 after a restart, so they exist only if C{acl.down_policy} extends that cache.
 
 A token that is still in use counts as confirmed at each contact. Any other ages from its last resolution.

@@ -24,12 +24,12 @@ from twisted.python.failure import Failure
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.authorizer_cache import TOKEN_BYTES, AuthorizerCache
 from txconsul.acl.token_uses import SEEN_SECONDS
-from txconsul.agent.requests.cached_token import CachedToken, OriginalToken
-from txconsul.agent.requests.link_cache import SECONDS_MIN, LinkCache, policy_ids_of, role_ids_of, sorted_by_id
-from txconsul.agent.requests.shared_tokens import SharedTokens
-from txconsul.agent.requests.stored_tokens import StoredTokens, TokenPermissions
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
 from txconsul.agent.timers import cancel
+from txconsul.agent.tokens.cached_token import CachedToken, OriginalToken
+from txconsul.agent.tokens.link_cache import SECONDS_MIN, LinkCache, policy_ids_of, role_ids_of, sorted_by_id
+from txconsul.agent.tokens.shared_tokens import SharedTokens
+from txconsul.agent.tokens.stored_tokens import StoredTokens, TokenPermissions
 from txconsul.configuration.sections.cluster import ACL
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
 from txconsul.door.door_context import Ask

@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.requests.remote_token_resolver import DISABLED_SECONDS, RemoteTokenResolver
+from txconsul.agent.tokens.remote_token_resolver import DISABLED_SECONDS, RemoteTokenResolver
 from txconsul.configuration.sections.cluster import ACL
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
 from txconsul.door.read_responses import ReadResponse

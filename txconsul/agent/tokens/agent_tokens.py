@@ -112,6 +112,10 @@ class AgentTokens:
         """The token for DNS queries."""
         return self._get("dns") or self.default
 
+    def in_use(self) -> tuple[str, ...]:
+        """Return the tokens of the agent itself, of requests without one, of DNS, and of its files' services."""
+        return self.agent, self.default, self.dns, self.registration or self.default
+
     def defaults(self) -> dict[str, str]:
         """Return the tokens in use for requests without a token, by kind, except those that the servers issued."""
         given = {**self._configured, **self._set}

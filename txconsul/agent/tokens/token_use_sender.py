@@ -12,8 +12,8 @@ from twisted.logger import Logger
 
 from txconsul.acl.token_uses import GENERATION_MAX
 from txconsul.agent.pools.pools import Pools
-from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timers import cancel, in_background
+from txconsul.agent.tokens.server_routes import ServerRoutes
 from txconsul.endpoints.acl.token_use import report_token_use
 from txconsul.errors import TxconsulError
 from txconsul.metrics.jobs import NoJob
@@ -30,7 +30,7 @@ class TokenUseSender(Service):
     jobs = NoJob("its failures are in a gossip tag, which the list of tokens shows")
     _log = Logger("txconsul.acl")
 
-    def __init__(self, pools: Pools, routing: Routing, token: Callable[[], str]) -> None:
+    def __init__(self, pools: Pools, routing: ServerRoutes, token: Callable[[], str]) -> None:
         """@param token: returns the agent's own."""
         self._pools = pools
         self._routing = routing

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from txconsul.agent.requests.remote_token_resolver import UNKNOWN_ACCESSOR
+from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR
 from txconsul.door.authorizer import Authorizer, TokenResolver
 from txconsul.records.secrets import same_secret
 

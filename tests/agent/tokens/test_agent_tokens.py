@@ -8,7 +8,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.storage.held_worker import HeldWorker
-from txconsul.agent.tokens import AgentTokens, token_file
+from txconsul.agent.tokens.agent_tokens import AgentTokens, token_file
 from txconsul.errors import NotFound
 from txconsul.storage.file_writer import FileWriter, WriteFailed
 

@@ -2,7 +2,7 @@
 What a server knows of the use of tokens, and of the agents whose uses it may miss.
 
 A client agent must ask a server before it can use a token, and again after C{acl.token_ttl}. So servers see nearly all
-uses without any report. L{txconsul.agent.requests.token_use_sender} reports the rest.
+uses without any report. L{txconsul.agent.tokens.token_use_sender} reports the rest.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from txconsul.acl.token_uses import TokenUses
-from txconsul.agent.requests.routing import Routing
+from txconsul.agent.tokens.server_routes import ServerRoutes
 from txconsul.door.server_context import ServerContext
 from txconsul.gossip.pool import GossipPool
 from txconsul.records.acl.token_use import UNREPORTED_USE_TAG, ServerTokenUse, TokenUseResponse
@@ -27,7 +27,7 @@ RETURN_SECONDS = 30.0
 class TokenUsage:
     """See L{txconsul.door.acl_context.TokenUseSource}."""
 
-    def __init__(self, server: ServerContext, routing: Routing, wall_ns: Callable[[], int]) -> None:
+    def __init__(self, server: ServerContext, routing: ServerRoutes, wall_ns: Callable[[], int]) -> None:
         self._server = server
         self._routing = routing
         self._wall_ns = wall_ns
@@ -81,7 +81,7 @@ class TokenUsage:
         )
 
     async def collect(self, accessors: Sequence[str], secret: str) -> TokenUseResponse:
-        from txconsul.agent.requests.token_use_collection import collect  # rarely needed
+        from txconsul.agent.tokens.token_use_collection import collect  # rarely needed
 
         own = (self._server.status.datacenter, self._server.own_name)
         others = [server for key, server in sorted(self._servers.items()) if key != own]

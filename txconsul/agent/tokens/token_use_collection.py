@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred, DeferredList, fail, maybeDeferred
 from twisted.python.failure import Failure
 
 from txconsul.acl.token_uses import SEEN_SECONDS
-from txconsul.agent.requests.routing import Routing
+from txconsul.agent.tokens.server_routes import ServerRoutes
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl.token_use import server_token_use
 from txconsul.errors import Unavailable
@@ -61,7 +61,7 @@ def _raise_silent(result: object, seconds: float) -> NoReturn:
 
 async def collect(
     server: ServerContext,
-    routing: Routing,
+    routing: ServerRoutes,
     others: Sequence[ServerParts],
     accessors: Sequence[str],
     secret: str,

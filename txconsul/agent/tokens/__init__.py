@@ -1,0 +1,1 @@
+"""ACL tokens at an agent: its own ones, how it resolves and stores those of requests, and their last use."""
