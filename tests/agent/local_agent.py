@@ -13,10 +13,10 @@ from txconsul.agent.checks.check_types import CheckEnvironment
 from txconsul.agent.checks.output_limits import OutputTail
 from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.agent.local.config_entry_merging import ServiceEntries
+from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.agent.local.registrations import Registrations
 from txconsul.agent.local.running_checks import CheckLimits, RunningChecks
-from txconsul.agent.local_state import LocalState
 from txconsul.children import CannotStartProgram
 from txconsul.door.agent_context import AgentContext
 from txconsul.net.dialing import OutgoingTLS

@@ -13,7 +13,7 @@ from tests.endpoints.serving import Served
 from txconsul.agent import reloading
 from txconsul.agent.listeners.dns import reloadable_dns
 from txconsul.agent.listeners.rate_limiters import RateLimiters
-from txconsul.agent.local_state import LocalState
+from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.monitoring.telemetry import Telemetry
 from txconsul.agent.server.settings import reloadable_snapshots
 from txconsul.configuration import AgentConfiguration

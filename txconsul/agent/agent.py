@@ -18,12 +18,12 @@ from twisted.python.failure import Failure
 
 from txconsul import CONSUL_VERSION, __version__
 from txconsul.agent import reloading
-from txconsul.agent.catalog_sync import registration_of
 from txconsul.agent.certificates.mesh_roots import MeshRoots
 from txconsul.agent.environment import Environment
 from txconsul.agent.graceful_leave import GracefulLeave
 from txconsul.agent.introspection.agent_self import agent_info
 from txconsul.agent.joining.retry_join_setup import configured_joins
+from txconsul.agent.local.catalog_sync import registration_of
 from txconsul.agent.local.check_settings import check_identity, check_tls_limits
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.parts.basic import BasicParts

@@ -29,7 +29,7 @@ from txconsul.storage.disk_thread import Inline, Worker
 if TYPE_CHECKING:
     from twisted.internet.ssl import CertificateOptions
 
-    from txconsul.agent.local_state import LocalState
+    from txconsul.agent.local.local_state import LocalState
     from txconsul.agent.mesh.update_rate import UpdateRate
     from txconsul.http.server import HTTPFactory
     from txconsul.net.connection_limit import ClientLimit

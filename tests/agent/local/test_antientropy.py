@@ -23,7 +23,7 @@ from txconsul.agent.local.antientropy import (
     scale,
 )
 from txconsul.agent.local.catalog_diff import REPAIRS_AT_ONCE, compare, describe, repairs, same_check, same_service
-from txconsul.agent.local_state import LocalState
+from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.door.long_reads import STEP_ROWS
 from txconsul.driver import TimeSlicer

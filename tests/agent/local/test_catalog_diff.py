@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import NODE
 from txconsul.agent.local.catalog_diff import describe, repairs
-from txconsul.agent.local_state import LocalState
+from txconsul.agent.local.local_state import LocalState
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import HealthCheck
 

@@ -6,7 +6,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.local_state import LocalCheck, LocalEntries
+from txconsul.agent.local.local_state import LocalCheck, LocalEntries
 from txconsul.records.health import HealthCheck
 
 

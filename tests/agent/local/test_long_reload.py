@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
-from txconsul.agent.local_state import EVERYTHING
+from txconsul.agent.local.local_state import EVERYTHING
 from txconsul.records.catalog.services import CheckType, ServiceDefinition
 from txconsul.steps import finish
 

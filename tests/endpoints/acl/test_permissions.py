@@ -17,8 +17,8 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.door.guarded import Guarded, an_id
+from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.permissions import Permissions
-from txconsul.agent.local_state import LocalState
 from txconsul.connect.peering_token import encode_token
 from txconsul.connect.spiffe import ServiceID
 from txconsul.door.method_registry import AgentResponse, Write

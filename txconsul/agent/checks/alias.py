@@ -9,12 +9,11 @@ Source: Consul's documentation of alias checks.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from twisted.internet.defer import Deferred, DeferredList, FirstError
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.agent.local_state import LocalState
 from txconsul.agent.timers import cancel
 from txconsul.backoff import Backoff
 from txconsul.door.method_registry import Method, call_method
@@ -25,6 +24,7 @@ from txconsul.following import ServersBack, follow
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.records.catalog.requests import NodeSpecificRequest
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult, HealthCheck
 from txconsul.records.query import Context, QueryOptions
 
@@ -36,6 +36,14 @@ WAIT = 60 * SECOND
 
 T = TypeVar("T")
 Notify = Callable[[str, str], object]
+
+
+class LocalHealth(Protocol):
+    """The part of L{LocalState<txconsul.agent.local.local_state.LocalState>} that an alias reads."""
+
+    def service(self, id: str) -> NodeService | None: ...
+    def checks_of(self, service_id: str) -> Iterable[HealthCheck]: ...
+    def watch(self, service_id: str, callback: Callable[[], object]) -> Callable[[], None]: ...
 
 
 def alias_result(missing: str, checks: Iterable[HealthCheck]) -> CheckResult:
@@ -74,7 +82,7 @@ class LocalAlias:
     """
 
     def __init__(
-        self, local: LocalState, service_id: str, target_of: Callable[[str], str | None], notify: Notify
+        self, local: LocalHealth, service_id: str, target_of: Callable[[str], str | None], notify: Notify
     ) -> None:
         self._local = local
         self.service_id = service_id

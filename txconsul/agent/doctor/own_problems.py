@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.introspection.host_info import DiskUsage
-from txconsul.agent.local_state import LocalState
+from txconsul.agent.local.local_state import LocalState
 from txconsul.endpoints.operator.doctor.agents import is_nearly_full
 from txconsul.endpoints.operator.doctor.certificates import expires_soon
 from txconsul.endpoints.operator.doctor.clients import CERTIFICATE_NAMES

@@ -20,8 +20,8 @@ from txconsul.agent.delegate import Delegate
 from txconsul.agent.introspection.host_info import machine
 from txconsul.agent.introspection.profiles import Profiles
 from txconsul.agent.listeners.https import serves_envoys
+from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.running_checks import RunningChecks
-from txconsul.agent.local_state import LocalState
 from txconsul.agent.logs.streams import LogStreams
 from txconsul.agent.monitoring.telemetry import Telemetry
 from txconsul.agent.pools.members import member_of, members_of

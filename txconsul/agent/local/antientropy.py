@@ -33,7 +33,7 @@ from txconsul.agent.local.catalog_diff import (
     same_node,
     unreported_failures,
 )
-from txconsul.agent.local_state import EVERYTHING, LocalService, LocalState
+from txconsul.agent.local.local_state import EVERYTHING, LocalService, LocalState
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.backoff import Backoff, spread_seconds

@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from txconsul.agent.local_state import (
+from txconsul.agent.local.local_state import (
     SERVERS_ADDRESSES,
     LocalCheck,
     LocalEntries,

@@ -9,10 +9,10 @@ from twisted.logger import Logger
 
 from txconsul.agent.checks.check_types import runs_as
 from txconsul.agent.local.config_file_definitions import FileDefinitions, convert_in_steps
+from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.persistence import DefinitionFiles, PersistedCheck, PersistedService
 from txconsul.agent.local.registration_table import RegisteredCheck, RegisteredService, RegistrationTable
 from txconsul.agent.local.running_checks import RunningChecks
-from txconsul.agent.local_state import LocalState
 from txconsul.configuration.definitions.sidecar import SUFFIX
 from txconsul.errors import TxconsulError
 from txconsul.records.catalog.services import (

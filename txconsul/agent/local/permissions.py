@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.maintenance import is_maintenance_id, maintenance_id
-from txconsul.agent.local_state import LocalState
 from txconsul.configuration.definitions.plan import ServicePlan, complete_sidecar, plan_registration
 from txconsul.configuration.definitions.sidecar import ids_of, with_sidecars
 from txconsul.door.authorizer import Authorizer

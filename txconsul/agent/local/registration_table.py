@@ -13,11 +13,11 @@ from txconsul.agent.checks.check_runner import INTERVAL_SECONDS_MIN
 from txconsul.agent.checks.check_types import kind_of
 from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.agent.local.exposed_checks import ExposedChecks, destination_of
+from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.maintenance import maintenance_id
 from txconsul.agent.local.persistence import CheckState, DefinitionFiles, PersistedCheck, PersistedService
 from txconsul.agent.local.registration_rules import STATUSES, tagged_addresses, validate_runnable
 from txconsul.agent.local.running_checks import RunningChecks
-from txconsul.agent.local_state import LocalState
 from txconsul.configuration.definitions.plan import ServicePlan, complete_sidecar
 from txconsul.configuration.definitions.sidecar import free_port, ids_of, with_sidecars
 from txconsul.connect.proxy_listeners import listeners_of

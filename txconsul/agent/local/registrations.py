@@ -16,6 +16,7 @@ from txconsul.agent.checks.check_types import kind_of
 from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.agent.local.definition_loading import DefinitionLoader
 from txconsul.agent.local.exposed_checks import ExposedChecks
+from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.maintenance import maintenance_check, maintenance_id
 from txconsul.agent.local.permissions import Permissions
 from txconsul.agent.local.persistence import DefinitionFiles
@@ -23,7 +24,6 @@ from txconsul.agent.local.registration_rules import STATUSES, validate_service
 from txconsul.agent.local.registration_table import RegisteredCheck, RegistrationTable
 from txconsul.agent.local.running_checks import RunningChecks
 from txconsul.agent.local.stored_changes import StoredChanges
-from txconsul.agent.local_state import LocalState
 from txconsul.agent.timers import PeriodicService
 from txconsul.configuration.definition_validation import check_problem
 from txconsul.configuration.definitions.conversion import to_configuration

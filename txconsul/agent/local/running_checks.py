@@ -22,7 +22,7 @@ from txconsul.agent.checks.check_types import (
 )
 from txconsul.agent.checks.output_limits import truncate_output
 from txconsul.agent.checks.ttl import TTLCheck
-from txconsul.agent.local_state import LocalState
+from txconsul.agent.local.local_state import LocalState
 from txconsul.errors import InvalidRequest
 from txconsul.following import ServersBack
 from txconsul.interfaces import ICaller

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
+from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.agent.local.registration_table import RegistrationTable, Versions
-from txconsul.agent.local_state import LocalState
 from txconsul.door.agent_context import Stored
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.storage.file_writer import WriteFailed

@@ -18,7 +18,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.local.catalog_diff import registration_token
-from txconsul.agent.local_state import LocalState
+from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.mesh.kinds import builtin_proxy
 from txconsul.agent.mesh.proxy_registration import registered_proxy
 from txconsul.agent.mesh.proxy_sources import ProxySources

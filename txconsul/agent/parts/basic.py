@@ -11,7 +11,7 @@ from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.environment import Environment
 from txconsul.agent.introspection.host_info import DiskUsage, host_gauges
 from txconsul.agent.listeners.limited_network import LimitedNetwork
-from txconsul.agent.local_state import LocalState
+from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.monitoring.gauges import runtime_gauges
 from txconsul.agent.monitoring.metric_sinks import sinks_for
 from txconsul.agent.monitoring.telemetry import Telemetry, metrics_for

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from txconsul.agent.catalog_sync import CatalogSync, registration_of
+from txconsul.agent.local.catalog_sync import CatalogSync, registration_of
 from txconsul.agent.local.check_settings import check_environment, check_limits
 from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.agent.local.persistence import DefinitionFiles
@@ -74,8 +74,19 @@ class LocalParts:
         )
         self.registrations.setServiceParent(basic.parent)
         own = registration_of(configuration, basic.stores.node_id)
+        delegate = requests.delegate
         self.catalog = CatalogSync(
-            configuration, own, local, entries, requests.delegate, cluster.pools, tokens, basic.network, basic.rng
+            configuration,
+            own,
+            local,
+            entries,
+            delegate.rate_limiters.own,
+            delegate.context,
+            delegate.register,
+            cluster.pools,
+            tokens,
+            basic.network,
+            basic.rng,
         )
         self.catalog.anti_entropy.on_unreachable = basic.servers_back.report_failure
         basic.servers_back.listen(self.catalog.anti_entropy.compare_soon)

@@ -11,8 +11,8 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
-from txconsul.agent.catalog_sync import registration_of
 from txconsul.agent.client_delegate import ClientDelegate
+from txconsul.agent.local.catalog_sync import registration_of
 from txconsul.agent.mesh.leaf_certificates import LeafCertificates
 from txconsul.agent.mesh.leaf_requests import SigningContext
 from txconsul.agent.mesh.stored_leaves import StoredLeaves

@@ -2,22 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Protocol
 
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.agent.local_state import LocalState
 from txconsul.agent.timers import cancel
 from txconsul.driver import Alarm, TimeSlicer
 from txconsul.metrics.jobs import NoJob
+from txconsul.records.catalog.services import NodeService
 from txconsul.steps import Steps
 
 #: Seconds for which changes are collected before the listeners are called.
 COLLECT_SECONDS = 0.25
 #: The most tokens that are noted for a service, besides those of its registration. The oldest is dropped.
 TOKENS_MAX = 4
+
+
+class _Registered(Protocol):
+    service: NodeService
+    token: str
+    deleted: bool
+
+
+class ServiceTable(Protocol):
+    """The part of L{LocalState<txconsul.agent.local.local_state.LocalState>} that says who needs an item."""
+
+    @property
+    def services(self) -> Mapping[str, _Registered]: ...
+    def service(self, id: str) -> NodeService | None: ...
 
 
 class ItemOwners(Service):
@@ -27,7 +42,7 @@ class ItemOwners(Service):
 
     def __init__(
         self,
-        local: LocalState,
+        local: ServiceTable,
         agent_tokens: Callable[[], Iterable[str]],
         is_proxy_token: Callable[[str], bool],
         clock: IReactorTime,

@@ -6,22 +6,24 @@ Source: Consul's documentation of anti-entropy and of network coordinates.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from random import Random
 
 import msgspec
 from twisted.internet.defer import Deferred
 
 from txconsul import CONSUL_VERSION
-from txconsul.agent.delegate import Delegate
 from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.agent.local.config_entry_merging import ServiceEntries
-from txconsul.agent.local_state import LocalState
+from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.pools.coordinate_sender import CoordinateSender
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.agent.tokens.default_token import with_token
 from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.door.door_context import DoorContext
+from txconsul.door.rate_limits import RateLimiter
 from txconsul.interfaces import INetwork
 from txconsul.leader.catalog.member_registration import own_registration
 from txconsul.records.catalog.nodes import RegisterRequest
@@ -66,17 +68,22 @@ class CatalogSync(ReportingMultiService):
         registration: RegisterRequest,
         local: LocalState,
         entries: ServiceEntries,
-        delegate: Delegate,
+        door: RateLimiter,
+        context: DoorContext,
+        register: Callable[[RegisterRequest], object],
         pools: Pools,
         tokens: AgentTokens,
         network: INetwork,
         rng: Random,
     ) -> None:
-        """@param registration: see L{registration_of}."""
+        """
+        @param registration: see L{registration_of}.
+        @param door: takes the agent's own requests.
+        @param register: passes a changed registration to the agent's server, if it has one.
+        """
         super().__init__()
-        self._delegate = delegate
+        self._register = register
         self._entries = entries
-        door = delegate.rate_limiters.own
 
         def members() -> int:
             return len(pools.lan.core.members)
@@ -89,7 +96,7 @@ class CatalogSync(ReportingMultiService):
             rng,
             members,
             tokens if configuration.acl.sends_tokens else None,
-            delegate.context.metrics,
+            context.metrics,
         )
         self.anti_entropy.setServiceParent(self)
         if not configuration.disable_coordinates:
@@ -97,17 +104,17 @@ class CatalogSync(ReportingMultiService):
                 with_token(door, lambda: tokens.agent, configuration.acl),
                 configuration.datacenter,
                 configuration.node_name,
-                lambda: delegate.context.position,
+                lambda: context.position,
                 members,
                 network.clock,
                 rng,
-                is_stopping=lambda: delegate.context.closing,
+                is_stopping=lambda: context.closing,
             )
             sender.setServiceParent(self)
 
     def change(self, registration: RegisterRequest) -> None:
         """Change the registration of the agent's own node."""
-        self._delegate.register(registration)
+        self._register(registration)
         self.anti_entropy.change_node(_node_of(registration))
 
     def when_synced(self) -> Deferred[None] | None:
