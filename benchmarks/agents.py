@@ -33,7 +33,7 @@ ENVIRONMENT = {
 #: Runs an agent under cProfile. That slows it down, so compare only shares of the time.
 PROFILED = """
 import cProfile, sys
-import txconsul.agent.agent  # keeps the imports out of the profile
+import txconsul.agent.lifecycle.agent  # keeps the imports out of the profile
 from txconsul.cli.main import run
 profile = cProfile.Profile()
 sys.argv = ["txconsul", *sys.argv[2:]]

@@ -28,10 +28,10 @@ from benchmarks.cluster import Cluster
 from benchmarks.load import cpu_seconds_since
 from benchmarks.report import print_header, print_row
 from benchmarks.secured import wait_for
-from txconsul.agent.agent import Agent as ClientAgent
 from txconsul.agent.environment import this_process
+from txconsul.agent.lifecycle.agent import Agent as ClientAgent
+from txconsul.agent.lifecycle.startup_validation import load_and_validate
 from txconsul.agent.server.stores import on_disk
-from txconsul.agent.startup_validation import load_and_validate
 from txconsul.configuration.flags import agent_flags
 from txconsul.net.direct import DirectNetwork
 from txconsul.process import monotonic

@@ -35,7 +35,7 @@ LOOPS_WITHOUT_JOB = {
         providers.vault.authority agent.secure.server_calls leader.autopilot_zones
     """,
     "the doctor reports a full disk and a missing leader": "agent.server.server consensus.disk_writes",
-    "it runs once, when the agent stops": "agent.graceful_leave agent.server.server_leave",
+    "it runs once, when the agent stops": "agent.lifecycle.graceful_leave agent.server.server_leave",
     "it runs once, before there is an agent, and logs each attempt": "agent.secure.start",
     "it is a base for others": "agent.timers leader.state_watcher",
     "it is no part of an agent": "gossip.tap",

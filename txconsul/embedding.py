@@ -26,10 +26,10 @@ if sys.platform == "win32":  # before the imports that would fail there
     raise ImportError(not_on_windows("An agent"))
 
 from txconsul import plugins as plugin_kinds
-from txconsul.agent.agent import Agent
 from txconsul.agent.environment import shared_process
-from txconsul.agent.startup import Reread, log_failure, open_agent
-from txconsul.agent.startup_validation import validate_configuration
+from txconsul.agent.lifecycle.agent import Agent
+from txconsul.agent.lifecycle.startup import Reread, log_failure, open_agent
+from txconsul.agent.lifecycle.startup_validation import validate_configuration
 from txconsul.configuration import AgentConfiguration, agent_flags, load
 from txconsul.errors import ConfigurationError, Unavailable
 from txconsul.interfaces import INetwork

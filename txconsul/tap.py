@@ -25,10 +25,10 @@ from txconsul.errors import not_on_windows
 if sys.platform == "win32":  # before the imports that would fail there
     raise SystemExit(not_on_windows("twist txconsul"))
 
+from txconsul.agent.lifecycle.startup import assemble, default_data_dir, explain_error, log_file, syslog
+from txconsul.agent.lifecycle.startup_validation import load_and_validate
 from txconsul.agent.logs.formatting import LEVELS, BackgroundLines, filter_by_level, json_line, text_line
 from txconsul.agent.logs.thread import Out
-from txconsul.agent.startup import assemble, default_data_dir, explain_error, log_file, syslog
-from txconsul.agent.startup_validation import load_and_validate
 from txconsul.configuration import AgentConfiguration
 from txconsul.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
 from txconsul.errors import TxconsulError

@@ -29,7 +29,7 @@ def output_of(code, *arguments, stderr=None):
 class LoadedModulesTests(SynchronousTestCase):
     def test_client_agent(self):
         """The code of servers and for Envoys, HTTP/2 and protobuf are loaded only where they are needed."""
-        loaded = loaded_by("txconsul.agent.startup", "txconsul.agent.startup_validation")
+        loaded = loaded_by("txconsul.agent.lifecycle.startup", "txconsul.agent.lifecycle.startup_validation")
         self.assertIn("txconsul.agent.client_delegate", loaded)
         unwanted = {"txconsul.consensus", "txconsul.agent.server.server", "txconsul.xds", "hpack", "google.protobuf"}
         self.assertEqual(loaded & unwanted, set())
@@ -42,8 +42,8 @@ from txconsul.system.twisted_imports import import_twisted
 import_twisted()
 from twisted.internet import reactor
 from txconsul.configuration import AgentFlags, load
-from txconsul.agent.startup import assemble
-from txconsul.agent.startup_validation import validate_configuration
+from txconsul.agent.lifecycle.startup import assemble
+from txconsul.agent.lifecycle.startup_validation import validate_configuration
 flags = AgentFlags(hcl=[f'bind_addr = "127.0.0.1" data_dir = "{sys.argv[1]}"'])
 assemble(validate_configuration(load(flags, for_start=True), reactor), reactor, reactor.stop)
 print(*sys.modules)
@@ -140,7 +140,7 @@ attempt(sys.modules["twisted.internet.defer"], "int is Future", "int is Abstract
 
     def test_unused_limits(self):
         """A server loads the code of limits with the first limit."""
-        loaded = loaded_by("txconsul.agent.startup", "txconsul.agent.server.delegate")
+        loaded = loaded_by("txconsul.agent.lifecycle.startup", "txconsul.agent.server.delegate")
         self.assertIn("txconsul.door.rate_limits", loaded)
         unwanted = {"door.limits.addresses", "door.limits.exemptions", "agent.listeners.limit_entries"}
         self.assertEqual(loaded & {f"txconsul.{name}" for name in unwanted}, set())

@@ -12,8 +12,8 @@ from twisted.logger import capturedLogs, formatEvent
 from zope.interface import implementer
 
 from tests.agent.configuring import ConfigurationTestCase
-from txconsul.agent.reloading import Reloading
-from txconsul.agent.startup_validation import validate_configuration
+from txconsul.agent.lifecycle.reloading import Reloading
+from txconsul.agent.lifecycle.startup_validation import validate_configuration
 from txconsul.configuration import AgentConfiguration, ConfigurationError, agent_flags
 from txconsul.interfaces import ITransportProvider
 from txconsul.language.go.flags import FlagError

@@ -22,7 +22,7 @@ from tests.providers.sample_plugins import (
     ignore_cancellation,
     returning,
 )
-from txconsul.agent.startup_validation import validate_configuration
+from txconsul.agent.lifecycle.startup_validation import validate_configuration
 from txconsul.configuration import agent_flags, load
 from txconsul.connect import signing
 from txconsul.connect.certificate_parsing import read_certificate

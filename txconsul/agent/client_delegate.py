@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterator
 
 from twisted.internet.defer import Deferred
 
-from txconsul.agent import reloading
 from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.pools.pools import Pools
+from txconsul.agent.reloadable import Part, at_once
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens.deleted_tokens import DeletedTokens
@@ -125,8 +125,8 @@ class ClientDelegate(ReportingMultiService):
     def register(self, registration: RegisterRequest) -> None:
         """Do nothing: the leader registers the node when it joins, and anti-entropy updates it."""
 
-    def reloadable(self) -> list[reloading.Part]:
-        return [reloading.at_once(self.rate_limiters.change)]
+    def reloadable(self) -> list[Part]:
+        return [at_once(self.rate_limiters.change)]
 
     def gauges(self) -> Iterator[Gauge]:
         yield Gauge("rpc.queries_blocking", self.context.blocking)

@@ -12,7 +12,7 @@ from typing import Protocol
 from twisted.internet.defer import Deferred
 
 from txconsul.agent.listeners.rate_limiters import RateLimiters
-from txconsul.agent.reloading import Part as ReloadedPart
+from txconsul.agent.reloadable import Part as ReloadedPart
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import DoorContext
 from txconsul.gossip.pool import GossipPool

@@ -15,10 +15,10 @@ from twisted.application.service import Service
 from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 
-from txconsul.agent.agent import Agent
 from txconsul.agent.environment import Environment
+from txconsul.agent.lifecycle.agent import Agent
+from txconsul.agent.lifecycle.startup import agent_service
 from txconsul.agent.server.stores import Stores
-from txconsul.agent.startup import agent_service
 from txconsul.agent.unsupported_settings import check
 from txconsul.children import INVITATION_VARIABLE
 from txconsul.configuration import AgentConfiguration, HostInfo, agent_flags, load

@@ -161,8 +161,8 @@ def load() -> None:
 
     import twisted.internet.epollreactor  # noqa: F401
 
-    import txconsul.agent.startup
-    import txconsul.agent.startup_validation
+    import txconsul.agent.lifecycle.startup
+    import txconsul.agent.lifecycle.startup_validation
     import txconsul.cli.commands.agent  # noqa: F401
 
     _warm_up()

@@ -11,8 +11,8 @@ from twisted.internet.defer import CancelledError, Deferred, DeferredLock, gathe
 from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
-from txconsul.agent.agent import Agent
 from txconsul.agent.environment import this_process
+from txconsul.agent.lifecycle.agent import Agent
 from txconsul.agent.server.stores import volatile
 from txconsul.agent.unsupported_settings import check
 from txconsul.configuration import AgentConfiguration, ConfigurationError, agent_flags, load

@@ -11,8 +11,8 @@ from twisted.internet.protocol import Factory
 from twisted.internet.testing import AccumulatingProtocol
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.agent.lifecycle.reloading import prepare_all
 from txconsul.agent.logs.file import CannotLog
-from txconsul.agent.reloading import prepare_all
 from txconsul.configuration.sections.audit import AuditSink
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import MemoryAgent

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import txconsul.agent.agent
+import txconsul.agent.lifecycle.agent
 from tests.agent.cluster.gossip_files import keep_gossip_files
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from txconsul.testing import MemoryCluster
@@ -36,7 +36,7 @@ class ComingBackTests(LoggingTestCase):
             self.watched.append(change.data)
             return True
 
-        self.patch(txconsul.agent.agent, "handler_of", lambda *_: handle)
+        self.patch(txconsul.agent.lifecycle.agent, "handler_of", lambda *_: handle)
 
     def come_back(self, outage, seconds, also):
         cluster = self.cluster = MemoryCluster(2 if outage == "quorum" else 1, 1, configuration={"acl": acl()})

@@ -19,7 +19,7 @@ import txconsul.agent.pools.pools
 from tests.agent.configuring import host_info
 from tests.real.process import own_address
 from tests.waiting import eventually, working_seconds
-from txconsul.agent.graceful_leave import GracefulLeave
+from txconsul.agent.lifecycle.graceful_leave import GracefulLeave
 from txconsul.agent.pools.join_addresses import CannotJoin
 from txconsul.agent.pools.members import member_of, members_of
 from txconsul.agent.pools.metrics import QUEUE_SECONDS, PoolMetrics

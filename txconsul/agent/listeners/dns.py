@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 
 from txconsul.agent.environment import Environment
-from txconsul.agent.reloading import Change, Part
+from txconsul.agent.reloadable import Change, Part
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.dns.catalog_lookups import IDoor
 from txconsul.dns.server import DNSServer

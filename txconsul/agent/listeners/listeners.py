@@ -12,9 +12,9 @@ from twisted.internet.task import deferLater
 from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
-from txconsul.agent import reloading
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.environment import Environment
+from txconsul.agent.listeners import reloaded_parts
 from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.dns import dns_server, reloadable_dns
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
@@ -22,6 +22,7 @@ from txconsul.agent.listeners.https import HTTPSOptions, ListenerCertificates, c
 from txconsul.agent.listeners.ports import Ports
 from txconsul.agent.logs.formatting import LEVELS
 from txconsul.agent.logs.streams import LogStreams
+from txconsul.agent.reloadable import Change, Part, at_once
 from txconsul.api.body_limits import Bodies
 from txconsul.api.client_request_counts import RequestCounting
 from txconsul.api.large_bodies import authorize_archive
@@ -232,7 +233,7 @@ class Listeners:
         self._log_level = configuration.log.level
         self._choose_application()
 
-    def _change_audit_log(self, configuration: AgentConfiguration) -> reloading.Change:
+    def _change_audit_log(self, configuration: AgentConfiguration) -> Change:
         change = self._auditing.prepare(configuration)
 
         def apply() -> None:
@@ -241,26 +242,26 @@ class Listeners:
 
         return apply
 
-    def reloadable(self) -> list[reloading.Part]:
+    def reloadable(self) -> list[Part]:
         """Return the parts that a reload can change."""
-        parts = [reloading.at_once(self._change_log_level), self._change_audit_log, *self.certificates()]
-        parts.append(reloading.grpc_connections(self._grpc_tls.client_limit))
+        parts = [at_once(self._change_log_level), self._change_audit_log, *self.certificates()]
+        parts.append(reloaded_parts.grpc_connections(self._grpc_tls.client_limit))
         if self._http is not None:
-            parts.append(reloading.connections(self._http))
+            parts.append(reloaded_parts.connections(self._http))
         if self.dns is not None:
             parts.append(reloadable_dns(self.dns))
         if self._envoys is not None:
-            parts.append(reloading.xds_updates(self._envoys.rate))
+            parts.append(reloaded_parts.xds_updates(self._envoys.rate))
         return parts
 
-    def certificates(self) -> list[reloading.Part]:
+    def certificates(self) -> list[Part]:
         """Return the parts of L{reloadable} with certificates for clients."""
-        parts: list[reloading.Part] = []
+        parts: list[Part] = []
         if self._https is not None:
             https = self._https
             parts.append(lambda configuration: https.prepare(configuration, self._tls.issued_identity))
         if self._envoys_tls is not None:
-            parts.append(reloading.certificates(self._envoys_tls, self._grpc_options))
+            parts.append(reloaded_parts.certificates(self._envoys_tls, self._grpc_options))
         return parts
 
     def configured_certificates(self) -> Iterator[ListenerCertificates]:

@@ -17,9 +17,9 @@ from txconsul.configuration.protection_file import IN_GROUP
 from txconsul.records.operator.client_problems import FORMER_SERVER, NEW_AUTHORITY, NEW_MANAGEMENT_TOKEN
 
 if TYPE_CHECKING:
-    from txconsul.agent.parts.basic import BasicParts
-    from txconsul.agent.parts.cluster import ClusterParts
-    from txconsul.agent.reloading import Change
+    from txconsul.agent.doctor.warnings import AgentWarnings
+    from txconsul.agent.pools.pools import Pools
+    from txconsul.agent.reloadable import Change
     from txconsul.agent.secure.secured_agent import SecuredAgent
     from txconsul.consensus import Consensus
 
@@ -34,7 +34,7 @@ class EarlierStarts:
     """
 
     def __init__(self, configuration: AgentConfiguration, stores: Stores, secured: SecuredAgent | None) -> None:
-        self.file = ProtectionFile(configuration.data_dir, stores)
+        self.file, self.secured = ProtectionFile(configuration.data_dir, stores), secured
         had_data = _had_raft_data(configuration, secured) if self.file.is_new else bool(self.file.record.raft)
         self.has_lost_raft_data = configuration.server and had_data and not (stores.log.last or stores.snapshots.list())
 
@@ -61,20 +61,25 @@ class ProtectionComparison:
     """Warns of what is recorded and is off now, and records what is on. Deleting the file confirms the changes."""
 
     def __init__(
-        self, earlier: EarlierStarts, basic: BasicParts, cluster: ClusterParts, consensus: Consensus | None
+        self,
+        earlier: EarlierStarts,
+        configuration: AgentConfiguration,
+        warnings: AgentWarnings,
+        pools: Pools,
+        consensus: Consensus | None,
     ) -> None:
         """@param consensus: of a server."""
-        self._file, self._warnings = earlier.file, basic.warnings
-        self._configuration, self._secured, self._pools = basic.configuration, basic.secured, cluster.pools
-        self._authorities = trusted_authorities(basic.configuration)
+        self._file, self._warnings = earlier.file, warnings
+        self._configuration, self._secured, self._pools = configuration, earlier.secured, pools
+        self._authorities = trusted_authorities(configuration)
         self._raft = None
         if consensus is not None:
             from txconsul.agent.protection.raft_data import RaftDataRecorder  # client agents do not load Raft
 
             self._raft = RaftDataRecorder(
-                self._file, self._warnings, consensus, cluster.pools.lan, is_lost=earlier.has_lost_raft_data
+                self._file, self._warnings, consensus, pools.lan, is_lost=earlier.has_lost_raft_data
             )
-            cluster.pools.listen(self._raft.on_event)
+            pools.listen(self._raft.on_event)
 
     def prepare(self, configuration: AgentConfiguration) -> Change:
         """Prepare the comparison for a reload, which can change only C{tls}. This blocks."""

@@ -45,7 +45,7 @@ _log = Logger("txconsul.agent")
 
 
 class SecuredStart:
-    """A L{Preparation<txconsul.agent.pending_agent.Preparation>}."""
+    """A L{Preparation<txconsul.agent.lifecycle.pending_agent.Preparation>}."""
 
     subject = "its invitation to be accepted"
     received = None

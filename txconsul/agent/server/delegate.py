@@ -11,13 +11,13 @@ from msgspec.structs import replace
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent import reloading
 from txconsul.agent.certificates.auto_encrypt import MeshTrust
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.environment import Environment
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.pools.pools import Pools
+from txconsul.agent.reloadable import Part, at_once
 from txconsul.agent.requests.routing import Routing
 from txconsul.agent.server.acl_bootstrap_reset import BootstrapReset
 from txconsul.agent.server.bootstrap_expect import BootstrapExpect, MissingBootstrap
@@ -256,14 +256,14 @@ class ServerDelegate(ReportingMultiService):
     def register(self, registration: RegisterRequest) -> None:
         self.server.duties.reconcile.change(registration)
 
-    def reloadable(self) -> list[reloading.Part]:
+    def reloadable(self) -> list[Part]:
         return [
             reloadable_snapshots(self.server.consensus),
-            reloading.at_once(self._pools.change_tls),
-            reloading.at_once(lambda _: self.port.port.close_anonymous_connections()),
-            reloading.at_once(self.port.change),
-            reloading.at_once(lambda _: self._peer_port.reload() if self._peer_port else None),
-            reloading.at_once(self.rate_limiters.change),
+            at_once(self._pools.change_tls),
+            at_once(lambda _: self.port.port.close_anonymous_connections()),
+            at_once(self.port.change),
+            at_once(lambda _: self._peer_port.reload() if self._peer_port else None),
+            at_once(self.rate_limiters.change),
         ]
 
     def gauges(self) -> Iterator[Gauge]:

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from txconsul.agent.reloading import Part, at_once
+from txconsul.agent.reloadable import Part, at_once
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.mesh_validation import parse_bootstrap_entry
 from txconsul.configuration.sections.kv_replication import replications_of

@@ -41,8 +41,8 @@ def run(call: Call) -> int:
 
         from twisted.internet import reactor
 
-        from txconsul.agent.startup import assemble, explain_error, log_file, syslog
-        from txconsul.agent.startup_validation import load_and_validate, validate_configuration
+        from txconsul.agent.lifecycle.startup import assemble, explain_error, log_file, syslog
+        from txconsul.agent.lifecycle.startup_validation import load_and_validate, validate_configuration
 
         configuration = validate_configuration(configuration, reactor)
         file = log_file(configuration)

@@ -31,7 +31,7 @@ def run(call: Call) -> None:
         raise Failed("-config-format must be either 'hcl' or 'json")
     from twisted.internet.task import Clock
 
-    from txconsul.agent.startup_validation import load_and_validate
+    from txconsul.agent.lifecycle.startup_validation import load_and_validate
     from txconsul.configuration import ConfigurationError
     from txconsul.configuration.flags import AgentFlags
 

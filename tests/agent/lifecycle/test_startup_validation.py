@@ -7,7 +7,7 @@ from pathlib import Path
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.startup_validation import load_and_validate
+from txconsul.agent.lifecycle.startup_validation import load_and_validate
 from txconsul.configuration import ConfigurationError, agent_flags
 
 CHECK = '{ id = "c" name = "c" ttl = "1s" }'

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+from txconsul.agent.lifecycle.parts.basic import BasicParts
+from txconsul.agent.lifecycle.parts.cluster import ClusterParts
+from txconsul.agent.lifecycle.parts.requests import RequestParts
 from txconsul.agent.local.catalog_sync import CatalogSync, registration_of
 from txconsul.agent.local.check_settings import check_environment, check_limits
 from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.agent.local.registrations import Registrations
 from txconsul.agent.local.running_checks import RunningChecks
-from txconsul.agent.parts.basic import BasicParts
-from txconsul.agent.parts.cluster import ClusterParts
-from txconsul.agent.parts.requests import RequestParts
 from txconsul.agent.pools.recent_user_events import UserEvents
 from txconsul.agent.tokens.default_token import with_token
 from txconsul.endpoints.mesh.central_config import resolve_service_config

@@ -9,9 +9,9 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.doctor.acl_comparison import ServersWithACLs
 from txconsul.agent.doctor.primary_comparison import PrimaryComparison
 from txconsul.agent.joining.server_search import AddressSource
+from txconsul.agent.lifecycle.parts.basic import BasicParts
 from txconsul.agent.links import Links, make_links
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
-from txconsul.agent.parts.basic import BasicParts
 from txconsul.agent.pools.metrics import PoolMetrics
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.wan_encryption import WANEncryption

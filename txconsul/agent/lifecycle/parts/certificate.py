@@ -14,11 +14,12 @@ from txconsul.agent.certificates.stored_certificate import StoredCertificate
 from txconsul.agent.joining.discovery import Discovery
 from txconsul.agent.joining.retry_join_setup import resolve_entries
 from txconsul.agent.joining.server_search import entry_source
-from txconsul.agent.parts.basic import BasicParts
-from txconsul.agent.parts.cluster import ClusterParts
-from txconsul.agent.parts.local import LocalParts
-from txconsul.agent.parts.requests import RequestParts
-from txconsul.agent.reloading import Part, Reloading
+from txconsul.agent.lifecycle.parts.basic import BasicParts
+from txconsul.agent.lifecycle.parts.cluster import ClusterParts
+from txconsul.agent.lifecycle.parts.local import LocalParts
+from txconsul.agent.lifecycle.parts.requests import RequestParts
+from txconsul.agent.lifecycle.reloading import Reloading
+from txconsul.agent.reloadable import Part
 from txconsul.agent.tokens.default_token import with_token
 from txconsul.rpc.dialer import Dialer
 

@@ -10,11 +10,13 @@ from twisted.internet.task import Clock
 from tests.agent.certificates.issued import SERVER, Files
 from tests.agent.configuring import ConfigurationTestCase
 from tests.endpoints.serving import Served
-from txconsul.agent import reloading
+from txconsul.agent.lifecycle import reloading
+from txconsul.agent.listeners import reloaded_parts
 from txconsul.agent.listeners.dns import reloadable_dns
 from txconsul.agent.listeners.rate_limiters import RateLimiters
 from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.monitoring.telemetry import Telemetry
+from txconsul.agent.reloadable import Part, at_once
 from txconsul.agent.server.settings import reloadable_snapshots
 from txconsul.configuration import AgentConfiguration
 from txconsul.configuration.schema import SETTINGS
@@ -31,7 +33,7 @@ from txconsul.testing import MemoryCluster
 class ReloadingTests(ConfigurationTestCase):
     """The parts."""
 
-    def take_up(self, hcl: str, *parts: reloading.Part) -> None:
+    def take_up(self, hcl: str, *parts: Part) -> None:
         """Read a configuration, and apply it to some parts."""
         for change in reloading.prepare_all(self.load(hcl=hcl), parts):
             change()
@@ -43,7 +45,7 @@ class ReloadingTests(ConfigurationTestCase):
         def refusing(_: object) -> Any:
             raise ConfigurationError("no")
 
-        keeping = reloading.at_once(lambda it: changed.append(it.log.level))
+        keeping = at_once(lambda it: changed.append(it.log.level))
         for parts in ((keeping, refusing), (refusing, keeping)):
             self.assertRaises(ConfigurationError, self.take_up, "", *parts)
         self.assertEqual(changed, [])
@@ -68,7 +70,7 @@ class ReloadingTests(ConfigurationTestCase):
         self.take_up(
             "limits { http_max_conns_per_client = 7 } discard_check_output = true"
             ' telemetry { prefix_filter = ["-consul"] }',
-            reloading.connections(factory),
+            reloaded_parts.connections(factory),
             reloading.check_output(local),
             reloading.metric_rules(telemetry),
         )
@@ -95,7 +97,7 @@ class ReloadingTests(ConfigurationTestCase):
         """Request limits: at a server for all requests, at an agent for its own."""
         served = Served()
         rate_limiters = RateLimiters(self.load(hcl="server = true"), served.door, served.clock.seconds, Metrics())
-        take_up = reloading.at_once(rate_limiters.change)
+        take_up = at_once(rate_limiters.change)
         asked = ("KVS.Get", KeyRequest(key=b"a"), Context())
         self.take_up('server = true limits { request_limits { mode = "enforcing" read_rate = 0 } }', take_up)
         for limiter in (rate_limiters.own, rate_limiters.others):

@@ -19,6 +19,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.monitoring.telemetry import Telemetry, rules_for
+from txconsul.agent.reloadable import Change, Part, at_once
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.sections.transports import LINKS
 from txconsul.errors import TxconsulError, Unavailable
@@ -27,20 +28,7 @@ from txconsul.steps import Steps, finish
 from txconsul.storage.disk_thread import Inline, Worker
 
 if TYPE_CHECKING:
-    from twisted.internet.ssl import CertificateOptions
-
     from txconsul.agent.local.local_state import LocalState
-    from txconsul.agent.mesh.update_rate import UpdateRate
-    from txconsul.http.server import HTTPFactory
-    from txconsul.net.connection_limit import ClientLimit
-    from txconsul.net.tls.contexts import RenewableOptions
-
-#: Makes a prepared change. Only the first change may raise L{TxconsulError}. A long one returns a generator of its
-#: steps.
-Change = Callable[[], object]
-#: Prepares a L{Change} for a configuration. It raises L{TxconsulError} if the configuration cannot be used. It
-#: runs in a thread, and must not change anything.
-Part = Callable[[AgentConfiguration], Change]
 
 
 def prepare_all(configuration: AgentConfiguration, parts: Iterable[Part]) -> list[Change]:
@@ -177,60 +165,9 @@ class Reloading:
             self._log.failure("Cannot use the renewed certificate", reason)
 
 
-def at_once(change: Callable[[AgentConfiguration], object]) -> Part:
-    """Return a reloadable part that has nothing to prepare, and only calls C{change}."""
-    return lambda configuration: lambda: change(configuration)
-
-
 def log_level(change: Callable[[str], object]) -> Part:
     """Reloads C{log_level}. @param change: called with the name of the level."""
     return at_once(lambda configuration: change(configuration.log.level))
-
-
-def certificates(renewable: RenewableOptions, read: Callable[[AgentConfiguration], CertificateOptions]) -> Part:
-    """
-    Reloads the certificates of listeners from their files, for new connections.
-
-    @param renewable: the TLS options of the listeners.
-    @param read: returns the options of a configuration.
-    """
-
-    def prepare(configuration: AgentConfiguration) -> Change:
-        options = read(configuration)
-
-        def change() -> None:
-            renewable.options = options
-
-        return change
-
-    return prepare
-
-
-def connections(factory: HTTPFactory) -> Part:
-    """Reloads C{limits.http_max_conns_per_client}, for new connections."""
-
-    def change(configuration: AgentConfiguration) -> None:
-        factory.connections_per_client_max = configuration.limits.http_max_conns_per_client
-
-    return at_once(change)
-
-
-def grpc_connections(limit: ClientLimit) -> Part:
-    """Reloads C{limits.grpc_max_conns_per_client}, for new connections."""
-
-    def change(configuration: AgentConfiguration) -> None:
-        limit.maximum = configuration.limits.grpc_max_conns_per_client
-
-    return at_once(change)
-
-
-def xds_updates(rate: UpdateRate) -> Part:
-    """Reloads C{xds.update_max_per_second}."""
-
-    def change(configuration: AgentConfiguration) -> None:
-        rate.per_second = configuration.xds_updates_per_second
-
-    return at_once(change)
 
 
 def metric_rules(telemetry: Telemetry) -> Part:

@@ -24,7 +24,7 @@ _Read = Callable[[], Awaitable[AgentConfiguration]]
 
 
 class AutoConfigStart:
-    """A L{Preparation<txconsul.agent.pending_agent.Preparation>} that reads or requests the servers' response."""
+    """A L{Preparation<txconsul.agent.lifecycle.pending_agent.Preparation>} that gets the servers' response."""
 
     subject = "auto_config"
     secured = None

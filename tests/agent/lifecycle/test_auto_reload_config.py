@@ -7,7 +7,7 @@ import os
 from twisted.internet.task import Clock
 
 from tests.agent.configuring import ConfigurationTestCase
-from txconsul.agent.auto_reload_config import INTERVAL_SECONDS, ChangedFiles, files_of
+from txconsul.agent.lifecycle.auto_reload_config import INTERVAL_SECONDS, ChangedFiles, files_of
 
 
 class ChangedFilesTests(ConfigurationTestCase):

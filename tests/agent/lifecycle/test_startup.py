@@ -10,7 +10,7 @@ from twisted.internet import reactor
 from twisted.trial.unittest import TestCase
 
 from tests.agent.configuring import host_info
-from txconsul.agent.startup import host_node_id, open_stores
+from txconsul.agent.lifecycle.startup import host_node_id, open_stores
 from txconsul.configuration import agent_flags, load
 from txconsul.testing.contracts.stores import entries
 

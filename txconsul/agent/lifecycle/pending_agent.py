@@ -13,7 +13,7 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.agent import Agent, reopen_log
+from txconsul.agent.lifecycle.agent import Agent, reopen_log
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import cancel

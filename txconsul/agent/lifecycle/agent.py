@@ -17,22 +17,23 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul import CONSUL_VERSION, __version__
-from txconsul.agent import reloading
 from txconsul.agent.certificates.mesh_roots import MeshRoots
 from txconsul.agent.environment import Environment
-from txconsul.agent.graceful_leave import GracefulLeave
 from txconsul.agent.introspection.agent_self import agent_info
 from txconsul.agent.joining.retry_join_setup import configured_joins
+from txconsul.agent.lifecycle import reloading
+from txconsul.agent.lifecycle.graceful_leave import GracefulLeave
+from txconsul.agent.lifecycle.parts.basic import BasicParts
+from txconsul.agent.lifecycle.parts.cluster import ClusterParts
+from txconsul.agent.lifecycle.parts.external_checks import ExternalCheckParts
+from txconsul.agent.lifecycle.parts.local import LocalParts
+from txconsul.agent.lifecycle.parts.requests import RequestParts
+from txconsul.agent.lifecycle.parts.serving import ServingParts
 from txconsul.agent.local.catalog_sync import registration_of
 from txconsul.agent.local.check_settings import check_identity, check_tls_limits
 from txconsul.agent.logs.file import LogFile
-from txconsul.agent.parts.basic import BasicParts
-from txconsul.agent.parts.cluster import ClusterParts
-from txconsul.agent.parts.external_checks import ExternalCheckParts
-from txconsul.agent.parts.local import LocalParts
-from txconsul.agent.parts.requests import RequestParts
-from txconsul.agent.parts.serving import ServingParts
 from txconsul.agent.protection.comparison import EarlierStarts, ProtectionComparison
+from txconsul.agent.reloadable import Change, Part, at_once
 from txconsul.agent.requests.cache_settings import fetch_limits
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import ReportingMultiService
@@ -50,7 +51,7 @@ from txconsul.storage.disk_thread import Worker
 
 if TYPE_CHECKING:
     from txconsul.agent.auto_config.client import ReceivedConfiguration
-    from txconsul.agent.parts.secured import SecuredParts
+    from txconsul.agent.lifecycle.parts.secured import SecuredParts
     from txconsul.agent.secure.secured_agent import SecuredAgent
     from txconsul.agent.server.server import ServerService
 
@@ -64,7 +65,7 @@ def reopen_log(log_file: LogFile | None, worker: Worker) -> None:
 
 
 class Agent(ReportingMultiService):
-    """One agent, as a Twisted service. The groups in L{txconsul.agent.parts} describe its public attributes."""
+    """One agent, as a Twisted service. The groups in L{txconsul.agent.lifecycle.parts} describe its attributes."""
 
     _log = Logger("txconsul.agent")
     _is_stopping = False
@@ -128,18 +129,20 @@ class Agent(ReportingMultiService):
         self.cache, self.leaves = requests.cache, requests.leaves
         self.listeners, self.job_registry = serving.listeners, basic.job_registry
 
-        consensus = self.server.consensus if configuration.server else None
-        self._protection = None if earlier is None else ProtectionComparison(earlier, basic, cluster, consensus)
+        self._protection = None
+        if earlier is not None:
+            consensus = self.server.consensus if configuration.server else None
+            self._protection = ProtectionComparison(earlier, configuration, basic.warnings, self.pools, consensus)
         self._certificate = None
         self.secured_parts: SecuredParts | None = None
         if secured is not None:
-            from txconsul.agent.parts.secured import SecuredParts
+            from txconsul.agent.lifecycle.parts.secured import SecuredParts
 
             self.secured_parts = SecuredParts(
                 secured, basic, cluster, requests, self.reloading, self._certificate_users
             )
         elif configuration.tls.automatic:
-            from txconsul.agent.parts.certificate import add_certificate
+            from txconsul.agent.lifecycle.parts.certificate import add_certificate
 
             self._certificate = add_certificate(
                 basic, cluster, requests, local, self.reloading, received, self._certificate_users
@@ -153,7 +156,7 @@ class Agent(ReportingMultiService):
         self._watchers.change(configured_watches(configuration.watches))
         self._external_checks = ExternalCheckParts(basic, requests.door)
         if configuration.auto_reload_config:
-            from txconsul.agent.auto_reload_config import ChangedFiles, files_of
+            from txconsul.agent.lifecycle.auto_reload_config import ChangedFiles, files_of
 
             ChangedFiles(
                 lambda: files_of(self.reloading.current), self.reloading.hang_up, clock, stores.configuration
@@ -199,12 +202,12 @@ class Agent(ReportingMultiService):
         self._serving.auditing.reopen()
         self.reloading.hang_up()
 
-    def _reloadable(self) -> list[reloading.Part]:
+    def _reloadable(self) -> list[Part]:
         """Return the parts that a reload changes, in their order."""
         parts = [
             self._keep_secured,
             # This is the first change, since a definition may still be refused when it is applied.
-            reloading.at_once(
+            at_once(
                 lambda configuration: self._local_parts.registrations.loader.reload_in_steps(
                     configuration.services, configuration.checks
                 )
@@ -213,14 +216,14 @@ class Agent(ReportingMultiService):
             self._check_identities,
             self._configured_watches,
             self._external_checks.prepare,
-            reloading.at_once(lambda configuration: self.cache.limit(fetch_limits(configuration))),
-            reloading.at_once(self._basic.cache_budget.change),
-            reloading.at_once(self.routing.change),
+            at_once(lambda configuration: self.cache.limit(fetch_limits(configuration))),
+            at_once(self._basic.cache_budget.change),
+            at_once(self.routing.change),
             reloading.metric_rules(self._basic.telemetry),
             reloading.check_output(self.local),
             *self.delegate.reloadable(),
-            reloading.at_once(self._change_node_meta),
-            reloading.at_once(lambda configuration: self.tokens.configure(configuration.acl.tokens)),
+            at_once(self._change_node_meta),
+            at_once(lambda configuration: self.tokens.configure(configuration.acl.tokens)),
             *self.listeners.reloadable(),
         ]
         if self._protection is not None:
@@ -228,22 +231,22 @@ class Agent(ReportingMultiService):
         if self._change_log_level is not None:
             parts.append(reloading.log_level(self._change_log_level))
         if self.secured_parts is not None:
-            parts.append(reloading.at_once(self.secured_parts.use_tokens))
+            parts.append(at_once(self.secured_parts.use_tokens))
         return parts
 
-    def _keep_secured(self, configuration: AgentConfiguration) -> reloading.Change:
+    def _keep_secured(self, configuration: AgentConfiguration) -> Change:
         if configuration.is_secured != self._configuration.is_secured:
             raise ConfigurationError("a reload cannot change whether the agent is in a secured cluster", "secure")
         return lambda: None
 
-    def _check_identities(self, configuration: AgentConfiguration) -> reloading.Change:
+    def _check_identities(self, configuration: AgentConfiguration) -> Change:
         identity = check_identity(configuration, self.tls.issued_identity)
         return lambda: self._local_parts.check_environment.tls.change(*identity, check_tls_limits(configuration))
 
-    def _certificate_users(self) -> list[reloading.Part]:
+    def _certificate_users(self) -> list[Part]:
         return [self._check_identities, *self.listeners.certificates()]
 
-    def _configured_watches(self, configuration: AgentConfiguration) -> reloading.Change:
+    def _configured_watches(self, configuration: AgentConfiguration) -> Change:
         watches = configured_watches(configuration.watches)
         return lambda: self._watchers.change(watches)
 
@@ -332,7 +335,7 @@ class Agent(ReportingMultiService):
             self._external_checks.setServiceParent(self)
 
     def leave_at(self, signal_number: int) -> Deferred[None] | None:
-        """See L{GracefulLeave.leave_at<txconsul.agent.graceful_leave.GracefulLeave.leave_at>}."""
+        """See L{GracefulLeave.leave_at<txconsul.agent.lifecycle.graceful_leave.GracefulLeave.leave_at>}."""
         return self.leaving.leave_at(signal_number)
 
     def stopService(self) -> Deferred[None]:

@@ -14,19 +14,19 @@ from txconsul.agent.doctor.port_probes import PortProbes
 from txconsul.agent.doctor.probes import Probes
 from txconsul.agent.doctor.problem_sender import ProblemSender
 from txconsul.agent.doctor.reporter import Reporter, servers_in
-from txconsul.agent.graceful_leave import GracefulLeave
 from txconsul.agent.introspection.agent_self import Introspection, agent_info, agent_stats
 from txconsul.agent.introspection.profiles import Profiles
+from txconsul.agent.lifecycle.graceful_leave import GracefulLeave
+from txconsul.agent.lifecycle.parts.basic import BasicParts
+from txconsul.agent.lifecycle.parts.cluster import ClusterParts
+from txconsul.agent.lifecycle.parts.local import LocalParts
+from txconsul.agent.lifecycle.parts.requests import RequestParts
+from txconsul.agent.lifecycle.reloading import Reloading
 from txconsul.agent.links import transports_in_use
 from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.http import http_routes, http_settings
 from txconsul.agent.listeners.listeners import Listeners
 from txconsul.agent.monitoring.debug_config import CurrentDebugConfig
-from txconsul.agent.parts.basic import BasicParts
-from txconsul.agent.parts.cluster import ClusterParts
-from txconsul.agent.parts.local import LocalParts
-from txconsul.agent.parts.requests import RequestParts
-from txconsul.agent.reloading import Reloading
 from txconsul.agent.timeline.collector import TimelineCollector
 from txconsul.agent.tokens.default_token import with_token
 from txconsul.api.agent.readiness import readiness_routes

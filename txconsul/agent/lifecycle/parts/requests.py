@@ -12,12 +12,12 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from txconsul.agent.client_delegate import ClientDelegate
+from txconsul.agent.lifecycle.parts.basic import BasicParts
+from txconsul.agent.lifecycle.parts.cluster import ClusterParts
 from txconsul.agent.local.catalog_sync import registration_of
 from txconsul.agent.mesh.leaf_certificates import LeafCertificates
 from txconsul.agent.mesh.leaf_requests import SigningContext
 from txconsul.agent.mesh.stored_leaves import StoredLeaves
-from txconsul.agent.parts.basic import BasicParts
-from txconsul.agent.parts.cluster import ClusterParts
 from txconsul.agent.requests.cache_settings import agent_cache, measure
 from txconsul.agent.requests.query_coalescing import QueryCoalescer
 from txconsul.agent.server.last_seen import LastSeen, last_seen_file

@@ -13,9 +13,9 @@ from twisted.internet.error import CannotListenError
 from twisted.logger import ILogObserver, Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.agent import Agent
 from txconsul.agent.environment import Environment, this_process
 from txconsul.agent.garbage_collector import PeriodicFreezer
+from txconsul.agent.lifecycle.agent import Agent
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.monitoring.long_turns import LongTurns
 from txconsul.agent.pools.pools import check_keyrings
@@ -31,7 +31,7 @@ from txconsul.system.host import ID_FILES, machine_id
 from txconsul.system.memory import release_free_memory
 
 if TYPE_CHECKING:
-    from txconsul.agent.pending_agent import PendingAgent, Preparation
+    from txconsul.agent.lifecycle.pending_agent import PendingAgent, Preparation
 
 _log = Logger("txconsul.agent")
 
@@ -133,12 +133,12 @@ def agent_service(
 
         preparation = SecuredStart(configuration, stores, network, environment)
     elif configuration.auto_config.enabled:
-        from txconsul.agent.auto_config_start import AutoConfigStart
+        from txconsul.agent.lifecycle.auto_config_start import AutoConfigStart
 
         preparation = AutoConfigStart(configuration, stores, network, environment)
     else:
         return make(configuration, reread, None)
-    from txconsul.agent.pending_agent import PendingAgent
+    from txconsul.agent.lifecycle.pending_agent import PendingAgent
 
     assert reread is not None
     return PendingAgent(preparation, stores, failed, reread, make)

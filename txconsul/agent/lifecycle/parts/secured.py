@@ -7,11 +7,12 @@ from collections.abc import Callable, Iterable
 
 from twisted.logger import Logger
 
+from txconsul.agent.lifecycle.parts.basic import BasicParts
+from txconsul.agent.lifecycle.parts.cluster import ClusterParts
+from txconsul.agent.lifecycle.parts.requests import RequestParts
+from txconsul.agent.lifecycle.reloading import Reloading
 from txconsul.agent.listeners.https import serves_envoys
-from txconsul.agent.parts.basic import BasicParts
-from txconsul.agent.parts.cluster import ClusterParts
-from txconsul.agent.parts.requests import RequestParts
-from txconsul.agent.reloading import Part, Reloading
+from txconsul.agent.reloadable import Part
 from txconsul.agent.secure.open_connections import OpenConnections
 from txconsul.agent.secure.renewal import VERSION_TAG, CredentialsRenewal
 from txconsul.agent.secure.secured_agent import SecuredAgent

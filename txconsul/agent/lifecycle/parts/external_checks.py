@@ -6,8 +6,8 @@ from functools import partial
 
 from twisted.application.service import Service
 
-from txconsul.agent.parts.basic import BasicParts
-from txconsul.agent.reloading import Change
+from txconsul.agent.lifecycle.parts.basic import BasicParts
+from txconsul.agent.reloadable import Change
 from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens.default_token import WatchableCaller
 from txconsul.configuration.agent_configuration import AgentConfiguration

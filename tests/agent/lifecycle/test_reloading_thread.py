@@ -6,7 +6,8 @@ from twisted.internet.defer import succeed
 
 from tests.agent.configuring import ConfigurationTestCase
 from tests.storage.held_worker import HeldWorker
-from txconsul.agent.reloading import Change, Reloading
+from txconsul.agent.lifecycle.reloading import Reloading
+from txconsul.agent.reloadable import Change
 from txconsul.configuration import AgentConfiguration, ConfigurationError
 from txconsul.errors import Unavailable
 

@@ -1,0 +1,1 @@
+"""Tests of how an agent starts, reloads and stops."""
