@@ -14,11 +14,11 @@ from typing import BinaryIO
 
 from zope.interface import implementer
 
+from simulation.network import Network, Transport
 from txconsul.consensus import Consensus
 from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.interfaces import IStateMachine
 from txconsul.records.raft.log import Configuration, Server
-from txconsul.simulation.network import Network, Transport
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 from txconsul.testing.clock import SimulatedClock
 

@@ -10,17 +10,17 @@ PACKAGE = ROOT / "txconsul"
 
 
 def modules() -> dict[str, Path]:
-    """Every module of the package, by its dotted name."""
+    """Every module of the package and of the simulation, by its dotted name."""
     found = {}
-    for path in sorted(PACKAGE.rglob("*.py")):
+    for path in sorted([*PACKAGE.rglob("*.py"), *(ROOT / "simulation").rglob("*.py")]):
         parts = path.relative_to(PACKAGE.parent).with_suffix("").parts
         found[".".join(parts[:-1] if parts[-1] == "__init__" else parts)] = path
     return found
 
 
 def package(module: str) -> str:
-    """The package below C{txconsul} that a module is in; empty for C{txconsul} itself."""
-    return module.partition(".")[2].partition(".")[0]
+    """The package below C{txconsul} that a module is in, or C{simulation}; empty for C{txconsul} itself."""
+    return module.removeprefix("txconsul").lstrip(".").partition(".")[0]
 
 
 CONTRIB = ROOT / "contrib"

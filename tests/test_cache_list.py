@@ -15,7 +15,7 @@ PAGE = Path(__file__).resolve().parent.parent / "docs" / "internals" / "caching.
 #: Code that keeps results by keys that vary. C{functools.cache} is only for types and constants.
 CACHING = re.compile(r"\bSizedCache\(|\blru_cache\(|^class \w+Cache\b(?!\(Protocol)|^_?CACHED_\w*MAX\b", re.MULTILINE)
 #: These are not part of an agent, or only drive a listed cache.
-OTHERS = ("client/", "cli/", "simulation/", "testing/", "sized_cache.py", "agent/requests/agent_cache.py")
+OTHERS = ("client/", "cli/", "testing/", "sized_cache.py", "agent/requests/agent_cache.py")
 
 
 class CacheListTests(SynchronousTestCase):

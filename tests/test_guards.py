@@ -170,7 +170,7 @@ def found():
     trees = [
         ast.parse(path.read_text("utf-8"))
         for name, path in modules().items()
-        if not name.startswith(("txconsul.simulation", "txconsul.testing"))
+        if not name.startswith(("simulation", "txconsul.testing"))
     ]
     aliases = {name: result for tree in trees for name, result in aliases_in(tree).items()}
     optional = {name for tree in trees for name in optional_guards(tree, aliases | aliases_in(tree))}

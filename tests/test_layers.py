@@ -112,7 +112,7 @@ def own_imports(with_types: bool = False) -> Iterator[tuple[str, str, int]]:
     known = modules()
     for module, path in known.items():
         for name, line in imports(path, with_types):
-            if name.partition(".")[0] == "txconsul":
+            if name.partition(".")[0] in ("txconsul", "simulation"):
                 yield module, name if name in known else name.rpartition(".")[0], line
 
 
@@ -190,7 +190,8 @@ class LayerTests(SynchronousTestCase):
     def test_noCyclesOfTypes(self) -> None:
         """Imports below C{if TYPE_CHECKING:} make no cycle either, except the listed ones, and each of those does."""
         edges = imports_in_folders(with_types=True)
-        listed = [(f"txconsul.{part}", f"txconsul.{owner}") for owner in OWNERS for part in OWNERS[owner].split()]
+        names = {module.removeprefix("txconsul."): module for module in modules()}
+        listed = [(names[part], names[owner]) for owner in OWNERS for part in OWNERS[owner].split()]
         others = {edge: place for edge, place in edges.items() if edge not in listed}
         self.assertEqual(find_cycle(others), [])
         needless = [edge for edge in listed if edge not in edges or not find_cycle({**others, edge: ""})]
@@ -263,6 +264,11 @@ class LayerTests(SynchronousTestCase):
             if any(name.startswith("txconsul.client.") for name, _ in imports(path))
         }
         self.assertLessEqual(users, {"cli", "client", "proxy", "testing"})  # testing: the fixture consul_client
+
+    def test_nothingImportsTheSimulation(self) -> None:
+        """It is not installed."""
+        users = {package(module) for module, target, _ in own_imports(True) if package(target) == "simulation"}
+        self.assertEqual(users, {"simulation"})
 
     def test_clientDoesNotImportCommands(self) -> None:
         """Neither the Python client nor anything that it imports loads a module of the command line."""

@@ -10,6 +10,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from simulation.network import Network, Transport
 from txconsul.consensus import Consensus, Observer
 from txconsul.consensus.snapshots import SnapshotPolicy
 from txconsul.consensus.startup import Recovery
@@ -19,7 +20,6 @@ from txconsul.interfaces import ISnapshotStore, IStateMachine
 from txconsul.raft.messages import Role
 from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import Configuration, Entry, Server
-from txconsul.simulation.network import Network, Transport
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 from txconsul.testing.clock import SimulatedClock

@@ -10,9 +10,9 @@ from random import Random
 from twisted.logger import formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.network import Network
 from tests.consensus.host import Host
 from txconsul.consensus.snapshot_transfer import SnapshotTransfer
-from txconsul.simulation.network import Network
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.snapshots import SnapshotStore
 from txconsul.testing.clock import SimulatedClock

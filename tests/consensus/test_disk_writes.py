@@ -7,10 +7,10 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.network import Network
 from tests.consensus.host import Host
 from txconsul.raft.messages import AppendEntries, AppendEntriesReply
 from txconsul.records.raft.log import Entry
-from txconsul.simulation.network import Network
 from txconsul.testing.clock import SimulatedClock
 
 

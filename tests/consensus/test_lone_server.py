@@ -10,11 +10,11 @@ from typing import Any
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.network import Network
 from tests.consensus.host import Host, WordMachine
 from txconsul.errors import Conflict, Corrupt, DiskFailed, DiskFull, LeadershipLost, NoLeader, Unavailable
 from txconsul.raft.messages import Role
 from txconsul.records.operator.snapshot import SnapshotMeta
-from txconsul.simulation.network import Network
 from txconsul.storage.memory import MemoryStableStore
 from txconsul.testing.clock import SimulatedClock
 

@@ -6,10 +6,10 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.network import Network
 from tests.consensus.host import Host
 from txconsul.consensus.proposals import BATCH_BYTES, GROUP_MAX, GROUP_MIN, GROUP_SECONDS
 from txconsul.errors import LeadershipLost, NoLeader
-from txconsul.simulation.network import Network
 from txconsul.testing.clock import SimulatedClock
 
 

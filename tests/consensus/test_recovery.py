@@ -7,10 +7,10 @@ from random import Random
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.network import Network
 from tests.consensus.host import Host
 from txconsul.errors import DiskFailed
 from txconsul.records.raft.log import Configuration, Server
-from txconsul.simulation.network import Network
 from txconsul.testing.clock import SimulatedClock
 
 

@@ -7,11 +7,11 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.network import Network
 from tests.consensus.host import Host
 from tests.storage.held_worker import HeldWorker
 from txconsul.errors import DiskFailed
 from txconsul.raft.messages import AppendEntries, RequestVote, VoteReply
-from txconsul.simulation.network import Network
 from txconsul.testing.clock import SimulatedClock
 
 

@@ -7,10 +7,10 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.network import Network
 from tests.consensus.host import Host
 from txconsul.errors import LeadershipLost
 from txconsul.records.operator.snapshot import SnapshotMeta
-from txconsul.simulation.network import Network
 from txconsul.storage.memory import MemoryDisk
 from txconsul.testing.clock import SimulatedClock
 

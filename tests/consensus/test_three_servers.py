@@ -8,11 +8,11 @@ from random import Random
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.network import Network
 from tests.consensus.host import Host
 from txconsul.errors import LeadershipLost, NoLeader, Unavailable
 from txconsul.raft.messages import InstallSnapshot
 from txconsul.records.operator.snapshot import SnapshotMeta
-from txconsul.simulation.network import Network
 from txconsul.testing.clock import SimulatedClock
 
 

@@ -7,10 +7,10 @@ from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.network import Network
 from tests.consensus.host import Host, WordMachine
 from txconsul.errors import LeadershipLost, NotYetUpgraded, UnknownCommand
 from txconsul.records.command import SINCE
-from txconsul.simulation.network import Network
 from txconsul.testing.clock import SimulatedClock
 
 

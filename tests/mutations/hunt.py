@@ -9,9 +9,9 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from simulation.invariants import InvariantViolated
+from simulation.raft_cluster import RaftWorld
 from tests.mutations.mistakes import MISTAKES
-from txconsul.simulation.invariants import InvariantViolated
-from txconsul.simulation.raft_cluster import RaftWorld
 
 README = Path(__file__).parent / "README.md"
 

@@ -25,14 +25,14 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import LoopingCall, deferLater, react
 from twisted.python.failure import Failure
 
+from simulation.agents_clients import Lost, NoEffect, Workload
+from simulation.agents_workloads import WORKLOADS
 from tests.real.cluster import HTTP_PORT, Cluster, ClusterAgent
 from tests.real.faults import Faults
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.http.client import request
 from txconsul.net.http.http1 import Response
 from txconsul.process import monotonic
-from txconsul.simulation.agents_clients import Lost, NoEffect, Workload
-from txconsul.simulation.agents_workloads import WORKLOADS
 from txconsul.testing.linearizability import History, check
 
 #: Of each kind.

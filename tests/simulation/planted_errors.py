@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.simulation.agents import AgentsWorld
-from txconsul.simulation.doctor.rules import DoctorRules
+from simulation.agents import AgentsWorld
+from simulation.doctor.rules import DoctorRules
 
 
 def leave_out_doctor(case):

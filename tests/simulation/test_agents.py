@@ -8,16 +8,16 @@ from unittest.mock import patch
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation import agents
+from simulation.agents import AgentsWorld
+from simulation.agents_workloads import Registers
+from simulation.seeds import simulate
 from tests import long_search, seeds
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.consensus.read_indexes import ReadIndexes
 from txconsul.raft.core import RaftCore
 from txconsul.records.txn import TxnRequest
-from txconsul.simulation import agents
-from txconsul.simulation.agents import AgentsWorld
-from txconsul.simulation.agents_workloads import Registers
-from txconsul.simulation.seeds import simulate
 from txconsul.state.kv_events import publisher as kv_event_publisher
 from txconsul.state.kv_events.changes import events_of
 from txconsul.storage.memory import MemoryLogStore
@@ -66,7 +66,7 @@ class MistakeTests(PlantedErrorCase):
         with patch.object(MemoryLogStore, "sync", sync), patch.object(agents, "EXPIRING_SHARE", 0.0):
             report = self.found(range(40))
         self.assertIn("histories_are_linearizable", report)
-        self.assertIn("again:   python -m txconsul.simulation agents --seed", report)
+        self.assertIn("again:   python -m simulation agents --seed", report)
 
     def test_oldAnswers(self) -> None:
         """Reads that return old data."""

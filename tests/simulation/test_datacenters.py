@@ -6,6 +6,12 @@ from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.datacenters import faults, federation, world
+from simulation.datacenters.clients import FailoverClient, LocalClient, RemoteClient
+from simulation.datacenters.mesh import MeshClient
+from simulation.datacenters.replication import ReplicatedWriter
+from simulation.invariants import InvariantViolated
+from simulation.seeds import simulate, simulate_all
 from tests import long_search, seeds
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.tokens import remote_token_resolver
@@ -18,12 +24,6 @@ from txconsul.leader.replication_sources import VerifiedSource
 from txconsul.rpc import silence
 from txconsul.rpc.router import Router
 from txconsul.rpc_api.remote_requests import RemoteRequest
-from txconsul.simulation.datacenters import faults, federation, world
-from txconsul.simulation.datacenters.clients import FailoverClient, LocalClient, RemoteClient
-from txconsul.simulation.datacenters.mesh import MeshClient
-from txconsul.simulation.datacenters.replication import ReplicatedWriter
-from txconsul.simulation.invariants import InvariantViolated
-from txconsul.simulation.seeds import simulate, simulate_all
 from txconsul.swim.moves import MoveChecks
 
 

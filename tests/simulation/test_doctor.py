@@ -5,12 +5,12 @@ from __future__ import annotations
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.seeds import WORLDS, simulate
+from simulation.single_faults.expectations import EXPECTATIONS
+from simulation.single_faults.world import FAULTS, SOURCES, DoctorWorld, seed_of
 from tests import SEED_BASE, long_search
 from txconsul.endpoints.operator.doctor import agents, diagnosis
 from txconsul.endpoints.operator.doctor.grouping import group_by_cause
-from txconsul.simulation.seeds import WORLDS, simulate
-from txconsul.simulation.single_faults.expectations import EXPECTATIONS
-from txconsul.simulation.single_faults.world import FAULTS, SOURCES, DoctorWorld, seed_of
 
 
 class DeclarationTests(SynchronousTestCase):
@@ -19,7 +19,7 @@ class DeclarationTests(SynchronousTestCase):
     def test_everyFault(self):
         """Each kind of fault declares what the doctor must say about it, and only those that exist do."""
         declared = [f"{source}/{name}" for source, table in EXPECTATIONS.items() for name in table]
-        self.assertEqual(sorted(FAULTS), sorted(declared), "see txconsul/simulation/single_faults/expectations.py")
+        self.assertEqual(sorted(FAULTS), sorted(declared), "see simulation/single_faults/expectations.py")
 
     def test_everySimulation(self):
         """Each simulation with whole agents is a source of faults. Zones have those of C{agents}."""

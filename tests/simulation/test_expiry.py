@@ -7,14 +7,14 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation import agents
+from simulation.agents_workloads import Registers
+from simulation.seeds import simulate
 from tests import long_search, seeds
 from tests.simulation.planted_errors import leave_out_doctor
 from txconsul.leader.kv import expiry as key_expiry
 from txconsul.leader.kv.expiry import KeyExpiry
 from txconsul.leader.state_watcher import StateWatcher
-from txconsul.simulation import agents
-from txconsul.simulation.agents_workloads import Registers
-from txconsul.simulation.seeds import simulate
 
 
 class ExpiryTests(SynchronousTestCase):

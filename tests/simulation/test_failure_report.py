@@ -10,10 +10,10 @@ from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.__main__ import main, simulate
+from simulation.failure_report import Transcript
 from tests.mutations.hunt import hunt
 from tests.mutations.mistakes import MISTAKES
-from txconsul.simulation.__main__ import main, simulate
-from txconsul.simulation.failure_report import Transcript
 
 
 class ReportTests(SynchronousTestCase):
@@ -24,8 +24,8 @@ class ReportTests(SynchronousTestCase):
         out = StringIO()
         with (
             patch("sys.stdout", out),
-            patch("txconsul.simulation.__main__.globalLogBeginner"),
-            patch("txconsul.simulation.__main__.discard_log"),
+            patch("simulation.__main__.globalLogBeginner"),
+            patch("simulation.__main__.discard_log"),
         ):
             status = main(arguments)
         return status, out.getvalue()
@@ -39,9 +39,7 @@ class ReportTests(SynchronousTestCase):
             assert report is not None
             lines = report.splitlines()
             self.assertRegex(lines[0], r"^FAILED: . votes for . in term \d+, had voted for . at \d+\.\d{3} s \(\w+\)$")
-            again = re.fullmatch(
-                r"  again:   python -m txconsul.simulation (raft --seed \d+ --until \d+\.\d)", lines[1]
-            )
+            again = re.fullmatch(r"  again:   python -m simulation (raft --seed \d+ --until \d+\.\d)", lines[1])
             assert again is not None
             self.assertRegex(lines[2], r"^  world:   [35] servers, .*commit \w+$")
             self.assertRegex(lines[3], r"^  last:    \d+\.\d{3} .> ")
@@ -56,7 +54,7 @@ class ReportTests(SynchronousTestCase):
 
     def test_severalProcesses(self) -> None:
         """The same worlds can run in several processes, however Python starts them."""
-        command = [sys.executable, "-m", "txconsul.simulation", "raft", "--seeds", "2", "--first", "1", "--jobs", "2"]
+        command = [sys.executable, "-m", "simulation", "raft", "--seeds", "2", "--first", "1", "--jobs", "2"]
         output = subprocess.run(command, capture_output=True, text=True, check=True, timeout=300).stdout
         self.assertRegex(output, r"^2 seeds from 1: 0 failed, 6 histories are linearizable, \d+ s\n$")
 

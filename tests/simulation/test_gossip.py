@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation import gossip_experiments as experiments
+from simulation.__main__ import main
+from simulation.gossip import GossipWorld, address_of
 from tests import tries
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.settings import Settings
-from txconsul.simulation import gossip_experiments as experiments
-from txconsul.simulation.__main__ import main
-from txconsul.simulation.gossip import GossipWorld, address_of
 from txconsul.swim.messages import MemberState
 from txconsul.swim.timing import LAN
 

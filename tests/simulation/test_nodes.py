@@ -6,10 +6,10 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.seeds import simulate
 from tests import long_search, seeds
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.leader.catalog import member_registration
-from txconsul.simulation.seeds import simulate
 
 
 class NodesTests(SynchronousTestCase):

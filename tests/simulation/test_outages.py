@@ -8,6 +8,8 @@ from unittest.mock import patch
 from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.outages import datacenter, world
+from simulation.seeds import simulate
 from tests import long_search, seeds
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.mesh import blocking_watch
@@ -17,8 +19,6 @@ from txconsul.agent.stored.items import ClusterMarks, StoredItems
 from txconsul.agent.stored.write_queue import StoredFileQueue
 from txconsul.backoff import Backoff
 from txconsul.following import ServersBack
-from txconsul.simulation.outages import datacenter, world
-from txconsul.simulation.seeds import simulate
 from txconsul.storage.disk_thread import Inline
 from txconsul.testing.cache_disk import CacheDisk
 from txconsul.testing.fake_disk import FakeDisk

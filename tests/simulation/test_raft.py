@@ -8,10 +8,10 @@ import sys
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.raft_cluster import RaftWorld
+from simulation.seeds import simulate
 from tests import ROOT, seeds
 from tests.waiting import DEADLINE_SECONDS
-from txconsul.simulation.raft_cluster import RaftWorld
-from txconsul.simulation.seeds import simulate
 
 
 class RaftTests(SynchronousTestCase):
@@ -29,7 +29,7 @@ class RaftTests(SynchronousTestCase):
 
     def test_sameSeedInAnotherProcess(self) -> None:
         """The order of sets, which differs between processes, has no effect."""
-        code = "from txconsul.simulation.raft_cluster import RaftWorld\n"
+        code = "from simulation.raft_cluster import RaftWorld\n"
         code += "w = RaftWorld(3); w.run(4.0); print(w.transcript.hash)"
         hashes = []
         for number in (1, 2):

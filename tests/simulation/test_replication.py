@@ -7,13 +7,13 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation import agents
+from simulation.agents_workloads import Registers
+from simulation.seeds import simulate
 from tests import long_search, seeds
 from tests.simulation.planted_errors import leave_out_doctor
 from txconsul.leader.kv import replication as key_replication
 from txconsul.leader.kv.replication import differences
-from txconsul.simulation import agents
-from txconsul.simulation.agents_workloads import Registers
-from txconsul.simulation.seeds import simulate
 
 
 class ReplicationTests(SynchronousTestCase):

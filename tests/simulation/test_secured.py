@@ -7,6 +7,9 @@ from unittest.mock import patch
 from twisted.logger import Logger
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.secured import world
+from simulation.secured.deployment import DAY
+from simulation.seeds import simulate
 from tests import long_search, seeds
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.pools.pools import Pools
@@ -14,9 +17,6 @@ from txconsul.agent.secure import secured_agent
 from txconsul.agent.secure.trust import Trust
 from txconsul.leader.secure import gossip_keys
 from txconsul.records.secure.gossip import RingRotation
-from txconsul.simulation.secured import world
-from txconsul.simulation.secured.deployment import DAY
-from txconsul.simulation.seeds import simulate
 
 
 class SecuredTests(SynchronousTestCase):

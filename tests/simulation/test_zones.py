@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.seeds import simulate
 from tests import long_search, seeds
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.leader.autopilot_zones import ZoneVoters
 from txconsul.raft import autopilot_zones
-from txconsul.simulation.seeds import simulate
 
 
 class ZonesTests(SynchronousTestCase):

@@ -25,6 +25,8 @@ from twisted.internet.defer import Deferred, gatherResults, maybeDeferred
 from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
+from simulation.failure_report import logged_failures
+from simulation.seeds import discard_log
 from tests.api.route_samples import DATA, SAMPLES, Scope, path, signing_variables
 from tests.simulation import random_writes
 from tests.simulation.fresh_copy import FILTERED, FreshCopy, dns_answer, http_answer
@@ -34,8 +36,6 @@ from txconsul.dns import message
 from txconsul.driver import TimeSlicer
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.command import Command
-from txconsul.simulation.failure_report import logged_failures
-from txconsul.simulation.seeds import discard_log
 from txconsul.steps import SLICE_SECONDS
 from txconsul.testing import MemoryAgent, MemoryCluster
 

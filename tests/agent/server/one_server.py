@@ -8,6 +8,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 
+from simulation.network import Network, Transport
 from txconsul.agent.environment import Environment
 from txconsul.agent.server.server import ServerService
 from txconsul.agent.server.settings import ServerSettings
@@ -20,7 +21,6 @@ from txconsul.providers.ca_providers import CAPlugins
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.query import Context, QueryOptions
 from txconsul.records.raft.status import ServerIdentity
-from txconsul.simulation.network import Network, Transport
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 from txconsul.testing.clock import SimulatedClock

@@ -12,6 +12,7 @@ from uuid import UUID
 
 from twisted.internet.task import Clock
 
+from simulation.network import Network, Transport
 from tests.agent.server.plugin_backend import Plugin
 from tests.consensus.host import TIMING, WordMachine
 from txconsul.agent.doctor.warnings import AgentWarnings
@@ -22,7 +23,6 @@ from txconsul.consensus import Consensus, SnapshotPolicy
 from txconsul.consensus.startup import read_log_and_configuration
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration, EntryType, Server
-from txconsul.simulation.network import Network, Transport
 from txconsul.storage.directory import DataDirectory, load_node_id, store_node_id
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.segment_backend import SegmentBackend

@@ -1,1 +1,0 @@
-"""Simulates whole clusters deterministically in one process (layer 6)."""
