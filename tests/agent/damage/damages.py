@@ -191,8 +191,8 @@ class Experiment:
             return WARNS if agent.warnings else RUNS
         problem = f"it runs; open: {sorted(set(opened))}; missing: {missing}"
         findings = self._findings(agent)
-        # An agent that only cannot reach its servers is known to the doctor by other signs.
-        is_cut_off = not opened and missing == ["its servers"]
+        # An agent that reaches no leader cannot check the token for its doctor, which knows it by other signs.
+        is_cut_off = missing == ["its servers"] and (agent.warnings or not opened)
         if not (findings if is_cut_off else findings & set(agent.warnings)):
             raise Wrong(f"{problem}; it warns of {agent.warnings}, and the doctor finds {sorted(findings)}")
         return self._require_log(logged, problem)
