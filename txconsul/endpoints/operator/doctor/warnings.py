@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from txconsul.endpoints.operator.doctor import conditions
 from txconsul.endpoints.operator.doctor.wording import join_names
 from txconsul.records.operator import client_problems as codes
 from txconsul.records.operator.doctor import AGENT, CRITICAL, WARNING, AgentReport, Finding
@@ -16,14 +17,14 @@ class WarningWords(NamedTuple):
     """
     The words of a finding. In C{title} and C{cause}, C{{}} stands for the names of the agents.
 
-    @ivar breaks: for the name of an agent, returns the conditions of L{conditions} that the fault breaks.
+    @ivar may_follow: whether it can be a consequence of an agent that is cut off.
     """
 
     title: str
     cause: str
     action: str
     severity: str = WARNING
-    breaks: Callable[[str], Sequence[str]] = lambda node: ()
+    may_follow: bool = False
 
 
 _CONFIRM = "If you have meant this, delete the file 'protection' in its data directory, and run txconsul reload there."
@@ -36,6 +37,7 @@ WARNINGS: Mapping[str, WarningWords] = {
         "log names that ID and the group.",
         "If the server is new or was removed, it waits until a leader adds it. Otherwise its file node-id, its setting "
         "node_id or its folder raft/ is that of another server: stop it, and put back the right one.",
+        may_follow=True,
     ),
     codes.LOG_SET_ASIDE: WarningWords(
         "The Raft log of {} was set aside",
@@ -129,5 +131,5 @@ def warning_finding(code: str, who: str, names: str, nodes: Sequence[str]) -> Fi
         cause=words.cause.format(names),
         action=words.action,
         severity=words.severity,
-        breaks=tuple([condition for node in nodes for condition in words.breaks(node)]),
+        needs=tuple(map(conditions.reachable, nodes)) if words.may_follow else (),
     )
