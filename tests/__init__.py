@@ -1,6 +1,7 @@
 """
 The tests. Those that search (random input, random schedules, simulated worlds, servers killed again and again) try a
 small sample that is the same in each run, and the longest ones are skipped. C{tox -e search} tries new and larger ones.
+L{tests.suites} divides them among the stages of C{.ci/run}.
 """
 
 import gc
@@ -36,8 +37,15 @@ def seeds(search: str, number: int) -> list[int]:
 
 def long_search(test: Test) -> Test:
     """Decorate a test that cannot do with a sample: it needs at least C{TXCONSUL_TRIES=1}."""
+    test.suite = "searches"  # type: ignore[attr-defined]
     if _FACTOR < 1:
         test.skip = "a long search: set TXCONSUL_TRIES=1"  # type: ignore[attr-defined]
+    return test
+
+
+def slow(test: Test) -> Test:
+    """Decorate a test or a class that is too slow for README's command. It runs in the stage C{slow} instead."""
+    test.suite = "slow"  # type: ignore[attr-defined]
     return test
 
 

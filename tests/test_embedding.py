@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import gc
 import json
-import os
-import re
 import resource
 import runpy
 import signal
-import sys
 import threading
 from pathlib import Path
 from typing import Any
@@ -18,12 +15,13 @@ from twisted.application.service import IService, MultiService
 from twisted.internet import reactor
 from twisted.internet.defer import gatherResults
 from twisted.internet.protocol import Factory
-from twisted.internet.utils import getProcessOutputAndValue
 from twisted.logger import capturedLogs, formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 from zope.interface import implementer
 from zope.interface.verify import verifyObject
 
+from tests import ROOT
+from tests.extending_page import examples
 from tests.real.process import own_address
 from tests.waiting import DEADLINE_SECONDS, eventually
 from txconsul import make_agent
@@ -36,14 +34,7 @@ from txconsul.storage.directory import DataDirectory
 from txconsul.testing.contracts.streams import Collector
 from txconsul.testing.free_ports import FreePorts
 
-ROOT = Path(__file__).resolve().parents[1]
 SERVER = {"server": True, "bootstrap_expect": 1}
-
-
-def examples(heading: str) -> list[str]:
-    """The code in docs/extending.md, from a heading on."""
-    text = (ROOT / "docs" / "extending.md").read_text().partition(f"## {heading}\n")[2]
-    return re.findall(r"```python\n(.*?)```", text, re.DOTALL)
 
 
 def process_state() -> dict[str, object]:
@@ -291,39 +282,3 @@ class RunningTests(TestCase):
         response = await request(network, f"tcp:127.0.0.1:{network.port(8500)}", "GET", "/v1/agent/members")
         self.assertEqual(response.status, 200)
         self.assertNoResult(agent.when_ready().addErrback(lambda _: None))
-
-
-class DocumentationTests(TestCase):
-    """The examples of docs/extending.md, each in a process of its own."""
-
-    timeout = DEADLINE_SECONDS
-
-    def write_example(self, number: int, name: str, end: str = "") -> str:
-        """Write an example, with an address that no other test uses."""
-        code = examples("An agent in your application")[number]
-        directory = Path(self.mktemp()).absolute()
-        directory.mkdir()
-        (directory / name).write_text(code.replace("127.0.0.1", own_address()[0]) + end)
-        return str(directory / name)
-
-    async def run_python(self, *arguments: str) -> bytes:
-        environment = {**os.environ, "PYTHONPATH": str(ROOT)}
-        directory = os.path.dirname(arguments[-1])
-        output, errors, status = await getProcessOutputAndValue(sys.executable, arguments, environment, directory)
-        self.assertEqual(status, 0, errors)
-        return output
-
-    async def test_asyncio(self) -> None:
-        """The program runs on the reactor for asyncio."""
-        program = (
-            "from twisted.internet import asyncioreactor as r; r.install(); import sys; exec(open(sys.argv[1]).read())"
-        )
-        self.assertIn(b"blue", await self.run_python("-c", program, self.write_example(0, "program.py")))
-
-    async def test_tac(self) -> None:
-        """The application of the .tac file ends when its agent has stopped."""
-        file = self.write_example(1, "app.tac", "agent.when_ready().addCallback(lambda _: agent.stopService())\n")
-        program = "from twisted.scripts.twistd import run; run()"
-        output = await self.run_python("-c", program, "--pidfile=", "-ny", file)
-        self.assertIn(b"Leadership is established", output)
-        self.assertNotIn(b"Traceback", output)

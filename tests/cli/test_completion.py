@@ -5,15 +5,12 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import subprocess
-import sys
 from threading import Event
 from typing import Any
 
-from twisted.trial.unittest import SkipTest, SynchronousTestCase
+from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import FakeAgent, answer, invoke
-from tests.waiting import DEADLINE_SECONDS
 from txconsul.cli import completion
 from txconsul.cli.completion import completion_output, completions
 
@@ -162,17 +159,3 @@ class InstallTests(SynchronousTestCase):
         shutil.rmtree(self.home)
         self.assertIn("No file of a shell was found", self.run_("-autocomplete-install", 1))
         self.assertFalse(os.path.exists(self.home))
-
-    def test_bash(self) -> None:
-        """Bash reads the line, and the program that it names answers."""
-        if shutil.which("bash") is None:
-            raise SkipTest("bash is not installed")
-        self.patch(sys, "argv", [os.path.join(os.path.dirname(completion.__file__), "__main__.py")])
-        self.run_("-autocomplete-install")
-        script = '. "$HOME/.bashrc"; complete -p txconsul; eval "command=$(complete -p txconsul | cut -d" " -f7-)"'
-        script += '; COMP_LINE="txconsul catalog d" bash -c "${command% txconsul} txconsul d catalog"'
-        environment = {**os.environ, "HOME": self.home, "PYTHONPATH": os.pathsep.join(sys.path)}
-        ended = subprocess.run(
-            ["bash", "-c", script], env=environment, capture_output=True, text=True, timeout=DEADLINE_SECONDS
-        )
-        self.assertEqual(ended.stdout.splitlines()[1:], ["datacenters"], ended.stderr)

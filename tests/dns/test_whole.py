@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-import shutil
 from random import Random
 from typing import Any
 
 from twisted.internet import reactor
-from twisted.internet.defer import Deferred, inlineCallbacks
-from twisted.internet.error import CannotListenError
-from twisted.internet.utils import getProcessOutput
+from twisted.internet.defer import inlineCallbacks
 from twisted.names import dns
-from twisted.names.client import Resolver
 from twisted.names.error import DNSNameError
-from twisted.trial.unittest import SynchronousTestCase, TestCase
+from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.server.one_server import OneServer
 from tests.dns.asking import NOW, Asking, FakeNetwork, question, responses, show
 from tests.dns.fuzzing import Edge, attack
+from tests.dns.listening import ListeningTestCase
 from tests.real.process import own_address
-from tests.waiting import DEADLINE_SECONDS
 from txconsul.dns.message import decode
 from txconsul.dns.server import DNSServer
 from txconsul.dns.settings import DNSSettings
@@ -64,35 +60,8 @@ class MemoryTests(SynchronousTestCase):
         return [show(one) for one in decode(*responses(edge, question(name, kind))).answer]
 
 
-class SocketTests(TestCase):
+class SocketTests(ListeningTestCase):
     """Clients of others, by UDP and TCP."""
-
-    @inlineCallbacks
-    def setUp(self) -> Any:
-        """An edge that listens."""
-        self.asking = Asking(enable_truncate=True)
-        self.asking.service("n1", "10.0.0.1", "web", 8080)
-        self.asking.register("n1", "10.0.0.1", node_meta={"rack": "r1"})
-        for number in range(40):
-            self.asking.service(f"m{number}", f"10.1.0.{number}", "many")
-        yield self.listen(self.asking.server)
-
-    @inlineCallbacks
-    def listen(self, server: DNSServer) -> Any:
-        """Find a port that is free for both UDP and TCP."""
-        network = DirectNetwork(reactor)
-        tcp = None
-        while tcp is None:
-            udp = yield network.datagrams("udp:0:interface=127.0.0.1", server.datagrams())
-            self.port = udp.getHost().port
-            try:
-                tcp = yield network.listen(f"tcp:{self.port}:interface=127.0.0.1", server.streams)
-            except CannotListenError:
-                yield udp.stopListening()
-        self.addCleanup(udp.stopListening)
-        self.addCleanup(tcp.stopListening)
-        self.addCleanup(server.stop)
-        self.resolver = Resolver(servers=[("127.0.0.1", self.port)], timeout=(DEADLINE_SECONDS,))
 
     @inlineCallbacks
     def test_twisted(self) -> Any:
@@ -132,16 +101,3 @@ class SocketTests(TestCase):
             self.resolver.filterAnswers
         )
         self.assertEqual(len(answers), 40)
-
-    @inlineCallbacks
-    def test_dig(self) -> Any:
-        """dig, with its cookie, is answered with the same."""
-        dig = shutil.which("dig")
-        if dig is None:
-            self.skipTest("dig is not installed (Debian: bind9-dnsutils)")
-        output: Deferred[bytes] = getProcessOutput(
-            dig, ["@127.0.0.1", "-p", str(self.port), "+noall", "+answer", "+additional", "web.service.consul", "SRV"]
-        )
-        text = (yield output).decode()
-        self.assertRegex(text, r"web\.service\.consul\.\s+0\s+IN\s+SRV\s+1 1 8080 n1\.node\.dc1\.consul\.")
-        self.assertRegex(text, r"n1\.node\.dc1\.consul\.\s+0\s+IN\s+A\s+10\.0\.0\.1")

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from threading import Event, Thread
 
+from tests.clients.dev_vault import dev_vault, unique
 from tests.mesh.harness import Address, MeshTestCase, Service, examples
-from tests.providers.vault.dev_vault import dev_vault, unique
 
 
 @contextmanager

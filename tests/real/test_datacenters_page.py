@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import re
 
-from tests import long_search
 from tests.real.pages import PageTestCase
 from tests.real.process import ROOT, fetch
 
 
-@long_search
 class DatacentersPageTests(PageTestCase):
     """From two single servers to a secured federation, and through each loss."""
 

@@ -1,26 +1,15 @@
-"""The probes of whole agents: in the diagnosis, in C{/readyz}, and in the alerts of Prometheus."""
+"""The probes of whole agents: in the diagnosis and in C{/readyz}."""
 
 from __future__ import annotations
 
 from twisted.internet.defer import Deferred
-from twisted.trial.unittest import SynchronousTestCase
 
-from tests.alert_rules import assert_rule_tests_pass, firing
+from tests.agent.cluster.probed import HANG_SECONDS, ROOT, ProbeTestCase, refuse
 from txconsul.agent.doctor import probes
-from txconsul.agent.doctor.examiner import SHARED_SECONDS
-from txconsul.errors import InvalidRequest
 from txconsul.providers.builtin_ca import BuiltinCA
 from txconsul.state.db.watches import Watches
-from txconsul.testing import MemoryCluster
 
-TELEMETRY = {"telemetry": {"prometheus_retention_time": "1m", "disable_hostname": True}}
-ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
 ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": ROOT, "agent": ROOT}}
-HANG_SECONDS = 20
-
-
-def refuse(*arguments):
-    raise InvalidRequest("the key is sealed")
 
 
 def states(diagnosis):
@@ -29,36 +18,6 @@ def states(diagnosis):
 
 def causes(diagnosis):
     return [(finding["Problem"], finding.get("Nodes", [])) for finding in diagnosis["Findings"]]
-
-
-class ProbeTestCase(SynchronousTestCase):
-    token = ROOT
-
-    def start(self, servers=3, clients=0, **options):
-        self.cluster = cluster = MemoryCluster(servers, clients, **options)
-        self.addCleanup(cluster.stop)
-        cluster.start().advance(12)
-        self.leader = cluster.leader()
-        self.followers = [server for server in cluster.servers if not server.leads]
-        return cluster
-
-    def get(self, agent, path):
-        response = agent.ask("GET", f"/v1/{path}", b"", {"X-Consul-Token": self.token})
-        self.assertEqual(response.status, 200, response.text)
-        return response
-
-    def diagnosis(self, agent=None):
-        self.cluster.advance(SHARED_SECONDS)
-        return self.get(agent or self.leader, "txconsul/diagnosis").json()
-
-    def hang(self, *servers):
-        """The next sync takes long."""
-        for server in servers:
-            durations = [HANG_SECONDS]
-            server.disk.sync_seconds = lambda durations=durations: durations.pop() if durations else 0.0
-
-    def last_index(self):
-        return self.leader.agent.context.consensus.last_index
 
 
 class DiagnosisTests(ProbeTestCase):
@@ -225,61 +184,3 @@ class ReadinessTests(ProbeTestCase):
         for _ in range(8):
             self.assertEqual(self.statuses("/readyz"), [200] * 4)
             cluster.advance(10)
-
-
-class AlertTests(ProbeTestCase):
-    """Prometheus evaluates the rules on what the agents expose, as if that stayed for some minutes."""
-
-    def scrape(self, name, alerts, agents=None):
-        """A test for promtool. The first scrape starts the probes that take long."""
-        series = []
-        for agent in agents or self.cluster.agents.values():
-            self.cluster.advance(probes.RESULT_SECONDS)
-            self.get(agent, "agent/metrics?format=prometheus")
-            self.cluster.advance(probes.PROBE_SECONDS)
-            started = self.cluster.clock.now
-            lines = self.get(agent, "agent/metrics?format=prometheus").text.splitlines()
-            self.assertLess(self.cluster.clock.now - started, 1)
-            for one, _, value in [line.rpartition(" ") for line in lines if not line.startswith("#")]:
-                metric, _, labels = one.partition("{")
-                values = " ".join([value] * 16)
-                series.append({"series": f'{metric}{{instance="{agent.name}",{labels or "}"}', "values": values})
-        self.assertTrue(any("consul_probe_failing" in one["series"] for one in series))
-        tests = firing(alerts, "15m")
-        if alerts:  # a fault may cause others, too
-            tests[0]["expr"] = (
-                f'group by (alertname) (ALERTS{{alertstate="firing",alertname=~"{alerts.replace(" ", "|")}"}})'
-            )
-        return {"name": name, "interval": "1m", "input_series": series, "promql_expr_test": tests}
-
-    def test_healthySecured(self):
-        """No alert fires, neither for the servers nor for a client agent."""
-        self.token = self.start(3, 1, secure=True, configuration=TELEMETRY).management_token
-        self.cluster.advance(15)
-        assert_rule_tests_pass(self, [self.scrape("healthy", "")])
-
-    def test_failedProbes(self):
-        """An alert fires for each probe, without a viewer of the doctor."""
-        cluster = self.start(configuration=TELEMETRY)
-        self.patch(BuiltinCA, "vouch", refuse)
-        self.hang(self.followers[0])
-        groups = [
-            self.scrape("one disk", "ConsulServerStoresNothing ConsulSigningFails", [self.followers[0], self.leader])
-        ]
-        self.hang(self.followers[1])
-        groups.append(self.scrape("two disks", "ConsulWritesFail", [self.leader]))
-        cluster.part([self.leader.name], [server.name for server in self.followers])
-        cluster.advance(5)
-        groups.append(self.scrape("no leader", "ConsulReadsFail ConsulLeadersDiffer", [self.leader]))
-        assert_rule_tests_pass(self, groups)
-
-    def test_failedDatacenter(self):
-        cluster = self.cluster = MemoryCluster(1, datacenters=("dc1", "dc2"), configuration=TELEMETRY)
-        self.addCleanup(cluster.stop)
-        for server in cluster.servers:
-            server.configuration["primary_datacenter"] = server.configuration["datacenter"]
-        cluster.start().advance(5)
-        groups = [self.scrape("two primaries", "ConsulPrimariesDiffer", [cluster["server1"]])]
-        cluster["dc2-server1"].kill(silent=True)
-        groups.append(self.scrape("silent", "ConsulDatacenterFails", [cluster["server1"]]))
-        assert_rule_tests_pass(self, groups)

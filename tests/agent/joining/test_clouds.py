@@ -1,4 +1,4 @@
-"""The clouds' providers. Tests that use their libraries run where no other machine can be reached."""
+"""The clouds' providers. The tests that use their libraries are in L{tests.clients.clouds}."""
 
 from __future__ import annotations
 
@@ -7,23 +7,14 @@ from typing import Any
 from unittest.mock import patch
 
 from twisted.internet import reactor
-from twisted.trial.unittest import SynchronousTestCase, TestCase
+from twisted.trial.unittest import TestCase
 from zope.interface.verify import verifyObject
 
 from tests.agent.local_agent import NoNetwork, NoPrograms
-from tests.isolation import run_isolated
 from txconsul.agent.joining.discovery import Discovery, redact_entry
 from txconsul.agent.joining.provider_plugins import find_provider
 from txconsul.interfaces import IAddressProvider
 from txconsul.plugins import ADDRESS_PROVIDERS
-
-
-class IsolatedTests(SynchronousTestCase):
-    """The tests of C{cloud_cases}."""
-
-    def test_cases(self) -> None:
-        """They pass where no other machine can be reached."""
-        run_isolated(self, "tests.agent.joining.cloud_cases", "botocore", "kubernetes", "moto")
 
 
 class InstalledTests(TestCase):

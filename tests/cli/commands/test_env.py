@@ -2,51 +2,14 @@
 
 from __future__ import annotations
 
-import json
-import os
-import shutil
-import subprocess
-from contextlib import chdir
 from pathlib import Path
-from unittest import SkipTest
 
-from twisted.trial.unittest import SynchronousTestCase
-
+from tests.cli.commands.env_case import EnvTestCase
 from tests.cli.invoking import invoke
 from txconsul.cli.commands import env
 
-PORTS = {"http": ["127.0.0.1:8500"], "https": ["10.0.0.1:8501"], "grpc": ["127.0.0.1:8502"], "grpc_tls": []}
 
-
-class EnvTests(SynchronousTestCase):
-    def setUp(self):
-        self.directory = Path(self.mktemp()).resolve()
-        self.directory.mkdir()
-        self.enterContext(chdir(self.directory))
-        self.patch(env, "DATA_DIRS", (env.DATA_DIRS[0], str(self.directory / "system")))
-        self.pauses = []
-        self.patch(env, "sleep", self.pauses.append)
-
-    def write(self, name="txconsul-data", token=True, **ports):
-        """Write the files of an agent, and return its data directory."""
-        directory = self.directory / name
-        (directory / "secure").mkdir(parents=True, exist_ok=True)
-        (directory / "secure/env.json").write_text(json.dumps({**PORTS, **ports}))
-        if token:
-            (directory / "management.token").write_text("the-secret\n")
-        return directory
-
-    def variables(self, *flags, shell="sh"):
-        """The variables that a shell has after it has evaluated the output."""
-        if not shutil.which(shell):
-            raise SkipTest(f"needs {shell}")
-        outcome = invoke("env", *flags, environment={"SHELL": "/usr/bin/fish"})
-        self.assertEqual((outcome.status, outcome.err), (0, ""))
-        self.assertNotIn(b"the-secret", outcome.out)
-        script = outcome.out + b"env -0"
-        printed = subprocess.run([shell, "-c", script], env={"PATH": os.environ["PATH"]}, capture_output=True).stdout
-        return dict(os.fsdecode(pair).split("=", 1) for pair in printed.split(b"\0") if pair.startswith(b"CONSUL_"))
-
+class EnvTests(EnvTestCase):
     def refusal(self, *flags):
         outcome = invoke("env", *flags)
         self.assertEqual((outcome.status, outcome.out), (1, b""))
@@ -59,17 +22,9 @@ class EnvTests(SynchronousTestCase):
             expected = {"CONSUL_HTTP_ADDR": "http://127.0.0.1:8500", "CONSUL_GRPC_ADDR": "http://127.0.0.1:8502"}
             self.assertEqual(self.variables(), {**expected, "CONSUL_CACERT": f"{directory}/secure/ca.pem"})
 
-    def test_quoting(self, shell="sh", flags=(), more=("a\nb", "a\n", "é\udcff")):
+    def test_quoting(self):
         """Any name of a directory reaches the shell unchanged."""
-        for name in ("a b", "it's", "$(echo x)`echo y`", "a\\", "a\\'\\\\b", '"*"', "{a}", *more):
-            directory = self.write(name)
-            found = self.variables("-management", f"-data-dir={name}", *flags, shell=shell)
-            self.assertEqual(found["CONSUL_HTTP_TOKEN_FILE"], f"{directory}/management.token")
-
-    def test_fish(self):
-        """Fish reads both forms."""
-        self.test_quoting("fish", more=())
-        self.test_quoting("fish", ["-shell=fish"], more=())
+        self.assert_quoted()
 
     def test_onlyTLS(self):
         """Without plain ports, the addresses are those with TLS. An own certificate has another authority."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
-from tests import long_search
 from tests.mesh.harness.envoy import envoy_program
 from tests.real.namespaces.machines import Machines
 from tests.real.namespaces.network import Site, skip_reason
@@ -14,7 +13,6 @@ from tests.real.secured import Secrets, process_arguments
 REMOVAL = "## Remove a machine"
 
 
-@long_search
 class SecurePageTests(SynchronousTestCase):
     def start(self, page, **programs):
         """Make the network, and return the text of a page."""

@@ -7,7 +7,7 @@ import sys
 from importlib.util import find_spec
 from unittest import SkipTest
 
-from tests.client.real import AgentTestCase, RealConsul
+from tests.real.client.agent_case import AgentTestCase, RealConsul
 from tests.real.process import Process
 from txconsul.client import Client, Lock, LockLost, NotAcquired, Refused, Unreachable
 

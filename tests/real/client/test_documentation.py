@@ -8,7 +8,7 @@ import sys
 from typing import Any
 
 from tests.client.manual import PAGE
-from tests.client.real import AgentTestCase, RealConsul
+from tests.real.client.agent_case import AgentTestCase, RealConsul
 
 #: What a program prints, as comments behind its calls of print.
 _PRINTED = re.compile(r"^ *print\(.*\)  # (.*)$", re.MULTILINE)

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable
 
 from tests.client.manual import PAGE
-from tests.client.real import AgentTestCase, RealConsul
+from tests.real.client.agent_case import AgentTestCase, RealConsul
 from tests.real.process import Process
 from txconsul.client import Blocking, BlockingClient, Lock, NotAcquired, Unsupported
 

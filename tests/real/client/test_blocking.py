@@ -8,7 +8,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, assert_type
 
-from tests.client.real import AgentTestCase, RealConsul
+from tests.real.client.agent_case import AgentTestCase, RealConsul
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.client import Blocking, BlockingClient, Client, Entry, Lock, LockLost
 

@@ -1,5 +1,5 @@
 """
-Archives in S3, against moto's server. L{tests.agent.snapshots.test_bucket} runs this module by L{tests.isolation}.
+Archives in S3, against moto's server. L{tests.clients.clouds.test_bucket} runs this module by L{tests.isolation}.
 Elsewhere, the tests are skipped.
 """
 

@@ -13,13 +13,13 @@ from pathlib import Path
 
 import httpx
 
-from tests.client.real import AgentTestCase, RealConsul
+from tests.real.client.agent_case import AgentTestCase, RealConsul
 from tests.real.process import Process, until
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.client import Client
 from txconsul.client.web.httpx import ConsulTransport
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "web-applications.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs" / "web-applications.md"
 APPLICATION, *CALLERS = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
 #: Tells the test when a worker counts for the instance.
 _REPORT = """

@@ -1,5 +1,5 @@
 """
-Tests for pytest, run by L{tests.testing.test_pytest_plugin}: each finds a new server, and leaves it changed or broken.
+Tests for pytest, run by C{test_pytest_plugin}: each finds a new server, and leaves it changed or broken.
 """
 
 from __future__ import annotations

@@ -14,10 +14,10 @@ class IsolatedTests(SynchronousTestCase):
 
     def test_mock(self) -> None:
         """With moto's server."""
-        run_isolated(self, "tests.agent.snapshots.bucket_cases", "botocore", "moto")
+        run_isolated(self, "tests.clients.clouds.bucket_cases", "botocore", "moto")
 
     def test_minio(self) -> None:
         """With MinIO."""
         if shutil.which("minio") is None:
             raise SkipTest("minio is not installed: script/conda-packages")
-        run_isolated(self, "tests.agent.snapshots.minio_cases", "botocore")
+        run_isolated(self, "tests.clients.clouds.minio_cases", "botocore")

@@ -15,11 +15,11 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
+from tests.clients.dev_vault import ROOT_TOKEN, dev_vault, unique
 from tests.connect.making import key
 from tests.mesh.harness import Application, Cluster, Response, examples
 from tests.mesh.harness.agent import new_directory
 from tests.providers.vault.chains import verify
-from tests.providers.vault.dev_vault import ROOT_TOKEN, dev_vault, unique
 from txconsul.connect.certificate_parsing import authority_key_id, extension, read_certificate, uris_of
 from txconsul.language.hcl import values as hcl
 from txconsul.net.interfaces import global_reactor

@@ -1,5 +1,5 @@
 """
-The clouds' providers against mocks. L{tests.agent.joining.test_clouds} runs this module by L{tests.isolation}.
+The clouds' providers against mocks. L{tests.clients.clouds.test_joining} runs this module by L{tests.isolation}.
 Elsewhere, the tests are skipped.
 """
 

@@ -1,5 +1,5 @@
 """
-Archives in MinIO. L{tests.agent.snapshots.test_bucket} runs this module by L{tests.isolation}. Elsewhere, the tests are
+Archives in MinIO. L{tests.clients.clouds.test_bucket} runs this module by L{tests.isolation}. Elsewhere, the tests are
 skipped.
 """
 
@@ -12,7 +12,7 @@ from urllib.request import urlopen
 
 from twisted.internet.threads import deferToThread
 
-from tests.agent.snapshots import bucket_cases
+from tests.clients.clouds import bucket_cases
 from tests.waiting import eventually
 
 PORT = 9000

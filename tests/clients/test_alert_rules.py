@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import yaml
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.alert_rules import assert_rule_tests_pass, firing
+from tests.clients.alert_rules import assert_rule_tests_pass, firing
 from tests.sources import RULES
 from txconsul.metrics.jobs import KINDS
 from txconsul.records.operator.probes import PROBE_TITLES

@@ -19,92 +19,14 @@ import httpx
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from twisted.trial.unittest import SynchronousTestCase
 
 from tests.real.process import ProcessTestCase, until
 from tests.waiting import DEADLINE_SECONDS
-from txconsul.client import Client, Instance
+from txconsul.client import Client
 from txconsul.client.web import attempts
-from txconsul.client.web.attempts import Attempts, service_of
 from txconsul.client.web.httpx import AsyncConsulTransport, ConsulTransport, NoHealthyInstance
-from txconsul.client.web.instance_lists import InstanceList
 
 WEB = "http://web.service.consul/"
-
-
-class AttemptTests(SynchronousTestCase):
-    """The choice of instances, without a network."""
-
-    def setUp(self) -> None:
-        self.instances = InstanceList()
-        self.instances.update([Instance("web", f"web{n}", f"10.0.0.{n}", 8000) for n in range(4)])
-
-    def attempts(self, method: str = "GET", url: str = WEB, **options: Any) -> Attempts:
-        """The attempts for a new request."""
-        request = httpx.Request(method, url, **options)
-        name = service_of(request.url, "consul")
-        assert name is not None
-        return Attempts(request, name, self.instances, 3)
-
-    def hosts(self, error: type[httpx.TransportError], method: str, **options: Any) -> list[str]:
-        """The instances that get a request which always fails."""
-        tries = self.attempts(method, **options)
-        hosts = [tries.first().url.host]
-        with self.assertRaises(error):
-            for _ in range(10):
-                hosts.append(tries.after(error("failed")).url.host)
-        return hosts
-
-    def test_names(self) -> None:
-        """Services are named as in DNS. All other URLs name none."""
-        name = service_of(httpx.URL("https://V2.1.Web.service.dc2.example.com./"), "example.com")
-        assert name is not None
-        self.assertEqual((name.name, name.tag, name.datacenter), ("web", "v2.1", "dc2"))
-        for host in (
-            *("service.consul", "web.node.consul", "web.query.consul", "web.service.far.peer.consul", "[::1]"),
-            *("web.service.notconsul", "web.service.consul.example.com", "consul"),
-        ):
-            self.assertIsNone(service_of(httpx.URL(f"http://{host}/"), "consul"), host)
-
-    def test_notConnected(self) -> None:
-        """Whatever was not sent goes to other instances, up to the limit."""
-        for error in (httpx.ConnectError, httpx.ConnectTimeout):
-            self.assertEqual(len(set(self.hosts(error, "POST", content=iter([b"a"])))), 3)
-
-    def test_sent(self) -> None:
-        """A request that was sent is repeated only without an effect, and with a body in memory."""
-        for error in (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError):
-            self.assertEqual(len(set(self.hosts(error, "GET", content=b"a"))), 3)
-            self.assertEqual(len(self.hosts(error, "GET", content=iter([b"a"]))), 1)
-            for method in ("POST", "PUT", "PATCH", "DELETE"):
-                self.assertEqual(len(self.hosts(error, method)), 1)
-        for timeout in (httpx.ReadTimeout, httpx.WriteTimeout, httpx.PoolTimeout):
-            self.assertEqual(len(self.hosts(timeout, "GET")), 1)
-
-    def test_oneInstance(self) -> None:
-        """The only instance is tried again after a lost connection, but not if it refuses connections."""
-        self.instances.update([Instance("web", "web", "::1", 8000)])
-        self.assertEqual(self.hosts(httpx.ReadError, "GET"), ["::1"] * 3)
-        self.assertEqual(self.hosts(httpx.ConnectError, "GET"), ["::1"])
-
-    def test_avoided(self) -> None:
-        """Instances that have failed get no requests for a while."""
-        self.patch(attempts, "AVOID_SECONDS", 3600)
-        failed = self.hosts(httpx.ConnectError, "GET")
-        (host,) = {self.attempts().first().url.host for _ in range(50)}
-        self.assertNotIn(host, failed)
-        self.patch(attempts, "AVOID_SECONDS", 0)
-        self.assertEqual(len({self.attempts().first().url.host for _ in range(200)}), 4)
-
-    def test_ports(self) -> None:
-        """The port is that of the URL, the named one, the registered one, or that of the scheme."""
-        self.instances.update([Instance("web", "web", "10.0.0.1", 8000, ports={"http": 8000, "admin": 9000})])
-        for host, port in (("web.service.consul:81", 81), ("admin.port.web.service.consul", 9000)):
-            self.assertEqual(self.attempts(url=f"http://{host}/a%2Fb?c").first().url, f"http://10.0.0.1:{port}/a%2Fb?c")
-        error = self.assertRaises(NoHealthyInstance, self.attempts(url="http://x.port.web.service.consul/").first)
-        self.assertEqual(str(error), "service 'web' port=x has no healthy instance")
-        self.instances.update([Instance("web", "web", "10.0.0.1", 0)])
-        self.assertEqual(self.attempts().first().url, "http://10.0.0.1/")
 
 
 class _Echo(BaseHTTPRequestHandler):

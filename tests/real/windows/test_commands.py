@@ -14,9 +14,9 @@ from unittest.mock import patch
 
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
-from tests.cli.windows import imitation
-from tests.cli.windows.imitation import BREAK
 from tests.real.process import DEADLINE_SECONDS, ROOT, Process, ProcessTestCase, environment, fetch, until
+from tests.real.windows import imitation
+from tests.real.windows.imitation import BREAK
 from txconsul.cli import files, main
 from txconsul.net.os_errors import system_error
 

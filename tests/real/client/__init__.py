@@ -1,0 +1,1 @@
+"""The Python client with an agent that is a process."""

@@ -1,0 +1,1 @@
+"""Web applications with an agent that is a process."""

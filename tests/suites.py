@@ -1,0 +1,88 @@
+"""
+The tests that need no other program, in suites for trial: C{trial -j3 tests.suites.basic}.
+
+  - C{slow} and C{searches} have the tests that are marked with L{tests.slow} and L{tests.long_search}.
+  - C{basic} has all others.
+  - C{changed} has the rules for the whole project, and the basic tests of the packages that have changed.
+"""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from unittest import TestCase
+
+from twisted.trial.runner import DestructiveTestSuite, TestLoader, TestSuite
+
+from tests import ROOT
+
+#: The folders with tests that start agents as processes, or need other programs. Each is a stage of its own.
+OWN_STAGES = ("browser", "clients", "mesh", "real")
+#: The modules that any change can break.
+RULES = ("docs", "guards", "job_declarations", "layers", "names", "single_places", "suite_rules", "system_calls")
+
+
+def has_own_stage(path: Path) -> bool:
+    """Return whether a path, relative to the checkout, is in one of L{OWN_STAGES}."""
+    return any(path.is_relative_to(Path("tests", folder)) for folder in OWN_STAGES)
+
+
+def modules_in(folder: Path, pattern: str = "**/test_*.py") -> set[Path]:
+    """Return the test modules in a folder of the checkout, without those of L{OWN_STAGES}."""
+    found = (path.relative_to(ROOT) for path in (ROOT / folder).glob(pattern))
+    return {path for path in found if not has_own_stage(path)}
+
+
+def nearest_modules(changed: Path) -> set[Path]:
+    """Return the test modules in the folder that corresponds to a file's package, or else in the next one above it."""
+    top, *below = changed.parts
+    if changed.suffix == ".md" or top not in ("txconsul", "tests", "simulation") or has_own_stage(changed):
+        return set()
+    if top == "tests" and changed.match("test_*.py"):
+        return modules_in(changed.parent, changed.name)
+    folder = Path("tests", *(changed.parts if top == "simulation" else below)).parent
+    while folder != Path("tests"):
+        if found := modules_in(folder, "test_*.py"):
+            return found
+        folder = folder.parent
+    return modules_in(folder, f"test_{changed.stem}.py")
+
+
+def changed_files() -> list[Path]:
+    """Return the files that differ from the branch C{main}, or those of the last commit if there are none."""
+
+    def git(*words: str) -> list[str]:
+        return subprocess.run(["git", *words], cwd=ROOT, capture_output=True, text=True).stdout.splitlines()
+
+    base = git("merge-base", "HEAD", "main") or git("merge-base", "HEAD", "origin/main") or ["HEAD"]
+    names = git("diff", "--name-only", *base) + git("ls-files", "--others", "--exclude-standard")
+    return [Path(name) for name in names or git("diff", "--name-only", "HEAD~")]
+
+
+def suite_of(test: TestCase) -> str:
+    """Return the suite that the mark of a test or of its class names. A module that failed to load is C{basic}."""
+    method = getattr(test, getattr(test, "_testMethodName", ""), None)
+    marks = {getattr(marked, "suite", None) for marked in (method, test)}
+    return next((name for name in ("searches", "slow") if name in marks), "basic")
+
+
+def _tests(suite: Iterable[TestCase]) -> Iterator[TestCase]:
+    for test in suite:
+        yield from _tests(test) if hasattr(test, "addTest") else [test]
+
+
+def _load(modules: set[Path], suite: str) -> TestSuite:
+    names = [".".join(path.with_suffix("").parts) for path in sorted(modules)]
+    loaded = _tests(TestLoader().loadByNames(names))
+    return DestructiveTestSuite([test for test in loaded if suite_of(test) == suite])
+
+
+def __getattr__(name: str) -> TestSuite:
+    """Load a suite when trial asks for it."""
+    if name in ("basic", "slow", "searches"):
+        return _load(modules_in(Path("tests")), name)
+    if name == "changed":
+        rules = {Path(f"tests/test_{rule}.py") for rule in RULES}
+        return _load(rules.union(*map(nearest_modules, changed_files())), "basic")
+    raise AttributeError(f"there is no suite {name!r}")
