@@ -1,0 +1,90 @@
+"""Declares the code that decides who may do what, and finds the mutants of a run."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterable
+from pathlib import Path
+
+from tests.mutations.guards.conditions import Mutant, Probed
+
+#: The code that decides who may do what, as patterns below C{txconsul}. All its conditions are mutated.
+DECIDING = (
+    "*/secure",
+    "state/secure.py",
+    "configuration/secured.py",
+    "agent/protection",
+    "acl",
+    "door",
+    "endpoints/acl",
+    "agent/local/permissions.py",
+    # The caches of tokens.
+    "agent/tokens",
+    # The auth methods.
+    "providers/auth_methods.py",
+    "providers/jwt_*.py",
+    "providers/kubernetes.py",
+    "providers/oidc",
+    "agent/auto_config/authorizer.py",
+    # The signing of certificates.
+    "connect/agents_authority.py",
+    "connect/known_datacenters.py",
+    "connect/leaf_signing_requests.py",
+    "connect/signing.py",
+    "connect/spiffe.py",
+    "endpoints/mesh/ca.py",
+    # The verification of TLS peers.
+    "net/tls/certificates.py",
+    "net/tls/client.py",
+    "net/tls/contexts.py",
+    "net/tls/names.py",
+    "net/tls/sessions.py",
+    "agent/certificates/acceptance.py",
+    "agent/certificates/internal_tls.py",
+    "agent/certificates/mutual_tls.py",
+)
+#: Code with other jobs, of which only the checks of permissions are mutated.
+CHECKING_PERMISSIONS = ("endpoints", "agent", "rpc_api", "api")
+
+
+def files(root: Path, paths: Iterable[Path]) -> list[str]:
+    """Return the Python files at or below these paths, relative to C{root}."""
+    found = [file for path in paths for file in (sorted(path.rglob("*.py")) if path.is_dir() else [path])]
+    return list(dict.fromkeys(file.relative_to(root).as_posix() for file in found))
+
+
+def declared(root: Path) -> dict[str, Probed]:
+    """Return the modules of the two lists by their paths."""
+
+    def sources(patterns: Iterable[str]) -> dict[str, str]:
+        paths = [path for pattern in patterns for path in sorted((root / "txconsul").glob(pattern))]
+        return {path: (root / path).read_text() for path in files(root, paths)}
+
+    modules = {path: Probed(path, text, only_permissions=False) for path, text in sources(DECIDING).items()}
+    for path, text in sources(CHECKING_PERMISSIONS).items():
+        if path not in modules and ("authorizer" in text or "PermissionDenied" in text):
+            modules[path] = Probed(path, text, only_permissions=True)
+    return modules
+
+
+def changed_since_release(root: Path) -> list[Mutant]:
+    """Return the mutants that the last release did not have in a function of the same name, in whichever file."""
+
+    def git(*arguments: str) -> str:
+        return subprocess.run(["git", *arguments], cwd=root, check=True, capture_output=True, text=True).stdout
+
+    def changed(kinds: str) -> list[str]:
+        return git("diff", "--name-only", "--no-renames", f"--diff-filter={kinds}", release, "txconsul/*.py").split()
+
+    release = git("log", "-1", "--format=%H", "-G^RELEASE_DATE", "txconsul/__init__.py").strip()
+    old = {
+        (mutant.function, mutant.change)
+        for path in changed("DM")
+        for mutant in Probed(path, git("show", f"{release}:{path}"), only_permissions=False).mutants
+    }
+    return [
+        mutant
+        for path in [*changed("AM"), *git("ls-files", "--others", "--exclude-standard", "txconsul/*.py").split()]
+        for mutant in Probed(path, (root / path).read_text(), only_permissions=False).mutants
+        if (mutant.function, mutant.change) not in old
+    ]

@@ -1,0 +1,82 @@
+"""The check C{tox -e mutate} finds the conditions of a module, and its lists name code that exists."""
+
+from __future__ import annotations
+
+import ast
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import ROOT
+from tests.mutations.guards import scope
+from tests.mutations.guards.conditions import PROBE, Probed
+from tests.mutations.guards.results import Results, explained
+
+SOURCE = """
+def admit(authorizer, name, rows):
+    authorizer.require("write", name)
+    if not name or name == "root":
+        raise ValueError(name)
+    if rows is None:
+        rows = []
+    return [row for row in rows if authorizer.may("read", row)]
+"""
+
+
+class ConditionTests(SynchronousTestCase):
+    """The mutants of a module."""
+
+    def test_changes(self) -> None:
+        """Refusals, their operands, filters and demands are changed. Other conditions are not."""
+        self.assertEqual(
+            [mutant.change for mutant in Probed("a.py", SOURCE, only_permissions=False).mutants],
+            [
+                "authorizer.require('write', name) -> deleted",
+                "not name or name == 'root' -> True",
+                "not name or name == 'root' -> False",
+                "not name -> False",
+                "name == 'root' -> False",
+                "authorizer.may('read', row) -> True",
+                "authorizer.may('read', row) -> False",
+            ],
+        )
+        self.assertEqual([one.line for one in Probed("a.py", SOURCE, only_permissions=True).mutants], [3, 8, 8])
+
+    def test_probes(self) -> None:
+        """A probe can skip a call, and replace the value of a condition."""
+        module = Probed("a.py", SOURCE, only_permissions=False)
+        forced = {mutant.place: mutant.value for mutant in (module.mutants[0], module.mutants[4])}
+        names = {PROBE: forced.get}
+        exec(compile(ast.fix_missing_locations(module.tree), "a.py", "exec"), names)
+        self.assertEqual(names["admit"](None, "root", None), [])
+        self.assertRaises(ValueError, names["admit"], None, "", None)
+
+    def test_keys(self) -> None:
+        """Results stay valid if a function moves within its file, but not if its text changes."""
+        plain, moved, changed = (
+            {mutant.key for mutant in Probed("a.py", text, only_permissions=False).mutants}
+            for text in (SOURCE, "\n\n" + SOURCE, SOURCE.replace("[]", "()"))
+        )
+        self.assertEqual((plain - moved, plain & changed), (set(), set()))
+
+    def test_noResults(self) -> None:
+        """A mutant is alive until a test has failed for it."""
+        mutants = Probed("a.py", SOURCE, only_permissions=False).mutants
+        self.assertEqual(Results(Path(self.mktemp())).alive(mutants), mutants)
+
+
+class ListTests(SynchronousTestCase):
+    """The declared code and the explained survivors."""
+
+    def test_declared(self) -> None:
+        """Each pattern matches something, so that no code leaves the list by a move."""
+        patterns = (*scope.DECIDING, *scope.CHECKING_PERMISSIONS)
+        self.assertEqual([one for one in patterns if not list((ROOT / "txconsul").glob(one))], [])
+
+    def test_explained(self) -> None:
+        """Each explained mutant exists, and has a reason."""
+        reasons = explained()
+        paths = {"txconsul/" + name.split()[0] for name in reasons}
+        modules = [Probed(path, (ROOT / path).read_text(), only_permissions=False) for path in paths]
+        names = {mutant.name for module in modules for mutant in module.mutants}
+        self.assertEqual([name for name, reason in reasons.items() if not reason or name not in names], [])
