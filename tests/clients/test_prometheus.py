@@ -1,6 +1,6 @@
 """
-Prometheus finds its targets by C{consul_sd_configs}. Debian 12 has one that was built without: script/prometheus builds
-one with it; TXCONSUL_PROMETHEUS names it.
+Prometheus finds its targets by C{consul_sd_configs}. Debian 12 has one that was built without: script/conda-packages
+installs one with it. script/prometheus builds a newer one, which TXCONSUL_PROMETHEUS can name.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from unittest import SkipTest
 
 from tests.clients.discovering import DiscoveryTestCase, needs
 
-PROGRAM = os.environ.get("TXCONSUL_PROMETHEUS", "prometheus")
+PROGRAM = os.environ.get("TXCONSUL_PROMETHEUS", "prometheus-with-consul")
 _READY, _WITHOUT = "Server is ready", "consul_sd_configs not found"
 
 CONFIGURATION = """
