@@ -20,11 +20,6 @@ def run() -> int:
         return preloaded.run(sys.argv[1:], seconds)
     if is_agent:
         gc.disable()  # loading modules leaves little garbage; the agent enables the collector when it starts
-        from txconsul.system.memory import collecting_new_garbage
-        from txconsul.system.twisted_imports import import_twisted
-
-        with collecting_new_garbage():
-            import_twisted()
     status = main.run()
     gc.freeze()  # at its exit, Python would search all objects for cycles, several times
     return status

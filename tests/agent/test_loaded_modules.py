@@ -20,10 +20,10 @@ def loaded_by(*modules):
     return set(output_of(code).split())
 
 
-def output_of(code, *arguments, stderr=None):
+def output_of(code, *arguments):
     """Run code in a new process, and return what it prints."""
     root = Path(txconsul.__file__).parent.parent
-    return subprocess.check_output([sys.executable, "-c", code, *arguments], cwd=root, text=True, stderr=stderr)
+    return subprocess.check_output([sys.executable, "-c", code, *arguments], cwd=root, text=True)
 
 
 class LoadedModulesTests(SynchronousTestCase):
@@ -38,8 +38,6 @@ class LoadedModulesTests(SynchronousTestCase):
         """A client agent with a data directory loads neither the state, nor Raft's stores, nor unused options."""
         code = """
 import sys
-from txconsul.system.twisted_imports import import_twisted
-import_twisted()
 from twisted.internet import reactor
 from txconsul.configuration import AgentFlags, load
 from txconsul.agent.lifecycle.startup import assemble
@@ -53,9 +51,6 @@ print(*sys.modules)
         unwanted = {
             *MODULES,
             *NOT_IMPORTED,
-            "asyncio",
-            "http.cookiejar",
-            "ssl",
             "twisted.internet.endpoints",
             "txconsul.agent.auto_config",
             "txconsul.agent.certificates.auto_encrypt",
@@ -73,57 +68,6 @@ print(*sys.modules)
             "txconsul.watches.plan",
         }
         self.assertEqual(loaded & unwanted, set())
-
-    def test_agent_command(self):
-        """Nothing that the program imports for an agent loads Twisted with asyncio."""
-        code = "import sys; from txconsul.__main__ import run; run(); print(*sys.modules)"
-        loaded = set(output_of(code, "agent", "-no-such-flag", stderr=subprocess.DEVNULL).split())
-        self.assertIn("twisted.internet.defer", loaded)
-        self.assertNotIn("asyncio", loaded)
-
-    def test_substitutes(self):
-        """After Twisted is imported without asyncio and cookies, both libraries work, also with Twisted."""
-        code = """
-from txconsul.system.twisted_imports import import_twisted
-import_twisted()
-from twisted.internet.defer import Deferred, maybeDeferred, succeed
-from twisted.python import compat
-import warnings; warnings.simplefilter("ignore")
-async def double(number):
-    return 2 * await succeed(number)
-async def main():
-    loop = asyncio.get_running_loop()
-    print(await Deferred.fromFuture(loop.create_task(asyncio.sleep(0, 3))).asFuture(loop))
-maybeDeferred(double, 1).addCallback(print)
-import asyncio, http.cookiejar
-asyncio.run(main())
-print(issubclass(asyncio.Task, asyncio.Future), compat.cookielib.Cookie is http.cookiejar.Cookie)
-"""
-        self.assertEqual(output_of(code).split(), ["2", "3", "True", "True"])
-
-    def test_other_use_of_asyncio(self):
-        """If a Twisted uses asyncio's classes outside of annotations, that fails, during its import or later."""
-        code = """
-import sys
-from importlib.machinery import SourceFileLoader
-from txconsul.system.twisted_imports import import_twisted
-def attempt(module, *uses):
-    for use in uses:
-        try:
-            print(eval(use, vars(module)))
-        except Exception as error:
-            print(type(error).__name__)
-load = SourceFileLoader.exec_module
-def load_and_use(self, module):
-    load(self, module)
-    if module.__name__ == "twisted.internet.defer":
-        exec("def annotated(loop: AbstractEventLoop) -> Future[int]: ...", vars(module))
-        attempt(module, "isinstance(Deferred(), Future)", "issubclass(int, AbstractEventLoop)", "Future()")
-SourceFileLoader.exec_module = load_and_use
-import_twisted()
-attempt(sys.modules["twisted.internet.defer"], "int is Future", "int is AbstractEventLoop")
-"""
-        self.assertEqual(output_of(code).split(), ["TypeError"] * 3 + ["NameError"] * 2)
 
     def test_all_methods(self):
         """The modules that the table of methods leaves out declare none."""
