@@ -9,10 +9,16 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.requests import long_replies
 from txconsul.agent.requests.long_replies import LONG_ROWS, LOOK_SECONDS, LongReplies
-from txconsul.door.read_responses import ReadResponse
+from txconsul.door.read_responses import ReadResponse, View
 from txconsul.driver import TimeSlicer
+from txconsul.sized_cache import Budget
 from txconsul.steps import Steps
 from txconsul.testing import MemoryCluster
+
+
+def steps_of(response: ReadResponse) -> Steps[ReadResponse]:
+    yield from ()
+    return response
 
 
 class FreeingTests(SynchronousTestCase):
@@ -24,31 +30,39 @@ class FreeingTests(SynchronousTestCase):
         self.replies = LongReplies(self.clock)
         self.freed = 0
 
-    def decoded(self) -> list[Any]:
-        """The rows of a long reply, which count when they are freed."""
+    def rows(self) -> list[Any]:
+        """Return many rows, which count when they are freed."""
         case = self
 
         class Row:
             def __del__(self) -> None:
                 case.freed += 1
 
-        def steps() -> Steps[ReadResponse]:
-            yield from ()
-            return ReadResponse(1, [Row() for _ in range(LONG_ROWS)])
+        return [Row() for _ in range(LONG_ROWS)]
 
-        rows: list[Any] = self.replies.decode(steps()).value
+    def decoded(self) -> list[Any]:
+        """Return the rows of a long reply."""
+        rows: list[Any] = self.replies.decode(steps_of(ReadResponse(1, self.rows()))).value
         return rows
 
-    def test_sameListTwice(self) -> None:
-        """A cached list that two replies return is freed, too."""
-
-        def steps(rows: list[Any]) -> Steps[ReadResponse]:
-            yield from ()
-            return ReadResponse(1, rows)
-
-        self.replies.decode(steps(self.decoded()))
+    def test_cached(self) -> None:
+        """The rows of a cached result stay as long as its view, also if two replies return them."""
+        view = View(self.rows(), lambda *_: None, Budget(1 << 20))
+        for _ in range(2):
+            self.replies.decode(steps_of(ReadResponse(1, view.value, view=view)))
+        self.clock.pump([LOOK_SECONDS] * 2)
+        self.assertEqual((len(view.value), self.freed), (LONG_ROWS, 0))
+        del view
+        self.assertEqual(self.freed, 0)
         self.clock.advance(LOOK_SECONDS)
         self.assertEqual(self.freed, LONG_ROWS)
+
+    def test_decodedListIsKept(self) -> None:
+        """Only the own copy is emptied, not the list that the steps have returned."""
+        rows = self.rows()
+        self.replies.decode(steps_of(ReadResponse(1, rows)))
+        self.clock.advance(LOOK_SECONDS)
+        self.assertEqual((len(rows), self.clock.calls), (LONG_ROWS, []))
 
     def test_inSteps(self) -> None:
         """A list that nothing uses is freed in several turns. No timer remains."""
@@ -84,3 +98,17 @@ class ClusterTests(SynchronousTestCase):
             self.assertEqual(cluster["server1"].ask("PUT", f"/v1/kv/large/{number}", b"x" * 300_000).status, 200)
         bodies = {agent.ask("GET", "/v1/kv/large?recurse").body for agent in cluster.agents.values()}
         self.assertEqual([len(body) > 2_000_000 for body in bodies], [True])
+
+    def test_manyRows(self) -> None:
+        """A client agent renders a long list as the leader does, also the second time, when it has it cached."""
+        cluster = MemoryCluster(1, 1).start()
+        self.addCleanup(cluster.stop)
+        server, client = cluster["server1"], cluster["client1"]
+        for start in range(0, LONG_ROWS, 50):
+            writes = [{"KV": {"Verb": "set", "Key": f"many/{number:040}"}} for number in range(start, start + 50)]
+            self.assertEqual(server.ask("PUT", "/v1/txn", writes).status, 200)
+        for query in ("recurse", "recurse&pretty", "keys", "recurse"):
+            response = client.ask("GET", f"/v1/kv/many?{query}")
+            self.assertEqual(len(response.json()), LONG_ROWS)
+            self.assertEqual(response.body, server.ask("GET", f"/v1/kv/many?{query}").body)
+            cluster.advance(2 * LOOK_SECONDS)

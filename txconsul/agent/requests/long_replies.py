@@ -1,18 +1,20 @@
 """
 Decodes the long replies of servers in slices, and frees them in slices.
 
-Python frees all rows of a list when its last reference goes: 50 ms for a catalog of 20,000 instances. So a reference to
-each long list is kept here, and the list is emptied step by step when that is the only one.
+Python frees all rows of a list when its last reference goes: 50 ms for a catalog of 20,000 instances. So the rows of a
+long reply are in two lists. The readers get one, which is never changed. L{LongReplies} owns the other, and empties it
+step by step when the first is gone.
 """
 
 from __future__ import annotations
 
-from sys import getrefcount
+from weakref import ref
 
+from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.door.read_responses import T
+from txconsul.door.read_responses import ReadResponse, T
 from txconsul.driver import Alarm, TimeSlicer
 from txconsul.steps import Steps
 
@@ -24,12 +26,10 @@ LOOK_SECONDS = 0.5
 _STEP_ROWS = 50
 
 
-def _reference_counts(lists: list[list[object]]) -> list[int]:
-    return [getrefcount(rows) for rows in lists]
+class _SharedRows(list[object]):
+    """The list that readers get. Unlike a plain list, it allows a weak reference."""
 
-
-#: What is counted for a list that has no other reference. It depends on the version of Python.
-(_UNUSED,) = _reference_counts([[]])
+    __slots__ = ("__weakref__",)
 
 
 class LongReplies:
@@ -40,7 +40,8 @@ class LongReplies:
         #: Freeing does not wait behind decoding, or memory would grow under load.
         self._freeing = TimeSlicer(clock)
         self._alarm = Alarm(clock, self._free_unused_lists)
-        self._lists: list[list[object]] = []
+        #: For each long reply, the readers' list and the own copy.
+        self._lists: list[tuple[ref[_SharedRows], list[object]]] = []
         self._is_stopped = False
 
     def decode(self, steps: Steps[T]) -> T | Deferred[T]:
@@ -50,30 +51,39 @@ class LongReplies:
         @return: their result, or a Deferred of it.
         """
         reply = self._slices.result(steps)
-        return reply.addCallback(self._track_long_list) if isinstance(reply, Deferred) else self._track_long_list(reply)
+        return reply.addCallback(self._keep_copy) if isinstance(reply, Deferred) else self._keep_copy(reply)
 
     def stop(self) -> None:
-        """Release all tracked lists, and track no new ones."""
+        """Release all copies, and keep no new ones."""
         self._is_stopped = True
         self._alarm.cancel()
         self._lists = []
 
-    def _track_long_list(self, reply: T) -> T:
-        rows = getattr(reply, "value", None)
-        if type(rows) is list and len(rows) >= LONG_ROWS and not self._is_stopped:
-            if not self._lists:
-                self._alarm.start(LOOK_SECONDS)
-            if not any(tracked is rows for tracked in self._lists):  # replies may share a cached result
-                self._lists.append(rows)
-        return reply
+    def _keep_copy(self, reply: T) -> T:
+        """Return the reply for the readers, and keep a copy of its list if that is long and has none yet."""
+        if not isinstance(reply, ReadResponse) or self._is_stopped:
+            return reply
+        rows = reply.value
+        if type(rows) is not list or len(rows) < LONG_ROWS:
+            return reply
+        shared = _SharedRows(rows)
+        if reply.view is not None:  # later replies get this list from the cache
+            reply.view.value = shared
+        if not self._lists:
+            self._alarm.start(LOOK_SECONDS)
+        self._lists.append((ref(shared), rows.copy()))
+        return replace(reply, value=shared)
 
     def _free_unused_lists(self) -> None:
-        counts = _reference_counts(self._lists)
-        counted = [*zip(self._lists, counts, strict=True)]
-        self._lists = [rows for rows, count in counted if count > _UNUSED]
+        lists, self._lists, unused = self._lists, [], []
+        for shared, copy in lists:
+            if shared() is None:
+                unused.append(copy)
+            else:
+                self._lists.append((shared, copy))
         if self._lists:
             self._alarm.start(LOOK_SECONDS)
-        self._freeing.run(_clear_in_steps([rows for rows, count in counted if count == _UNUSED]))
+        self._freeing.run(_clear_in_steps(unused))
 
 
 def _clear_in_steps(lists: list[list[object]]) -> Steps[None]:
