@@ -75,6 +75,8 @@ class Autopilot(Service):
 
     @ivar health: the last result; None before the first.
     @ivar on_assessed: is called after each result.
+    @ivar on_metadata_missing: is called when the catalog begins to lack the metadata with this server's zone, as after
+        its removal.
     """
 
     name = "autopilot"
@@ -106,6 +108,8 @@ class Autopilot(Service):
         self._silence = silence
         self.health: Health | None = None
         self.on_assessed: Callable[[], None] = lambda: None
+        self.on_metadata_missing: Callable[[], None] = lambda: None
+        self._lacked_metadata = False
         self._loop = LoopingCall(self.check_health)
         self._loop.clock = clock
         self._requests: dict[str, Deferred[Stats]] = {}
@@ -205,6 +209,7 @@ class Autopilot(Service):
         self._end = None
         before, consensus, settings = self.health, self._consensus, self.settings
         stats, self._stats = self._stats, {}  # later responses count in the next check
+        zones = self._zones(settings.zone_tag)
         self.health = health = assess(
             before,
             settings,
@@ -214,8 +219,12 @@ class Autopilot(Service):
             consensus.leader_id,
             self._last,
             self._clock.seconds(),
-            self._zones(settings.zone_tag),
+            zones,
         )
+        lacks_metadata = bool(settings.zone_tag) and consensus.id in health.servers and consensus.id not in zones
+        if lacks_metadata and not self._lacked_metadata:
+            self.on_metadata_missing()
+        self._lacked_metadata = lacks_metadata
         if before is not None and before.healthy != health.healthy and consensus.is_leader:
             unhealthy = ", ".join(
                 server.known.name or id for id, server in health.servers.items() if not server.healthy

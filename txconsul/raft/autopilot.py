@@ -87,6 +87,7 @@ class ServerHealth(NamedTuple):
     @ivar stable_since: when C{healthy} last changed, on the clock that is passed to L{assess}.
     @ivar reported_at: when its last report was assessed; before its first one, when it was first assessed.
     @ivar zone: its redundancy zone; empty if it has none.
+    @ivar is_zone_known: False until its agent has registered its metadata, with a zone or without.
     """
 
     id: str
@@ -98,6 +99,7 @@ class ServerHealth(NamedTuple):
     stable_since: float
     reported_at: float
     zone: str
+    is_zone_known: bool
 
     @property
     def is_voter(self) -> bool:
@@ -190,7 +192,8 @@ def assess(
     @param zones: the servers' redundancy zones, by id. For a server that is missing, its previous one counts.
     """
     earlier = before.servers if before is not None else {}
-    earlier_zones = earlier if before is not None and before.zone_tag == settings.zone_tag else {}
+    has_same_tag = before is not None and before.zone_tag == settings.zone_tag
+    earlier_zones = {id: server.zone for id, server in earlier.items() if has_same_tag and server.is_zone_known}
     servers = {}
     for server in configuration.servers:
         old = earlier.get(server.id)
@@ -207,6 +210,7 @@ def assess(
             and reported.last_term == last.last_term
             and reported.last_index + settings.max_trailing_logs >= last.last_index
         )
+        zone = zones.get(server.id, earlier_zones.get(server.id))
         same = old is not None and old.healthy == healthy
         servers[server.id] = ServerHealth(
             id=server.id,
@@ -217,7 +221,8 @@ def assess(
             healthy=healthy,
             stable_since=old.stable_since if same and old is not None else now,
             reported_at=now if old is None or server.id in stats else old.reported_at,
-            zone=zones.get(server.id, earlier_zones[server.id].zone if server.id in earlier_zones else ""),
+            zone=zone or "",
+            is_zone_known=zone is not None,
         )
     voters = sorted((server for server in servers.values() if server.is_voter), key=_sort_key)
     healthy_voters = sum(voter.healthy for voter in voters)

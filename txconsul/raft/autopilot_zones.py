@@ -5,6 +5,7 @@ These are pure functions, like those of L{txconsul.raft.autopilot}. The rules:
 
   - Each zone has one voter. The leader is that of its zone, so it never has to give up its vote.
   - A server without a zone is a voter, and a read replica is not.
+  - A server whose zone is not known yet waits for up to L{ZONE_SECONDS}, unless there are too few voters.
   - A zone without a working server is lost. Until it returns, another zone has an extra voter.
   - There are at least L{VOTERS_MIN} voters, or C{min_quorum}. A voter loses its vote after its successor has got one.
   - After each change, a majority of the voters works.
@@ -39,6 +40,8 @@ VOTERS_MIN = 3
 REPORT_SECONDS = 5.0
 #: A voter that gossip has as alive is replaced when it has not worked for so many seconds.
 DOWN_SECONDS = 15.0
+#: A healthy server that has not registered its metadata for so many seconds counts as one without a zone.
+ZONE_SECONDS = 60.0
 
 
 class ZoneChange(NamedTuple):
@@ -59,6 +62,7 @@ class _Member(NamedTuple):
     @ivar works: it is healthy, and has reported that a moment ago.
     @ivar is_down: it has failed, or has not worked for some time. After a change, a server is neither for a while.
     @ivar can_vote: it may keep its vote, or get one.
+    @ivar awaits_zone: it has no vote, and its zone may still become known.
     """
 
     known: Known
@@ -68,6 +72,7 @@ class _Member(NamedTuple):
     works: bool
     is_down: bool
     can_vote: bool
+    awaits_zone: bool = False
 
 
 def minimum_of_voters(settings: AutopilotSettings) -> int:
@@ -93,13 +98,15 @@ def _members(
         is_down = not works and (is_gone or max(silence, 0 if last.healthy else now - last.stable_since) > DOWN_SECONDS)
         is_fit = not is_down if votes else works and last.is_stable_for(needed, now)
         known = last.known._replace(address=server.address)
-        members.append(_Member(known, last.zone, leads, votes, works, is_down, is_fit and not known.read_replica))
+        can_vote = is_fit and not known.read_replica
+        awaits_zone = not (votes or last.is_zone_known or last.is_stable_for(ZONE_SECONDS, now))
+        members.append(_Member(known, last.zone, leads, votes, works, is_down, can_vote, awaits_zone))
     return members
 
 
 def _wanted_voters(members: Collection[_Member], minimum: int) -> list[_Member]:
     """One server of each zone, and all without a zone. Then extra voters, from the zones that have the fewest."""
-    wanted = [member for member in members if member.can_vote and not member.zone]
+    wanted = [member for member in members if member.can_vote and not member.zone and not member.awaits_zone]
     candidates = [member for member in members if member.can_vote and member.zone]
     zones = {member.zone for member in candidates}
     lost = _zones(members) - _zones(member for member in members if not member.is_down)
@@ -109,7 +116,8 @@ def _wanted_voters(members: Collection[_Member], minimum: int) -> list[_Member]:
         best = min(candidates, key=lambda one: (taken[one.zone], not one.leads, not one.votes, not one.works))
         candidates.remove(best)
         wanted.append(best)
-    return wanted
+    waiting = [member for member in members if member.can_vote and member.awaits_zone]
+    return wanted + waiting[: max(0, minimum - len(wanted))]
 
 
 def _zones(members: Iterable[_Member]) -> set[str]:

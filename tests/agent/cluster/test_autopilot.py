@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.agent.local.antientropy import AntiEntropy
+from txconsul.raft.autopilot_zones import ZONE_SECONDS
 from txconsul.testing import MemoryCluster
 
 
@@ -41,3 +43,54 @@ class AutopilotClusterTests(SynchronousTestCase):
         self.assertEqual((answer.status, answer.headers["content-type"][:10]), (429, "text/plain"))
         statuses = {one["Name"]: one["SerfStatus"] for one in answer.json()["Servers"]}
         self.assertEqual(statuses, {one.name: "alive" if one is left else "failed" for one in cluster.servers})
+
+
+class UnknownZoneTests(SynchronousTestCase):
+    """Three voters in three zones, and a fourth server whose zone the catalog lacks."""
+
+    def setUp(self) -> None:
+        autopilot = {"redundancy_zone_tag": "zone", "server_stabilization_time": "1s"}
+        self.cluster = MemoryCluster(3, configuration={"autopilot": autopilot, "performance": {"raft_multiplier": 1}})
+        self.addCleanup(self.cluster.stop)
+        for server, zone in zip(self.cluster.servers, "abc", strict=True):
+            server.configuration["node_meta"] = {"zone": zone}
+        self.cluster.start()
+        self.fourth = self.cluster.add()
+        self.fourth.configuration["node_meta"] = {"zone": "a"}
+
+    def state(self) -> tuple[str, str]:
+        """Return the role and the zone of the fourth server, as the leader has them."""
+        servers = self.cluster["server1"].ask("GET", "/v1/operator/autopilot/state").json()["Servers"]
+        server = servers.get(self.fourth.node_id, {})
+        return server.get("Status", ""), server.get("RedundancyZone", "")
+
+    def start_without_metadata(self) -> None:
+        self.patch(AntiEntropy, "_start_round", lambda self: None)
+        self.fourth.start()
+        self.cluster.until(lambda: self.state() == ("non-voter", ""))
+
+    def test_waits(self) -> None:
+        """It gets no vote for a minute. Then it counts as a server without a zone."""
+        self.start_without_metadata()
+        self.cluster.advance(ZONE_SECONDS - 5)
+        self.assertEqual(self.state(), ("non-voter", ""))
+        self.cluster.advance(15)
+        self.assertEqual(self.state(), ("voter", ""))
+
+    def test_tooFewVoters(self) -> None:
+        """It does not wait if a voter has failed that no other server can replace."""
+        self.start_without_metadata()
+        next(one for one in self.cluster.servers[1:] if one is not self.cluster.leader()).kill()
+        self.cluster.advance(25)
+        self.assertEqual(self.state(), ("voter", ""))
+
+    def test_returns(self) -> None:
+        """After its removal from the group and the catalog, it registers its zone again soon, and stands by."""
+        self.fourth.start()
+        self.cluster.until(lambda: self.state() == ("non-voter", "a"))
+        self.cluster.part([self.fourth.name], [one.name for one in self.cluster.servers[:3]])
+        self.cluster.until(lambda: self.state() == ("", ""), 60)
+        self.cluster.mend()
+        self.cluster.until(lambda: self.state()[0] != "", 60)
+        self.cluster.advance(15)
+        self.assertEqual(self.state(), ("non-voter", "a"))

@@ -90,6 +90,8 @@ class LocalParts:
         )
         self.catalog.anti_entropy.on_unreachable = basic.servers_back.report_failure
         basic.servers_back.listen(self.catalog.anti_entropy.compare_soon)
+        if requests.server is not None:
+            requests.server.autopilot.on_metadata_missing = self.catalog.anti_entropy.compare_soon
 
         run_command = None
         if not configuration.disable_remote_exec:
