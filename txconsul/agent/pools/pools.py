@@ -25,6 +25,7 @@ from txconsul.agent.pools.dns_over_tcp import Nameserver
 from txconsul.agent.pools.flood_join import FloodJoin
 from txconsul.agent.pools.join_addresses import join_all
 from txconsul.agent.pools.members import server_coordinates, stats_of
+from txconsul.agent.pools.new_datacenters import NewDatacenters
 from txconsul.agent.pools.tags import (
     LANRules,
     WANRules,
@@ -191,6 +192,7 @@ class Pools(ReportingMultiService):
             )
             self._flooding = FloodJoin(self.lan, self.wan, configuration.datacenter, network.clock)
             self.listen(self._flooding.on_event)
+            self.listen(NewDatacenters(self.wan, configuration.datacenter).on_event)
 
     def _pool(
         self,
