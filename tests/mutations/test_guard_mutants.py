@@ -42,6 +42,11 @@ class ConditionTests(SynchronousTestCase):
         )
         self.assertEqual([one.line for one in Probed("a.py", SOURCE, only_permissions=True).mutants], [3, 8, 8])
 
+    def test_nested(self) -> None:
+        """A condition also decides if the demand that it leads to is within another statement."""
+        source = "def f(a):\n if a:\n  with b:\n   require(a)"
+        self.assertEqual([one.line for one in Probed("a.py", source, only_permissions=True).mutants], [2, 2, 4])
+
     def test_probes(self) -> None:
         """A probe can skip a call, and replace the value of a condition."""
         module = Probed("a.py", SOURCE, only_permissions=False)

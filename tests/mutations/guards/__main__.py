@@ -45,10 +45,11 @@ def _run_in_copy() -> int:
     if shutil.which(ISOLATED[0]) is None or subprocess.run([*ISOLATED, "true"]).returncode:
         sys.exit(_NO_NAMESPACE)
     with TemporaryDirectory(prefix="mutate") as home:
-        copy = Path(home, "copy")
+        copy, temporary = Path(home, "copy"), Path(home, "tmp")
+        temporary.mkdir()
         unneeded = shutil.ignore_patterns(".*", "build", "venv", "_trial_temp*")
         shutil.copytree(ROOT, copy, ignore=unneeded, symlinks=True)
-        environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(copy), "HOME": home, "TMPDIR": home}
+        environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(copy), "HOME": home, "TMPDIR": str(temporary)}
         command = [*ISOLATED, sys.executable, "-m", __package__, "--original", str(ROOT), *sys.argv[1:]]
         return subprocess.run(command, cwd=copy, env={**environment, "PYTHONHASHSEED": "0"}).returncode
 

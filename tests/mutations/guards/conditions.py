@@ -16,7 +16,7 @@ from typing import NamedTuple
 PROBE = "__probe__"
 _PERMISSION = re.compile(r"authorizer\.|\b_?may(_\w+)?\(|\b_?require(_\w+)?\(|Denied|same_secret|readable|\ballowed\b")
 _REFUSAL = re.compile(r"refus|reject|problem|den(y|ied)|abort|verify", re.IGNORECASE)
-_DEMAND = re.compile(r"_?(require|check|verify)(_\w+)?")
+_DEMAND = re.compile(r"_?(require|check|verify|refuse)(_\w+)?")
 _QUESTION = re.compile(r"may(_\w+)?|same_secret")
 _EXITS = (ast.Raise, ast.Return, ast.Continue, ast.Break)
 
@@ -131,11 +131,12 @@ class Probed(ast.NodeTransformer):
         return self._condition(node) if _QUESTION.fullmatch(_called(node)) else self.generic_visit(node)
 
     def visit_If(self, node: ast.If) -> ast.AST:
-        branches = [one for one in (*node.body, *node.orelse) if not isinstance(one, ast.If)]
+        inner = node.body if node.orelse[:1] and isinstance(node.orelse[0], ast.If) else [*node.body, *node.orelse]
+        branches = [part for one in inner for part in ast.walk(one) if isinstance(part, ast.stmt)]
         decides = any(
             isinstance(one, _EXITS) or _DEMAND.fullmatch(_called(getattr(one, "value", one))) for one in branches
         )
-        decides = decides or any(_REFUSAL.search(self._lines[one.lineno - 1]) for one in branches)
+        decides = decides or any(_REFUSAL.search(self._lines[one.lineno - 1]) for one in inner)
         if self._scopes and (_PERMISSION.search(self._text(node.test)) or (decides and self._takes(*branches))):
             node.test = self._condition(node.test)
         return self.generic_visit(node)

@@ -120,9 +120,16 @@ def _unsuitable(*arguments: object, **keywords: object) -> NoReturn:
 
 
 class _EndAtOnce(TestResult):
-    """Ends the process at the first failure."""
+    """Ends the process at the first failure, and writes that to a stream if there is one."""
 
-    def addError(self, *arguments: Any) -> None:
+    def __init__(self, stream: int | None) -> None:
+        super().__init__()
+        self._stream = stream
+
+    def addError(self, test: TestCase, error: Any) -> None:
+        if self._stream is not None:
+            cause = str(error[1])[:300]
+            os.write(self._stream, f"Not used, because it fails without a mutant: {test.id()}: {cause}\n".encode())
         os._exit(1)
 
     addFailure = addError
@@ -130,6 +137,7 @@ class _EndAtOnce(TestResult):
 
 
 def _run_here(test: Test, mutant: Mutant | None, seconds: float, folder: str) -> None:
+    result = _EndAtOnce(None if mutant else os.dup(2))
     os.chdir(folder)
     tempfile.tempdir = folder
     for stream in (1, 2):
@@ -143,12 +151,13 @@ def _run_here(test: Test, mutant: Mutant | None, seconds: float, folder: str) ->
         places.clear()
     if mutant is not None:
         _forced[mutant.place] = mutant.value
-    test.case.run(_EndAtOnce())
+    test.case.run(result)
 
 
 def run(test: Test, mutant: Mutant | None, seconds: float) -> Run:
     """Run a test in a process of its own, which may use this much CPU time."""
     gc.freeze()
+    kept = {*Path(tempfile.gettempdir()).rglob("*")}
     folder = tempfile.mkdtemp()
     reading, writing = os.pipe()
     if not (process := os.fork()):
@@ -164,5 +173,8 @@ def run(test: Test, mutant: Mutant | None, seconds: float) -> Run:
         seen = pipe.read()
     _, status, usage = os.wait4(process, 0)
     shutil.rmtree(folder, ignore_errors=True)
+    # A module of tests may have made a folder at its import. The next process must find that as it was.
+    for path in {*Path(tempfile.gettempdir()).rglob("*")} - kept:
+        shutil.rmtree(path, ignore_errors=True) if path.is_dir() else path.unlink(missing_ok=True)
     outcome = _BY_STATUS.get(os.waitstatus_to_exitcode(status), FAILED)
     return Run(outcome, round(usage.ru_utime + usage.ru_stime, 3), json.loads(seen) if outcome == PASSED else [[], []])

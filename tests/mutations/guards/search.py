@@ -44,11 +44,9 @@ class Search:
         for path in paths if needed else ():
             for test in load_tests(path):
                 trace = self._results.traces.get(test.key)
-                if trace is None or not needed <= trace.probes:
+                if trace is None or trace.run.outcome == FAILED or not needed <= trace.probes:
                     self._results.add_trace(test, run(test, None, _LONGEST_SECONDS), self._probes)
                 plain = self._results.traces[test.key].run
-                if plain.outcome == FAILED:
-                    print(f"Not used, because it fails without a mutant: {test.case.id()}", file=sys.stderr)
                 for value, places in zip((False, True), plain.seen, strict=True):
                     for place in needed.intersection(places):
                         self._tests[place, value].append(test)
