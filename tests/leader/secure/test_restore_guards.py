@@ -1,0 +1,139 @@
+"""Which agents, datacenters and tokens of a snapshot a secured cluster takes."""
+
+from io import BytesIO
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, succeed
+
+from tests.leader.secure.founded import NOW, FoundedTestCase, founding, id_of, record
+from txconsul.leader.secure.removal import removed_key
+from txconsul.leader.secure.restore import SecuredRestore
+from txconsul.leader.secure.tokens import write_global_tokens, write_policies
+from txconsul.records.acl.builtin_policies import MANAGEMENT
+from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLPolicyBatchSetRequest, ACLToken, ACLTokenBatchSetRequest
+from txconsul.records.command import Command
+from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
+from txconsul.records.secure.cluster import DNS_POLICY_ID, SERVER, ForgottenDatacenter, KnownDatacenter
+from txconsul.state.acl.tokens import BOOTSTRAP_INDEX
+from txconsul.steps import finish
+
+
+class RestoreTests(FoundedTestCase):
+    """Each test makes the snapshot's state, calls L{save}, makes the running state, and calls L{restore}."""
+
+    def save(self):
+        self.snapshot = b"".join(self.served.machine.freeze())
+        self.setUp()
+
+    def restore(self):
+        target = BytesIO()
+        done = Deferred.fromCoroutine(SecuredRestore(self.writer)(BytesIO(self.snapshot), target, succeed))
+        self.clock.pump([0.01] * 20)
+        self.successResultOf(done)
+        finish(self.served.machine.restore(BytesIO(target.getvalue())))
+
+    def has_token(self, secret):
+        return self.server.store.acl_tokens.with_secret(secret)[1] is not None
+
+    def put_policy(self, id, name):
+        self.server.propose(Command.ACL_POLICY_SET, ACLPolicyBatchSetRequest(policies=(ACLPolicy(id=id, name=name),)))
+
+    def put_management_token(self, name):
+        self.put_policy(MANAGEMENT, "global-management")
+        token = ACLToken(accessor_id=id_of(name), secret_id=name, policies=(ACLLink(id=MANAGEMENT),))
+        self.server.propose(Command.ACL_TOKEN_SET, ACLTokenBatchSetRequest(tokens=(token,)))
+
+    def put_global_tokens(self):
+        self.result(self.writer.exclusively(lambda: write_policies(self.writer)))
+        self.result(self.writer.exclusively(lambda: write_global_tokens(self.writer, self.writer.cluster)))
+        return self.writer.cluster.global_tokens
+
+    def test_ownSnapshot(self):
+        """The running agents stay with their tokens. An agent that only the snapshot has is removed."""
+        self.admit("old")
+        self.admit("both")
+        self.put(removed_key(record("again"), NOW), removed_key(record("gone"), NOW))
+        self.save()
+        for name in ("both", "again"):
+            self.admit(name)
+        self.restore()
+        self.assertEqual(sorted(self.state.agents), ["again", "both", "s1"])
+        self.assertEqual(sorted(row.name for row in self.state.removed.values()), ["gone", "old"])
+        self.assertEqual([self.has_token(id_of(name)) for name in ("old", "both", "again")], [False, True, True])
+        self.assertEqual(self.writer.cluster, self.founding.cluster)
+
+    def test_predecessor(self):
+        """Of the cluster that this one replaces, client agents are taken unless they are removed or in conflict."""
+        self.put(founding(seed="old").cluster, record("s2", SERVER), removed_key(record("before"), NOW))
+        self.put(*map(record, ("taken", "before", "since", "name", "id", "key")))
+        self.save()
+        self.put(removed_key(record("since"), NOW), replace(record("a"), name="name"))
+        self.put(record("b", node_id=id_of("id")), record("c", key=record("key").key))
+        self.restore()
+        self.assertEqual(sorted(self.state.agents), ["b", "c", "name", "s1", "taken"])
+        self.assertEqual(self.state.agent("name").key, record("a").key)
+        self.assertEqual(self.writer.cluster.authority.roots, self.founding.cluster.authority.roots)
+
+    def test_otherPlace(self):
+        """No agent is taken from another datacenter, another domain, or a cluster that is not secured."""
+        for cluster in (founding("dc2").cluster, replace(founding(seed="old").cluster, domain="other"), None):
+            self.put(cluster) if cluster else self.delete(self.founding.cluster)
+            self.put(record("c1"))
+            self.save()
+            self.restore()
+            self.assertEqual((list(self.state.agents), self.writer.cluster), (["s1"], self.founding.cluster))
+
+    def test_datacenters(self):
+        """What the running cluster knows of a datacenter counts, also that it is forgotten."""
+
+        def cluster(own, known, forgotten):
+            others = tuple(KnownDatacenter(authority=founding(name, own).cluster.authority) for name in known)
+            gone = tuple(ForgottenDatacenter(name=name) for name in forgotten)
+            return replace(founding(seed=own).cluster, datacenters=others, forgotten=gone)
+
+        self.put(cluster("old", "abc", "de"))
+        self.save()
+        self.put(running := cluster("", "bd", "c"))
+        self.restore()
+        self.assertEqual(self.writer.cluster.datacenters[1:], running.datacenters)
+        self.assertEqual([one.name for one in self.writer.cluster.datacenters], ["a", "b", "d"])
+        self.assertEqual([one.name for one in self.writer.cluster.forgotten], ["c", "e"])
+
+    def test_managementTokens(self):
+        """The running management tokens stay only with the snapshot of another cluster."""
+        for seed, stays in (("", False), ("old", True)):
+            self.put(founding(seed=seed).cluster)
+            self.put_management_token("saved")
+            self.save()
+            self.put_management_token("new")
+            self.restore()
+            self.assertEqual((self.has_token("saved"), self.has_token("new")), (True, stays))
+            self.setUp()
+
+    def test_globalTokens(self):
+        """A replication token that was replaced does not come back. The running one gets its missing policy."""
+        self.change_cluster(replication_token=id_of("old"))
+        old = self.put_global_tokens()
+        self.save()
+        new = self.put_global_tokens()
+        self.restore()
+        self.assertEqual([*map(self.has_token, (*old, *new))], [False, False, True, True])
+
+    def test_policies(self):
+        """The snapshot's policies count. Those that it lacks are added for the tokens that stay."""
+        self.put_policy(DNS_POLICY_ID, "saved")
+        self.save()
+        self.put_global_tokens()
+        self.restore()
+        names = sorted(policy.name for policy in self.server.store.tables.acl.policies.rows.values())
+        self.assertEqual(names, ["saved", "txconsul-replication"])
+
+    def test_otherRows(self):
+        """Other rows of the system metadata are restored. A snapshot does not make a bootstrap possible again."""
+        entry = SystemMetadataEntry(key="other", value="1")
+        self.server.propose(Command.SYSTEM_METADATA, SystemMetadataRequest(op="upsert", entry=entry))
+        self.save()
+        self.server.store.tables.indexes.put(BOOTSTRAP_INDEX, 7)
+        self.restore()
+        self.assertEqual(self.server.store.acl_tokens.bootstrap_index, 7)
+        self.assertIn("other", self.server.store.tables.metadata.rows)
