@@ -31,15 +31,24 @@ def tls_configuration(datacenters: Sequence[str]) -> dict[str, object]:
     }
 
 
+def openssl_time() -> float:
+    """
+    Return the real time, with which OpenSSL compares a certificate's dates in a handshake. Its clock cannot be
+    replaced, so certificates, and the clocks of agents that issue them, must be near it. Simulations and tests in
+    memory read the real date only here.
+    """
+    return time.time()
+
+
 def present_offset() -> float:
     """The C{wall_offset} that puts an agent's clock a few hours before the real time, by which OpenSSL verifies."""
-    return (time.time() // _HOUR - 3) * _HOUR - BEGAN_UTC
+    return (openssl_time() // _HOUR - 3) * _HOUR - BEGAN_UTC
 
 
 @cache
 def _authority(name: str) -> tuple[str, PrivateKey]:
     key, _ = signing.new_key("ec", 256, os.urandom)
-    return signing.root(key, 1, name, AuthorityID("simulation.consul"), time.time() - 30 * _DAY, _LIFETIME), key
+    return signing.root(key, 1, name, AuthorityID("simulation.consul"), openssl_time() - 30 * _DAY, _LIFETIME), key
 
 
 @cache
@@ -52,7 +61,9 @@ def certificate_files(datacenters: tuple[str, ...], kind: str = "valid") -> dict
     """
     ca, _ = _authority("Simulation CA")
     issuer, issuer_key = _authority("Another CA" if kind == "foreign" else "Simulation CA")
-    start, lifetime = (time.time() - 20 * _DAY, 10 * _DAY) if kind == "expired" else (time.time() - _DAY, _LIFETIME)
+    start, lifetime = (
+        (openssl_time() - 20 * _DAY, 10 * _DAY) if kind == "expired" else (openssl_time() - _DAY, _LIFETIME)
+    )
     key, key_pem = signing.new_key("ec", 256, os.urandom)
     names = x509.SubjectAlternativeName([x509.DNSName(f"server.{datacenter}.consul") for datacenter in datacenters])
     certificate = signing.leaf(names, key.public_key(), read_certificate(issuer), issuer_key, 2, start, lifetime)

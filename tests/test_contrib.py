@@ -6,10 +6,10 @@ import json
 import os
 import re
 import subprocess
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
+import yaml
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from tests.waiting import DEADLINE_SECONDS
@@ -28,10 +28,6 @@ PROGRAMS = {
 
 def documents(name: str) -> list[Any]:
     """The documents of a YAML file in C{contrib/}."""
-    if find_spec("yaml") is None:
-        raise SkipTest("PyYAML is not installed")
-    import yaml
-
     return list(yaml.safe_load_all((CONTRIB / name).read_text()))
 
 

@@ -244,7 +244,7 @@ class MonotonicTests(TestCase):
             def seconds(self) -> float:
                 """The wall clock."""
                 Stepped.asked += 1
-                return time.time() - (3600 if Stepped.asked > 3 else 0)
+                return 1_700_000_000 + time.monotonic() - (3600 if Stepped.asked > 3 else 0)
 
         reactor = Stepped()
         self.addCleanup(reactor.disconnectAll)

@@ -6,11 +6,13 @@ import ast
 import re
 from collections.abc import Callable, Iterator
 from functools import cache
+from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT
 from tests.counting import at_most_lines
+from tests.suites import has_own_stage
 
 #: The modules that may measure time, and why no result depends on the machine's speed.
 TIMED = {
@@ -23,11 +25,26 @@ TIMED = {
     "tests/swim/fuzzing.py": "a program that prints durations",
 }
 
+#: The modules that may read the real date in one line, and why. So may the tests with other processes, whose clocks are real.
+DATED = {
+    "simulation/agents_tls.py": "OpenSSL verifies certificates at the real time",
+    "tests/waiting.py": "the clock of the real reactor",
+}
+
 _TEST_IMPORT = re.compile(r"^ *(?:(?:from [\w.]+ import|import) .*\btest_|from [\w.]*\btest_|test_\w+,$)", re.MULTILINE)
 _STOPWATCH = re.compile(
     r"\b(?:(?:process_time|thread_time|perf_counter)(?:_ns)?\b|os\.times\(|timeit\b|\.cpu_seconds\()"
 )
 _CLOCK = re.compile(r"(?<![\w.])(?:(?:time\.)?(?:monotonic|time)(?:_ns)?|reactor\.seconds|loop\.time|datetime\.now)\(")
+_DATE = re.compile(
+    r"(?<![\w.])(?:(?:time\.)?time(?:_ns)?\(\)|time\.time(?:_ns)?\b|(?:time\.)?(?:gmtime|localtime|ctime)\(\))"
+    r"|\b(?:datetime|date)\.(?:now|utcnow|today)\b|\breactor\.seconds\(|^ *from time import .*\btime(?:_ns)? as ",
+    re.MULTILINE,
+)
+_PROGRAM = re.compile(
+    r"\bwhich\(|\bfind_spec\(|\b(?:ProcessTestCase|run_isolated)\b"
+    r"|\btests\.(?:browser|clients|mesh)\b.* import "
+)
 _UNSEEDED = re.compile(
     r"\bRandom\(\)|\bSystemRandom\b|^ *import random\b|^ *from random import (?!Random$)", re.MULTILINE
 )
@@ -51,6 +68,16 @@ def imports_of_tests(source: str) -> Iterator[int]:
 def unseeded(source: str) -> Iterator[int]:
     """Yield the lines that get a random generator without a seed."""
     return _lines_with(_UNSEEDED, source if "andom" in source else "")
+
+
+def real_dates(source: str) -> Iterator[int]:
+    """Yield the lines that read the real date."""
+    return _lines_with(_DATE, source)
+
+
+def other_programs(source: str) -> Iterator[int]:
+    """Yield the lines that look for a program or an optional library, or use the fixtures that start one."""
+    return _lines_with(_PROGRAM, source)
 
 
 def measurements(source: str) -> Iterator[int]:
@@ -94,6 +121,12 @@ def found(rule: Callable[[str], Iterator[int]], *folders: str) -> list[tuple[str
     return [(path, line) for folder in folders for path, source in _sources(folder).items() for line in rule(source)]
 
 
+def found_in_memory(rule: Callable[[str], Iterator[int]]) -> list[tuple[str, int]]:
+    """Return the files and lines that break a rule, outside the folders of tests with other processes."""
+    sources = {**_sources("tests"), **_sources("simulation")}
+    return [(path, line) for path, source in sources.items() if not has_own_stage(Path(path)) for line in rule(source)]
+
+
 class SuiteTests(SynchronousTestCase):
     """All modules of the tests."""
 
@@ -106,6 +139,17 @@ class SuiteTests(SynchronousTestCase):
         timed = found(measurements, "tests")
         self.assertEqual([one for one in timed if one[0] not in TIMED], [], "count with tests/counting.py")
         self.assertEqual({path for path, _ in timed}, set(TIMED))
+
+    def test_date(self) -> None:
+        """No test in memory reads the real date, and each exception is still needed."""
+        dated = found_in_memory(real_dates)
+        self.assertEqual([one for one in dated if one[0] not in DATED], [], "use a simulated clock, or openssl_time")
+        self.assertEqual(sorted(path for path, _ in dated), sorted(DATED))
+
+    def test_programs(self) -> None:
+        """README's command runs the same tests whichever programs are installed."""
+        needing = [one for one in found_in_memory(other_programs) if not one[0].endswith("/__main__.py")]
+        self.assertEqual(needing, [], "move the test to tests/real or tests/clients")
 
     def test_seeds(self) -> None:
         """Each random generator has a seed."""
@@ -131,6 +175,14 @@ class RuleTests(SynchronousTestCase):
             (measurements, "a = time.time() + 1\nself.assertLess(time.time(), a)", 1),
             (measurements, "end = time.monotonic() + 9\nleft = end - time.monotonic()", 0),
             (measurements, "a = reactor.seconds()\nlate = reactor.seconds() - a > DEADLINE_SECONDS", 0),
+            (real_dates, "offset = time() - BEGAN_UTC", 1),
+            (real_dates, "Context(now=time.time)", 1),
+            (real_dates, "a = datetime.datetime.now(UTC), date.today(), time.gmtime(), reactor.seconds()", 4),
+            (real_dates, "from time import time as now", 1),
+            (real_dates, "a = clock.next_time(), self.now(), time.monotonic(), time.gmtime(0), openssl_time()", 0),
+            (other_programs, "if shutil.which('dig') or find_spec('moto'):", 2),
+            (other_programs, "from tests.clients.discovering import needs", 1),
+            (other_programs, "from tests.real.process import own_address", 0),
             (unseeded, "a = Random()", 1),
             (unseeded, "from random import Random, choice", 1),
             (unseeded, "from random import Random\na = Random(1)", 0),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -10,6 +9,7 @@ from twisted.logger import formatEvent, globalLogPublisher
 from twisted.python.components import proxyForInterface
 from zope.interface import alsoProvides, implementer
 
+from simulation.agents_tls import openssl_time
 from tests.agent.certificates.issued import SERVER, VERIFIED, Files
 from txconsul.interfaces import INetwork, ISecureNetwork, ITransportProvider
 from txconsul.net.reactor import parse_description
@@ -165,7 +165,7 @@ class RouteTests(ClusterCase):
             "auto_encrypt": {"allow_tls": True},
         }
         client.configuration |= {"tls": {"defaults": self.files()}, "auto_encrypt": {"tls": True}}
-        server.wall_offset = client.wall_offset = time.time() - 600 - BEGAN_UTC - cluster.clock.now
+        server.wall_offset = client.wall_offset = openssl_time() - 600 - BEGAN_UTC - cluster.clock.now
         self.start(cluster)
         self.assertEqual(client.ask("PUT", "/v1/kv/a").status, 200)
         self.assertGreaterEqual(

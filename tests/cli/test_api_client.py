@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.agents_tls import openssl_time
 from tests.cli.echo_server import Handler, ServedTestCase
 from tests.cli.invoking import FakeAgent, answer
 from txconsul.cli.api_client import APIClient, ApiError, StatusError
@@ -266,7 +267,7 @@ def certify(
 ) -> x509.Certificate:
     """A certificate for two hours of today."""
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
-    now = datetime.now(UTC)
+    now = datetime.fromtimestamp(openssl_time(), UTC)
     builder = (
         x509.CertificateBuilder()
         .subject_name(subject)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from ipaddress import ip_address
 
 from cryptography import x509
@@ -20,8 +20,8 @@ def certificate(name: str = "shop.example", key: Key = OWN) -> str:
     """Return a certificate as PEM, for a name and an address."""
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)] if name else [])
     made = x509.CertificateBuilder().subject_name(subject).issuer_name(subject).public_key(key.public_key())
-    made = made.serial_number(1).not_valid_before(datetime.now(UTC))
-    made = made.not_valid_after(datetime.now(UTC) + timedelta(days=1))
+    made = made.serial_number(1).not_valid_before(datetime(2020, 1, 1, tzinfo=UTC))
+    made = made.not_valid_after(datetime(9999, 1, 1, tzinfo=UTC))
     others = [x509.DNSName("*.example"), x509.IPAddress(ip_address("::1"))]
     made = made.add_extension(x509.SubjectAlternativeName(others), critical=False)
     hash = None if isinstance(key, ed25519.Ed25519PrivateKey) else SHA256()

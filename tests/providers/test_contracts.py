@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from typing import Any
 
 import jwt
@@ -54,7 +53,7 @@ class JWTTests(AuthMethodContract, TestCase):
         return AUTH_METHODS.get("jwt")
 
     def make_token(self) -> str:
-        return jwt.encode({"sub": "ada", "iat": int(time.time()), "exp": int(time.time()) + 600}, KEY, "ES256")
+        return jwt.encode({"sub": "ada", "iat": 1, "exp": 2**37}, KEY, "ES256")
 
 
 class KubernetesTests(AuthMethodContract, TestCase):

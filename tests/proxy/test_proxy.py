@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from random import Random
 from typing import Any
 
@@ -12,6 +11,7 @@ from twisted.logger import globalLogPublisher
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.agents_tls import openssl_time
 from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.tls.client import ClientTLS
@@ -58,7 +58,7 @@ class ProxyTests(SynchronousTestCase):
         """Create an agent, and the program C{db}."""
         self.cluster = cluster = MemoryCluster(1, configuration={"connect": {"ca_config": {"leaf_cert_ttl": "1h"}}})
         self.agent = cluster["server1"]
-        self.agent.wall_offset = time.time() - BEHIND - BEGAN_UTC - cluster.clock.now
+        self.agent.wall_offset = openssl_time() - BEHIND - BEGAN_UTC - cluster.clock.now
         cluster.start()
         self.addCleanup(cluster.stop)
         self.logged: list[str] = []

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -11,6 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 from twisted.logger import capturedLogs, formatEvent
 
+from simulation.agents_tls import openssl_time
 from tests.agent.auto_config.intro_tokens import authorization, intro_token
 from tests.agent.certificates.issued import BEHIND, SERVER, VERIFIED, Files
 from txconsul.configuration import AgentConfiguration
@@ -49,7 +49,7 @@ class DatacenterTestCase(Files):
             "auto_config": self.settings,
         }
         for agent in cluster.agents.values():
-            agent.wall_offset = time.time() - BEHIND - BEGAN_UTC - cluster.clock.now
+            agent.wall_offset = openssl_time() - BEHIND - BEGAN_UTC - cluster.clock.now
         data_dir, load = os.path.abspath(self.mktemp()), self.client._load_configuration
         self.file = Path(data_dir, "auto-config.json")
 

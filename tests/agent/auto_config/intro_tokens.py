@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 import jwt
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+from simulation.agents_tls import openssl_time
 
 KEY = ec.generate_private_key(ec.SECP256R1())
 _DAY = 86400
@@ -28,6 +29,6 @@ def authorization(**static: object) -> dict[str, Any]:
 
 def intro_token(node: str, key: ec.EllipticCurvePrivateKey = KEY, **claims: object) -> str:
     """A JWT that is valid from yesterday until tomorrow. @param claims: added or replaced; None to leave one out."""
-    now = int(time.time())
+    now = int(openssl_time())
     usual = {"iss": "provisioning", "aud": "dc1", "sub": node, "nbf": now - _DAY, "exp": now + _DAY}
     return jwt.encode({name: value for name, value in (usual | claims).items() if value is not None}, key, "ES256")

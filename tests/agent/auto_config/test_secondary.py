@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import time
-
+from simulation.agents_tls import openssl_time
 from tests.agent.auto_config.intro_tokens import authorization, intro_token
 from tests.agent.certificates.issued import BEHIND
 from tests.transports.mesh_gateway.datacenters import FederationTestCase, datacenter_of
@@ -16,7 +15,7 @@ class SecondaryTests(FederationTestCase):
         self.prepare(servers=1, clients=1)
         cluster = self.cluster
         for agent in cluster.agents.values():
-            agent.wall_offset = time.time() - BEHIND - BEGAN_UTC - cluster.clock.now
+            agent.wall_offset = openssl_time() - BEHIND - BEGAN_UTC - cluster.clock.now
         primary, secondary = cluster.servers
         client = next(one for one in cluster.agents.values() if not one.is_server and datacenter_of(one) == "dc2")
         secondary.configuration["auto_config"] = authorization()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from base64 import b64encode
 
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -13,6 +12,7 @@ from twisted.web.resource import Resource
 from twisted.web.server import Site
 from twisted.web.static import Data
 
+from simulation.agents_tls import openssl_time
 from tests.agent.auto_config.datacenter import ROOT, DatacenterTestCase
 from tests.agent.auto_config.intro_tokens import KEY, authorization, intro_token
 from tests.agent.certificates.issued import BEHIND
@@ -110,7 +110,7 @@ class ServerTests(DatacenterTestCase):
         )
         self.create(auto_config=settings)
         self.start_servers()
-        now = time.time() - BEHIND + self.cluster.clock.now - 1000
+        now = openssl_time() - BEHIND + self.cluster.clock.now - 1000
         host = {"groups": ["agents"]}
         self.assertIn("claim assertion", self.refusal(jwt=intro_token("web", host={"groups": ["users"]})))
         self.assertIn("expired", self.refusal(jwt=intro_token("web", host=host, exp=now - 30)))

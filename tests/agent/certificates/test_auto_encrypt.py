@@ -4,7 +4,6 @@ Client agents get their certificates from the servers: whole agents that verify 
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -13,6 +12,7 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.protocols.tls import TLSMemoryBIOFactory
 from zope.interface import implementer
 
+from simulation.agents_tls import openssl_time
 from tests.agent.certificates.issued import BEHIND, CA, SERVER, VERIFIED, Files
 from tests.net.tls.issued import STRANGER
 from txconsul.errors import RemoteError
@@ -56,7 +56,7 @@ class AutoEncryptTests(Files):
     def behind(self) -> None:
         """Set all clocks; see L{BEHIND}."""
         for agent in self.cluster.agents.values():
-            agent.wall_offset = time.time() - BEHIND - BEGAN_UTC - self.cluster.clock.now
+            agent.wall_offset = openssl_time() - BEHIND - BEGAN_UTC - self.cluster.clock.now
 
     def start(self) -> MemoryAgent:
         """Start all agents, and wait until the client responds."""

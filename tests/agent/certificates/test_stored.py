@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from unittest.mock import patch
 
 from cryptography import x509
 from twisted.internet.defer import maybeDeferred
 
+from simulation.agents_tls import openssl_time
 from tests.agent.certificates.issued import BEHIND, CA, SERVER, VERIFIED, Files
 from tests.net.tls.issued import authority
 from txconsul.connect.certificate_parsing import read_certificate
@@ -31,7 +31,7 @@ class _Restarts(Files):
         self.server, self.client = self.cluster["server1"], self.cluster["client1"]
         self.disk = self.client.cache_disk = CacheDisk()
         for agent in self.cluster.agents.values():
-            agent.wall_offset = time.time() - BEHIND - BEGAN_UTC - self.cluster.clock.now
+            agent.wall_offset = openssl_time() - BEHIND - BEGAN_UTC - self.cluster.clock.now
 
     def start(self):
         self.cluster.start()

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import time
-
 from twisted.internet.protocol import DatagramProtocol
 
+from simulation.agents_tls import openssl_time
 from tests.agent.certificates.issued import CA, VERIFIED, Files
 from tests.agent.cluster.secured import ROOT, acl, ask
 from tests.dns.asking import question
@@ -39,7 +38,7 @@ class FederationTestCase(Files):
         for agent in self.cluster.agents.values():
             keys = agent.configuration
             # OpenSSL uses the real time, at which certificates that are issued during the test must be valid
-            agent.wall_offset = time.time() - 3400 - BEGAN_UTC - self.cluster.clock.now
+            agent.wall_offset = openssl_time() - 3400 - BEGAN_UTC - self.cluster.clock.now
             if agent.is_server:
                 certificate = authority(f"server.{keys['datacenter']}.consul", CA)
                 keys["tls"] = {"internal_rpc": {**self.files(certificate), **VERIFIED}}

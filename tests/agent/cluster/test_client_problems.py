@@ -2,7 +2,6 @@
 
 import json
 from pathlib import Path
-from time import time
 
 from tests.agent.cluster.problems import ACL, KEY, METHOD, OTHER_KEY, RECOVERY, ROOT, ProblemsTestCase
 from tests.net.tls.issued import CA, CLIENT, SERVER, STRANGER, certificate_pem, key_pem
@@ -230,8 +229,9 @@ class CertificateTests(ProblemsTestCase):
     def start_with(self, pair, **configuration):
         self.make(acl=ACL, tls=self.tls(SERVER), **configuration)
         self.client.configuration["tls"] = self.tls(pair)
+        an_hour_old = pair[0].not_valid_before_utc.timestamp() + 3600
         for agent in (self.server, self.client):
-            agent.wall_offset = time() - BEGAN_UTC - self.cluster.clock.now
+            agent.wall_offset = an_hour_old - BEGAN_UTC - self.cluster.clock.now
             agent.start()
         self.cluster.advance(20)
 

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import time
-
 import jwt
 
+from simulation.agents_tls import openssl_time
 from tests.agent.certificates.issued import BEHIND
 from tests.agent.cluster.job_statuses import statuses
 from tests.agent.cluster.mesh_trust import MeshTrust
@@ -375,7 +374,7 @@ class GatewayTests(FederationTestCase):
         new.configuration["auto_encrypt"] = {"allow_tls": True}
         clients = [cluster.add(server=False, datacenter="dc2") for _ in range(2)]
         for agent in cluster.agents.values():  # OpenSSL verifies with the real time
-            agent.wall_offset = time.time() - BEHIND - BEGAN_UTC - cluster.clock.now
+            agent.wall_offset = openssl_time() - BEHIND - BEGAN_UTC - cluster.clock.now
         for client in clients:
             del cluster.agents[client.name]  # they start later
         self.federate()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from ipaddress import ip_address
 from pathlib import Path
 from typing import TypeVar
@@ -59,8 +59,8 @@ class TLSTests(SynchronousTestCase):
         ca = self.certificate("consul-agent-ca.pem")
         self.assertTrue(extension(ca, x509.BasicConstraints).ca)
         self.assertTrue(extension(ca, x509.KeyUsage).key_cert_sign)
-        left = ca.not_valid_after_utc - datetime.now(UTC)
-        self.assertEqual(round(left / timedelta(days=1)), 1825)
+        lifetime = ca.not_valid_after_utc - ca.not_valid_before_utc
+        self.assertEqual(round(lifetime / timedelta(days=1)), 1825)
         self.assertEqual(stat.S_IMODE(os.stat("consul-agent-ca-key.pem").st_mode), 0o600)
         self.assertEqual(self.refused("ca", "create"), "consul-agent-ca.pem already exists.\n")
         os.unlink("consul-agent-ca.pem")

@@ -1,5 +1,5 @@
 """
-Archives in S3, against moto's server. L{tests.clients.clouds.test_bucket} runs this module by L{tests.isolation}.
+Archives in S3, against moto's server. L{tests.clients.clouds.test_bucket} runs this module by L{tests.real.isolation}.
 Elsewhere, the tests are skipped.
 """
 
@@ -17,7 +17,7 @@ from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import TestCase
 
 from tests.agent.snapshots.configuring import settings
-from tests.isolation import require_isolation
+from tests.real.isolation import require_isolation
 from tests.waiting import eventually
 from txconsul.agent.snapshots.bucket import Bucket
 from txconsul.agent.snapshots.schedule import ArchiveNames, Archiving

@@ -1,5 +1,5 @@
 """
-The clouds' providers against mocks. L{tests.clients.clouds.test_joining} runs this module by L{tests.isolation}.
+The clouds' providers against mocks. L{tests.clients.clouds.test_joining} runs this module by L{tests.real.isolation}.
 Elsewhere, the tests are skipped.
 """
 
@@ -29,7 +29,7 @@ from twisted.logger import capturedLogs
 from twisted.trial.unittest import TestCase
 
 from tests.agent.local_agent import NoNetwork, NoPrograms
-from tests.isolation import require_isolation
+from tests.real.isolation import require_isolation
 from txconsul.agent.joining.discovery import CannotDiscover, Discovery
 
 ADDRESS = "127.0.34.1"

@@ -1,5 +1,6 @@
 """
-Archives in MinIO. L{tests.clients.clouds.test_bucket} runs this module by L{tests.isolation}. Elsewhere, the tests are
+Archives in MinIO. L{tests.clients.clouds.test_bucket} runs this module by L{tests.real.isolation}.
+Elsewhere, the tests are
 skipped.
 """
 

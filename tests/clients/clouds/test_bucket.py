@@ -6,7 +6,7 @@ import shutil
 
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
-from tests.isolation import run_isolated
+from tests.real.isolation import run_isolated
 
 
 class IsolatedTests(SynchronousTestCase):

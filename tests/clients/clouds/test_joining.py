@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.isolation import run_isolated
+from tests.real.isolation import run_isolated
 
 
 class IsolatedTests(SynchronousTestCase):

@@ -14,12 +14,12 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from tests import ROOT
-from tests.isolation import ISOLATED
 from tests.mutations.guards import scope
 from tests.mutations.guards.conditions import Mutant, Probed
 from tests.mutations.guards.results import Results
 from tests.mutations.guards.running import import_product
 from tests.mutations.guards.search import Search, is_near, usable_modules
+from tests.real.isolation import ISOLATED
 
 _NO_NAMESPACE = (
     "Mutants switch off the guards against outside addresses, so they run only in a network namespace without a route"

@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from twisted.internet.ssl import CertificateOptions
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.agents_tls import openssl_time
 from txconsul.net.tls.certificates import identity
 from txconsul.net.tls.contexts import server_options
 
@@ -20,7 +21,7 @@ def authority(name: str, signer: tuple[Any, Any] | None = None, *, ca: bool = Fa
     """A certificate and its key, signed by C{signer} or by itself. @param ca: whether it may sign others."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
-    now = datetime.datetime.now(datetime.UTC)
+    now = datetime.datetime.fromtimestamp(openssl_time(), datetime.UTC)
     issuer, signing = (signer[0].subject, signer[1]) if signer else (subject, key)
     signs = ca or signer is None
     usage = x509.KeyUsage(True, False, False, False, False, signs, signs, False, False)

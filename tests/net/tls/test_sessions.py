@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from random import Random
 from types import SimpleNamespace
 from typing import Any
@@ -14,6 +13,7 @@ from twisted.internet.ssl import TLSVersion
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from simulation.agents_tls import openssl_time
 from tests.net.tls.chains import CLIENT, INTERMEDIATE, SERVER, STRANGER, identity
 from txconsul.errors import PeerMisbehaved
 from txconsul.net.dialing import TLSHandshake, factory_for
@@ -38,7 +38,7 @@ class SessionTests(SynchronousTestCase):
     limits = TLSLimits()
 
     def setUp(self) -> None:
-        self.now = time.time()
+        self.now = openssl_time()
         self.patch(sessions, "time", SimpleNamespace(time=lambda: self.now))
         self.clock = Clock()
         wire = Wire(self.clock, Random(1))

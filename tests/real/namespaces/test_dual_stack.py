@@ -12,7 +12,7 @@ from twisted.internet.protocol import DatagramProtocol
 from twisted.internet.testing import MemoryReactor
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.isolation import require_isolation, run_isolated
+from tests.real.isolation import require_isolation, run_isolated
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.configuration.addresses import ListenAddress, wildcard_last
 from txconsul.net.datagrams import open_datagrams

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Sequence
 from random import Random
 from typing import Any
@@ -12,6 +11,7 @@ from cryptography import x509
 from twisted.internet.protocol import DatagramProtocol
 from twisted.logger import formatEvent, globalLogPublisher
 
+from simulation.agents_tls import openssl_time
 from tests.agent.certificates.issued import CA, CLIENT, VERIFIED, Files
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.configuration import AgentConfiguration, HostInfo, agent_flags, load
@@ -29,7 +29,7 @@ def issue(signer: tuple[Any, Any], names: Sequence[str] = (), uri: str = "") -> 
     """Return a certificate with DNS names and a URI, and its key."""
     key, _ = signing.new_key("ec", 256, os.urandom)
     all_names = [*map(x509.DNSName, names), *([x509.UniformResourceIdentifier(uri)] if uri else [])]
-    pem = signing.leaf(x509.SubjectAlternativeName(all_names), key.public_key(), *signer, 7, time.time(), 86400)
+    pem = signing.leaf(x509.SubjectAlternativeName(all_names), key.public_key(), *signer, 7, openssl_time(), 86400)
     return x509.load_pem_x509_certificate(pem.encode()), key
 
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import time
 from base64 import b64encode
 from typing import Any
 
+from simulation.agents_tls import openssl_time
 from tests.agent.certificates.issued import BEHIND, CLIENT, FOREIGN_SERVER, SERVER, VERIFIED
 from tests.net.tls.issued import STRANGER
 from tests.transports.tls.hosts import LoggingTestCase
@@ -26,7 +26,7 @@ class ClusterTests(LoggingTestCase):
             certificate = FOREIGN_SERVER if is_foreign else SERVER if agent.configuration["server"] else CLIENT
             agent.configuration["tls"] = {"internal_rpc": {**self.files(certificate), **VERIFIED}}
             agent.configuration["transports"] = {"lan": lan}
-            agent.wall_offset = time.time() - BEHIND - BEGAN_UTC - cluster.clock.now
+            agent.wall_offset = openssl_time() - BEHIND - BEGAN_UTC - cluster.clock.now
         return cluster
 
     def states(self, agent: MemoryAgent) -> dict[str, int]:

@@ -16,7 +16,7 @@ from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from tests.waiting import DEADLINE_SECONDS
 
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 #: A user namespace, where no rights are needed to make a network namespace with nothing but loopback. All programs
 #: in it end with the first one.
 ISOLATED = (
@@ -58,4 +58,4 @@ def require_isolation() -> None:
     """Skip the present test where other machines could be reached."""
     isolated = [name for _, name in socket.if_nameindex()] == ["lo"]
     if not isolated or os.environ.get("AWS_EC2_METADATA_DISABLED") != "true":
-        raise SkipTest("runs only in the network namespace that tests.isolation makes")
+        raise SkipTest("runs only in the network namespace that tests.real.isolation makes")
