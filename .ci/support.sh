@@ -77,7 +77,7 @@ run_stage() {
 
 # Run stages, so many at a time. The output of each is printed when it has ended.
 at_a_time() {
-  printf '%s\n' "${@:2}" | tee -a "$work/stages" | TXCONSUL_CI_WORK=$work xargs -n 1 -P "$1" bash .ci/run >&3
+  printf '%s\n' "${@:2}" | tee -a "$work/stages" | TXCONSUL_CI_WORK=$work xargs -n 1 -P "$1" bash .ci/run >&3 3>&-
 }
 
 main() {

@@ -25,7 +25,8 @@ TIMED = {
     "tests/swim/fuzzing.py": "a program that prints durations",
 }
 
-#: The modules that may read the real date in one line, and why. So may the tests with other processes, whose clocks are real.
+#: The modules that may read the real date in one line, and why. Tests with other processes may too, as the clocks of
+#: those are real.
 DATED = {
     "simulation/agents_tls.py": "OpenSSL verifies certificates at the real time",
     "tests/waiting.py": "the clock of the real reactor",

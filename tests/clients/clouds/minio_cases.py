@@ -1,7 +1,6 @@
 """
 Archives in MinIO. L{tests.clients.clouds.test_bucket} runs this module by L{tests.real.isolation}.
-Elsewhere, the tests are
-skipped.
+Elsewhere, the tests are skipped.
 """
 
 from __future__ import annotations
