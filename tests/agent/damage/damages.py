@@ -31,6 +31,8 @@ _REGISTRATIONS = ("data/services", "data/checks")
 _REPAIR = re.compile(r"\b(Put back|put back|Start with|Copy|Write|Give|Move|delete only)\b")
 #: Virtual seconds in which a cluster works again after its start.
 _SECONDS = 45
+#: Virtual seconds for which the agent runs alone. By then, it answers from what it has stored.
+_OUTAGE_SECONDS = 10
 
 
 class Damage(NamedTuple):
@@ -176,7 +178,7 @@ class Experiment:
     def _judge_running(self, damage, agent, logged):
         own, cluster = self.own, self.own.cluster
         is_listening = lambda: agent.agent is not None and agent.agent.listening.called  # noqa: E731
-        opened = self._what_is_open(agent) if is_listening() else []
+        opened = self._what_is_open(agent, _OUTAGE_SECONDS) if is_listening() else []
         own.start()
         end, missing = cluster.clock.now + _SECONDS, ["its ports"]
         while missing and cluster.clock.now < end:
@@ -186,7 +188,7 @@ class Experiment:
             missing = self._what_is_missing(damage, agent) if is_listening() else missing
         if not is_listening():  # it waits for a certificate, and serves nothing
             return self._require_log(logged, "it does not open its ports")
-        opened += self._what_is_open(agent)
+        opened += self._what_is_open(agent, 0.5)
         if not opened and not missing:
             return WARNS if agent.warnings else RUNS
         problem = f"it runs; open: {sorted(set(opened))}; missing: {missing}"
@@ -202,8 +204,8 @@ class Experiment:
             raise Wrong(f"{problem}, and nothing is logged")
         return WARNS
 
-    def _what_is_open(self, agent):
-        """Return what the agent permits now, and has denied before."""
+    def _what_is_open(self, agent, seconds):
+        """Return what the agent permits within some seconds, and has denied before."""
         tokens = {"no token": "", "a deleted token": self.own.revoked, "a foreign token": self._foreign.root}
         requests = {
             f"{path} for {name}": agent.request("GET", f"/v1/{path}", b"", {"X-Consul-Token": token})
@@ -215,7 +217,7 @@ class Experiment:
             sent.addCallbacks(
                 lambda response, name=name: response.status == 200 and opened.append(name), lambda _: None
             )
-        self.own.cluster.advance(0.5)
+        self.own.cluster.advance(seconds)
         if agent.agent is None:
             return opened
         tls, pools = agent.agent.tls, agent.agent.pools

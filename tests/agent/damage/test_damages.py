@@ -20,6 +20,7 @@ KNOWN = {
         ("server", "data/raft", "older"): REFUSES,
         ("server", "data/raft/snapshots", "cluster"): REFUSES,
         ("client", "data/node-id", "delete"): RUNS,
+        ("client", "data/cache", "cluster"): RUNS,
         ("client", "inputs/invitation", "cluster"): WARNS,
     },
     (BY_HAND, THREE): {

@@ -34,7 +34,7 @@ class ItemTests(LoggingTestCase):
         self.disk.interrupt(Random(seed), loses_power=True)
         self.offset, self.clock = self.offset + self.clock.seconds(), Clock()
         directory = self.disk.mount(self.clock)
-        self.stored = StoredItems(directory, self.clock, self.now, datacenter, 72 * HOUR, is_enabled)
+        self.stored = StoredItems(directory, self.clock, self.now, datacenter, "id", 72 * HOUR, is_enabled)
         self.stored.startService()
         self.settle()
 
@@ -54,7 +54,7 @@ class ItemTests(LoggingTestCase):
 
     def test_mode(self):
         path = os.path.abspath(self.mktemp())
-        stored = StoredItems(CacheDirectory(path, Files(), Inline()), self.clock, self.now, "dc1", HOUR)
+        stored = StoredItems(CacheDirectory(path, Files(), Inline()), self.clock, self.now, "dc1", "id", HOUR)
         stored.startService()
         stored.put("test", "a", b"key")
         self.assertEqual([file.stat().st_mode & 0o777 for file in Path(path).iterdir()], [0o600])

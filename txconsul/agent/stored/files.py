@@ -38,6 +38,7 @@ class FileContent(msgspec.Struct, frozen=True):
     @ivar is_compressed: whether C{data} is, with zlib. That is so only in the file.
     @ivar confirmed: the item's last confirmation when the file was written. Release 0.3.0 wrote none.
     @ivar version: see L{txconsul.agent.stored.items.StoredItem}.
+    @ivar node_id: of the agent that wrote the file. Release 0.3.0 wrote none.
     """
 
     kind: str
@@ -49,6 +50,7 @@ class FileContent(msgspec.Struct, frozen=True):
     is_compressed: bool = False
     confirmed: float | None = None
     version: bytes = b""
+    node_id: str = ""
 
 
 def file_name(kind: str, key: str) -> str:

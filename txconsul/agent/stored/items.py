@@ -123,6 +123,7 @@ class StoredItems(Service):
         clock: IReactorTime,
         now_utc: Callable[[], float],
         datacenter: str,
+        node_id: str,
         max_age: float,
         is_enabled: bool = True,
     ) -> None:
@@ -144,7 +145,7 @@ class StoredItems(Service):
         self._directory = directory
         self._clock = clock
         self._now_utc = now_utc
-        self._datacenter = datacenter
+        self._datacenter, self._node_id = datacenter, node_id
         self._job = Job("stored_data", clock.seconds)
         self._queue = None if directory is None else StoredFileQueue(directory, clock, self._content_of, self._job)
         self._throttled = ThrottledLog(clock, "txconsul.cache")
@@ -385,7 +386,7 @@ class StoredItems(Service):
             outdated = {name: item.outdated_since for name, item in self._items.items() if item.outdated_since}
             confirmed = {item.version: self._confirmed_at(item) for item in self._items.values()}
             data = msgspec.msgpack.encode(_ContactNote(self._cluster, outdated, confirmed))
-            return FileContent(_CONTACT, "", data, (), self._datacenter, self._contact_utc)
+            return FileContent(_CONTACT, "", data, (), self._datacenter, self._contact_utc, node_id=self._node_id)
         item = self._items.get(name)
         if item is None:
             return None
@@ -399,6 +400,7 @@ class StoredItems(Service):
             contact,
             confirmed=self._confirmed_at(item),
             version=item.version,
+            node_id=self._node_id,
         )
 
     def _write_encoded(self, name: str, item: StoredItem, data: bytes) -> bool:
@@ -533,6 +535,8 @@ class StoredItems(Service):
         age = self._now_utc() - contact
         if any(content.datacenter != self._datacenter for content in files.values()):
             self._log.warn("Stored data is deleted, since it is of another datacenter")
+        elif any(content.node_id not in ("", self._node_id) for content in files.values()):
+            self._log.warn("Stored data is deleted, since an agent with another node ID has written it")
         elif age < -CLOCK_ERROR_SECONDS:
             self._log.warn("Stored data is deleted, since the clock went back by {age}s or more", age=round(-age))
         elif age > self.max_age:

@@ -90,6 +90,7 @@ class BasicParts:
             clock,
             environment.now_utc,
             configuration.datacenter,
+            stores.node_id,
             configuration.cache.persist_max_age,
             is_enabled=configuration.cache.persist and not configuration.server,
         )
