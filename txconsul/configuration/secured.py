@@ -125,12 +125,17 @@ def _refuse_lost_file(values: MergedValues, host: HostInfo) -> None:
     if record is not None and record.secured_key:
         signs.append(PROTECTION_FILE)
     if signs:
-        raise values.refusal(
-            f"the data directory {values.string('data_dir')} is that of a secured agent (see {', '.join(signs)}), but"
-            f" {SECURED_AGENT_FILE} is missing. Put back a copy of that file. Or move the directory to a safe place,"
-            " use 'txconsul operator remove-agent' at another agent, and start with a new invitation. For the only"
-            " server, start with -secure and an empty directory, and restore a snapshot"
-        )
+        raise values.refusal(lost_agent_file(values.string("data_dir"), signs))
+
+
+def lost_agent_file(data_dir: str, signs: Sequence[str]) -> str:
+    """Return the error for a secured data directory without the agent's file. C{signs} show that it was secured."""
+    return (
+        f"the data directory {data_dir} is that of a secured agent (see {', '.join(signs)}), but {SECURED_AGENT_FILE}"
+        " is missing. Put back a copy of that file. Or move the directory to a safe place, use 'txconsul operator"
+        " remove-agent' at another agent, and start with a new invitation. For the only server, start with -secure and"
+        " an empty directory, and restore a snapshot"
+    )
 
 
 def _check_empty_invitation(values: MergedValues, host: HostInfo, warnings: list[str]) -> None:

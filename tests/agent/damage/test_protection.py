@@ -224,6 +224,23 @@ class SecuredTests(DeploymentTestCase):
             (first.data / name).write_bytes(content)
             self.assertRefuses(first, f"(see {name}), but secure/agent.json is missing")
 
+    def test_onlyRaftData(self):
+        """A server's own record in its log or snapshots is a sign too. A restore into a new directory works."""
+        self.deployment.start()
+        self.server.do("GET", "kv/late", token=self.root)
+        snapshot = self.server.call("GET", "snapshot", token=self.root).body
+        self.deployment.stop()
+        (self.server.inputs / "config/secure.hcl").write_text("bootstrap = true")
+        shutil.rmtree(self.server.data / "secure")
+        (self.server.data / "protection").unlink()
+        self.assertRefuses(self.server, "(see this server's record in raft/)")
+        shutil.rmtree(self.server.data)
+        self.restart(self.server)
+        self.server.do("PUT", "snapshot", snapshot)
+        (self.server.data / "protection").unlink()
+        self.restart(self.server)
+        self.server.do("GET", "kv/late")
+
     def test_ownFilesWithSuchNames(self):
         """An operator who has set up ACLs by hand may keep a token in C{management.token}."""
         shutil.rmtree(self.client.data)

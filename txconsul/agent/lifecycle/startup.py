@@ -19,6 +19,7 @@ from txconsul.agent.lifecycle.agent import Agent
 from txconsul.agent.logs.file import LogFile
 from txconsul.agent.monitoring.long_turns import LongTurns
 from txconsul.agent.pools.pools import check_keyrings
+from txconsul.agent.protection.secured_raft_data import refuse_secured_raft_data
 from txconsul.agent.server.last_seen import check_last_seen
 from txconsul.agent.server.stores import Stores, on_disk, volatile
 from txconsul.configuration import AgentConfiguration
@@ -163,6 +164,7 @@ def open_agent(
     """
     check_last_seen(configuration, environment.now_utc())
     check_keyrings(configuration)
+    refuse_secured_raft_data(configuration)
     stores = open_stores(configuration, reactor, environment.new_id)
     try:
         return agent_service(configuration, stores, network, environment, failed, ended, made, reread, change_log_level)
