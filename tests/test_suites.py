@@ -1,0 +1,96 @@
+"""The division of the tests among the stages of CI."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import ROOT, long_search, slow
+from tests.suites import OWN_STAGES, modules_in, nearest_modules, suite_of
+
+LOG = """
+[SKIPPED]
+{reason}
+
+tests.test_a.Tests.test_a
+-----
+Ran 3 tests in 0.1s
+
+PASSED (skips=1, successes=2)
+"""
+
+
+class SelectionTests(SynchronousTestCase):
+    """Which tests are in which suite."""
+
+    def test_marks(self) -> None:
+        """A mark of a class holds for its tests, and a long search is never only slow."""
+
+        class Plain(SynchronousTestCase):
+            def test_plain(self) -> None: ...
+
+            @long_search
+            def test_long(self) -> None: ...
+
+        @slow
+        class Slow(Plain): ...
+
+        found = [suite_of(case(name)) for case in (Plain, Slow) for name in ("test_plain", "test_long")]
+        self.assertEqual(found, ["basic", "searches", "slow", "searches"])
+
+    def test_changed(self) -> None:
+        """A changed file selects the tests of its package, but none with a stage of their own."""
+        for changed, expected in (
+            ("txconsul/raft/any.py", modules_in(Path("tests/raft"))),
+            ("txconsul/raft/without_tests/any.py", modules_in(Path("tests/raft"))),
+            ("simulation/zones/world.py", modules_in(Path("tests/simulation"))),
+            ("txconsul/backoff.py", {Path("tests/test_backoff.py")}),
+            ("tests/test_backoff.py", {Path("tests/test_backoff.py")}),
+            ("tests/raft/test_deleted.py", set()),
+            ("tests/real/test_dns.py", set()),
+            ("docs/dns.md", set()),
+        ):
+            self.assertEqual(nearest_modules(Path(changed)), expected, changed)
+
+
+class StageTests(SynchronousTestCase):
+    """The scripts in C{.ci}."""
+
+    def setUp(self) -> None:
+        if not (ROOT / ".ci").is_dir():
+            self.skipTest("there is no .ci beside the tests")
+
+    def test_complete(self) -> None:
+        """Each folder has its stage. Each stage is documented, and all but C{quick} are in a whole run."""
+        script = (ROOT / ".ci/run").read_text()
+        stages = re.findall(r"^stage_([\w-]+)\(\)", script, re.M)
+        self.assertLessEqual(set(OWN_STAGES), set(stages))
+        whole = " ".join(re.findall(r"at_a_time \d+ ([\w -]+)", script)).split()
+        self.assertCountEqual([*whole, "quick"], stages)
+        table = (ROOT / "docs/contributing.md").read_text().partition("| stage |")[2].partition("\n\n")[0]
+        self.assertCountEqual(re.findall(r"`([\w-]+)`", "".join(re.findall(r"^\|[^|]*", table, re.M))), stages)
+
+    def tally(self, reason: str, ended: str | None) -> tuple[int, str]:
+        """Return the status and the last line of a run in CI whose only stage has skipped a test."""
+        work = Path(self.mktemp())
+        work.mkdir()
+        (work / "stages").write_text("real\n")
+        (work / "real.log").write_text(LOG.format(reason=reason))
+        if ended:
+            (work / "real.ended").write_text(ended)
+        command = [sys.executable, ROOT / ".ci/tally", work, "1"]
+        done = subprocess.run(command, env={**os.environ, "CI": "true"}, capture_output=True, text=True)
+        return done.returncode, done.stdout.splitlines()[-1]
+
+    def test_tally(self) -> None:
+        """A missing program fails the run, and so does a stage that has failed or has not ended."""
+        allowed, failed = "TXCONSUL_TEST_CONSUL is not set", (1, "2 passed, 1 failed, 1 skipped")
+        self.assertEqual(self.tally(allowed, "0 1"), (0, "2 passed, 0 failed, 1 skipped"))
+        self.assertEqual(self.tally("dig is not installed", "0 1"), (1, "2 passed, 1 failed, 0 skipped"))
+        self.assertEqual(self.tally(allowed, "1 1"), failed)
+        self.assertEqual(self.tally(allowed, None), failed)
