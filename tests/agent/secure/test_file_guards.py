@@ -7,12 +7,12 @@ from types import SimpleNamespace
 from msgspec.structs import replace
 
 from tests.agent.configuring import ConfigurationTestCase
-from tests.leader.secure.founded import NOW, FoundedTestCase, founding, id_of, key_of, record
-from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp, read_agent_file
+from tests.agent.secure.authorities import INVITATION, first_file
+from tests.leader.secure.founded import NOW, FoundedTestCase, founding, id_of, record
+from txconsul.agent.secure.agent_file import CannotSetUp, read_agent_file
 from txconsul.agent.secure.given_invitation import check_invitation, is_of_own_cluster, read_invitation
 from txconsul.agent.secure.identity import admitted_node_id
 from txconsul.agent.secure.secured_agent import RENEW_SECONDS, SecuredAgent
-from txconsul.agent.secure.start import with_founding
 from txconsul.agent.secure.state_copy import StateCopy
 from txconsul.children import INVITATION_VARIABLE
 from txconsul.configuration.own_files import MANAGEMENT_TOKEN_FILE, PROTECTION_FILE, SECURED_AGENT_FILE
@@ -20,7 +20,6 @@ from txconsul.configuration.protection_file import ProtectionRecord
 from txconsul.connect.agents_authority import credentials_for, fingerprint, with_new_root
 from txconsul.leader.secure.removal import removed_key
 from txconsul.records.secure.cluster import (
-    CLIENT,
     DATACENTER,
     SERVER,
     KnownDatacenter,
@@ -31,15 +30,6 @@ from txconsul.records.secure.cluster import (
 from txconsul.records.secure.invitation import BadInvitation, Invitation, node_name_problem, parse_invitation
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.named_files import FilesInDirectory, FilesInMemory
-
-INVITATION = Invitation(
-    addresses=("a:1",), datacenter="dc1", domain="consul", fingerprint="root", role=CLIENT, secret="secret"
-)
-
-
-def first_file():
-    """Return the file of the server that founds C{dc1}."""
-    return with_founding(AgentFile(node_name="s1", node_id=id_of("s1"), private_key=key_of("s1")), founding(), "dc1")
 
 
 class InvitationTests(ConfigurationTestCase):

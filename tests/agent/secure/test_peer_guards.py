@@ -1,6 +1,5 @@
 """Each reason for which a secured agent refuses a certificate, a connection, an address or another datacenter."""
 
-from random import Random
 from types import SimpleNamespace
 
 from msgspec.structs import replace
@@ -9,36 +8,18 @@ from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.leader.secure.founded import NOW, FoundedTestCase, caller, founding, id_of
+from tests.agent.secure.authorities import chain_of, cluster_of, credentials_of
+from tests.leader.secure.founded import NOW, FoundedTestCase, caller, id_of
 from txconsul.agent.secure.exchange import DatacenterExchange
 from txconsul.agent.secure.open_connections import OpenConnections
 from txconsul.agent.secure.server_addresses import RETRY_SECONDS, ConfirmedAddresses
 from txconsul.agent.secure.trust import NotTrusted, Trust, VerifiedPeer
-from txconsul.connect.agents_authority import credentials_for, fingerprint, sign_agent
-from txconsul.connect.certificate_parsing import read_certificate
+from txconsul.connect.agents_authority import fingerprint
 from txconsul.connect.known_datacenters import report_of
 from txconsul.errors import NoLeader, Unavailable
 from txconsul.records.raft.status import ServerIdentity
 from txconsul.records.secure.cluster import CLIENT, CLOSE_SECONDS, SERVER, KnownDatacenter, ServerAddresses
 from txconsul.records.secure.setup import SetupRefused, SetupRequest, SetupResponse
-
-
-def cluster_of(name, seed="", others=(), **authority):
-    """Return the record of a datacenter that knows these others."""
-    cluster = founding(name, seed).cluster
-    known = tuple(KnownDatacenter(authority=other.authority) for other in others)
-    return replace(cluster, authority=replace(cluster.authority, **authority), datacenters=known)
-
-
-def credentials_of(cluster):
-    """Return what a server of a datacenter knows."""
-    return credentials_for(cluster, SERVER, "", "dc1", "", "", ())
-
-
-def chain_of(cluster, role=SERVER, name="a"):
-    """Return the certificate of an agent, and its root."""
-    certificate = sign_agent(cluster, role, name, caller(name).public_key, (), NOW, Random(1).randbytes)
-    return [read_certificate(certificate), read_certificate(cluster.authority.roots[-1])]
 
 
 class TrustTests(SynchronousTestCase):

@@ -64,6 +64,13 @@ def member(name, status=MemberStatus.ALIVE, **tags):
     return Member(name, b"\x0a\0\0\1", 8301, {"id": id_of(name[:6]), **tags}, status, b"")
 
 
+def server_member(name, status=MemberStatus.ALIVE, dc="dc1", port=8300, **tags):
+    """Return a server in a gossip pool. Its ports for RPC and gossip are C{port} and the next."""
+    return replace(
+        member(name, status, role="consul", dc=dc, port=str(port), vsn="2", build="1.21.0", **tags), port=port + 1
+    )
+
+
 class FoundedTestCase(SynchronousTestCase):
     """
     The server C{s1} leads C{dc1}.

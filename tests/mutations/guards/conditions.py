@@ -14,9 +14,10 @@ from hashlib import sha256
 from typing import NamedTuple
 
 PROBE = "__probe__"
+DELETED = "deleted"
 _PERMISSION = re.compile(r"authorizer\.|\b_?may(_\w+)?\(|\b_?require(_\w+)?\(|Denied|same_secret|readable|\ballowed\b")
 _REFUSAL = re.compile(r"refus|reject|problem|den(y|ied)|abort|verify", re.IGNORECASE)
-_DEMAND = re.compile(r"_?(require|check|verify|refuse)(_\w+)?")
+_DEMAND = re.compile(r"(?!_check_in$)_?(require|check|verify|refuse)(_\w+)?")  # _check_in sets a timer
 _QUESTION = re.compile(r"may(_\w+)?|same_secret")
 _EXITS = (ast.Raise, ast.Return, ast.Continue, ast.Break)
 
@@ -171,7 +172,7 @@ class Probed(ast.NodeTransformer):
         """Let a probe skip a call such as C{require}. The probe sees the value True only where the call raises."""
         if not (self._scopes and _DEMAND.fullmatch(_called(node.value)) and self._takes(node)):
             return self.generic_visit(node)
-        probe = f"{PROBE}({self._add(node, ast.unparse(node), {False: 'deleted'})!r}"
+        probe = f"{PROBE}({self._add(node, ast.unparse(node), {False: DELETED})!r}"
         source = f"if {probe}, None) is None:\n try: pass\n except Exception:\n  {probe}, True)\n  raise"
         guarded = ast.parse(source).body[0]
         for part in ast.walk(guarded):

@@ -48,8 +48,16 @@ class Results:
         self._path = path
         path.parent.mkdir(parents=True, exist_ok=True)
         path.touch()
-        for line in path.read_text().split("\n")[:-1]:
-            self._take(json.loads(line))
+        self._bytes_read = 0
+        self._read()
+
+    def _read(self) -> None:
+        """Take the complete lines that this or another run has added."""
+        with self._path.open("rb") as file:
+            file.seek(self._bytes_read)
+            for line in file.read().split(b"\n")[:-1]:
+                self._bytes_read += len(line) + 1
+                self._take(json.loads(line))
 
     def _take(self, row: dict[str, Any]) -> None:
         if "mutant" in row:
@@ -62,7 +70,7 @@ class Results:
     def _add(self, **row: Any) -> None:
         with self._path.open("ab", buffering=0) as file:
             file.write(json.dumps(row).encode() + b"\n")
-        self._take(row)
+        self._read()
 
     def add_probes(self, places: Collection[str]) -> str:
         """Store which probes exist, and return a name for them."""

@@ -144,7 +144,7 @@ def _run_here(test: Test, mutant: Mutant | None, seconds: float, folder: str) ->
         os.dup2(os.open(os.devnull, os.O_WRONLY), stream)
     resource.setrlimit(resource.RLIMIT_DATA, (_MEMORY_BYTES, _MEMORY_BYTES))
     signal.setitimer(signal.ITIMER_PROF, seconds)
-    signal.setitimer(signal.ITIMER_REAL, 4 * seconds)
+    signal.setitimer(signal.ITIMER_REAL, 20 * seconds)
     # Another process would not have the mutant.
     subprocess.Popen.__init__ = os.fork = os.posix_spawnp = _unsuitable  # type: ignore[method-assign]
     for places in _seen:

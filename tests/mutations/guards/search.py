@@ -7,9 +7,9 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 
-from tests.mutations.guards.conditions import Mutant
+from tests.mutations.guards.conditions import DELETED, Mutant
 from tests.mutations.guards.results import Results
-from tests.mutations.guards.running import FAILED, TIMED_OUT, Test, load_tests, run
+from tests.mutations.guards.running import FAILED, Test, load_tests, run
 
 #: The tests in these folders start other processes, or are long searches.
 _OTHER_FOLDERS = {"real", "clients", "browser", "mesh", "simulation", "mutations"}
@@ -68,12 +68,12 @@ class Search:
 
         both = {test.key for test in self._tests[mutant.place, mutant.value]}
         # A test in which the condition always had the mutant's value cannot fail.
-        for test in sorted(self._tests[mutant.place, not mutant.value], key=rank):
-            if test.key not in self._results.outcomes[mutant.key]:
-                outcome = run(test, mutant, 2 + 4 * self._seconds(test)).outcome
-                self._results.add_outcome(mutant, test, outcome)
-                if outcome in (FAILED, TIMED_OUT):
-                    return
-            seconds -= self._seconds(test)
-            if seconds <= 0:
+        tests = sorted(self._tests[mutant.place, not mutant.value], key=rank)
+        if mutant.change.endswith(DELETED):  # a call that has not raised may have had another effect
+            tests += sorted(self._tests[mutant.place, False], key=rank)
+        for test in tests:
+            if seconds <= 0 or not self._results.alive([mutant]):
                 return
+            if test.key not in self._results.outcomes[mutant.key]:
+                self._results.add_outcome(mutant, test, run(test, mutant, 0.7 + 3 * self._seconds(test)).outcome)
+            seconds -= self._seconds(test)

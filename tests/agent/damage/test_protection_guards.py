@@ -1,0 +1,95 @@
+"""Each condition under which an agent finds that it has less protection than its data directory has recorded."""
+
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+from msgspec.structs import replace
+
+from tests.agent.configuring import ConfigurationTestCase
+from tests.leader.secure.founded import member, server_member
+from tests.net.tls.issued import authority, certificate_pem
+from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.protection.comparison import EarlierStarts, ProtectionComparison
+from txconsul.agent.protection.raft_data import RaftDataRecorder
+from txconsul.configuration.own_files import PROTECTION_FILE
+from txconsul.configuration.protection_file import ALONE, IN_GROUP, ProtectionRecord
+from txconsul.records.operator.client_problems import NEW_AUTHORITY, WEAKER_ACLS
+from txconsul.records.secure.cluster import encode
+from txconsul.serf.outputs import EventKind, MemberEvent
+from txconsul.storage.disk_thread import Inline
+from txconsul.storage.named_files import FilesInMemory
+
+
+class ProtectionTests(ConfigurationTestCase):
+    """An agent whose files are in memory."""
+
+    def setUp(self):
+        self.files = {}
+        self.stores = SimpleNamespace(files=Inline(), named_files=FilesInMemory(self.files))
+        self.stores.log, self.stores.snapshots = SimpleNamespace(last=0), SimpleNamespace(list=list)
+
+    def warnings_at_start(self, hcl):
+        configuration, warnings = self.load(hcl=hcl), AgentWarnings()
+        earlier = EarlierStarts(configuration, self.stores, None)
+        pools = SimpleNamespace(lan=SimpleNamespace(is_encrypted=False), wan=None)
+        ProtectionComparison(earlier, configuration, warnings, pools, None).compare()
+        return warnings.codes
+
+    def test_settings(self):
+        """Only a protection that was on, and is off now, gives a warning."""
+        protected = 'acl { enabled = true default_policy = "deny" } default_intention_policy = "deny"'
+        weaker = protected.replace('"deny" }', '"allow" }')
+        found = [self.warnings_at_start(hcl) for hcl in (weaker, weaker, protected, protected, weaker, weaker)]
+        self.assertEqual(found, [(), (), (), (), (WEAKER_ACLS,), (WEAKER_ACLS,)])
+
+    def test_authorities(self):
+        """A warning lasts while none of the recorded CAs is trusted."""
+        old, new = (certificate_pem(authority(name, ca=True)[0]).decode() for name in ("old", "new"))
+        for trusted, codes in ((old, ()), (new, (NEW_AUTHORITY,)), (new, (NEW_AUTHORITY,)), (old + new, ()), (new, ())):
+            hcl = f'tls {{ internal_rpc {{ verify_outgoing = true ca_file = "{self.write("ca", trusted)}" }} }}'
+            self.assertEqual(self.warnings_at_start(hcl), codes)
+
+    def test_lostRaftData(self):
+        """Only a server that was in a group, and has neither a log nor a snapshot, must not bootstrap."""
+        server = self.load("-server", "-bootstrap")
+        for configuration, raft, last, snapshots, is_lost, bootstraps in (
+            (server, IN_GROUP, 0, [], True, False),
+            (server, ALONE, 0, [], True, True),
+            (server, "", 0, [], False, True),
+            (server, IN_GROUP, 1, [], False, True),
+            (server, IN_GROUP, 0, [1], False, True),
+            (replace(server, server=False), IN_GROUP, 0, [], False, True),
+        ):
+            self.files[PROTECTION_FILE] = encode(ProtectionRecord(raft=raft))
+            self.stores.log.last, self.stores.snapshots.list = last, snapshots.copy
+            earlier = EarlierStarts(configuration, self.stores, None)
+            self.assertEqual(
+                (earlier.has_lost_raft_data, earlier.restrict(configuration).bootstrap), (is_lost, bootstraps)
+            )
+
+    def test_earlierRelease(self):
+        """Without a record, other files show that a server has run here."""
+        server = replace(self.load("-server"), data_dir=self.directory())
+        for copy, founding, is_lost in ((1, None, True), (1, 1, False), (None, None, False)):
+            secured = SimpleNamespace(server_copy=copy, founding=founding)
+            self.assertEqual(EarlierStarts(server, self.stores, secured).has_lost_raft_data, is_lost)
+        self.assertFalse(EarlierStarts(server, self.stores, None).has_lost_raft_data)
+        Path(server.data_dir, "server_metadata.json").touch()
+        self.assertTrue(EarlierStarts(server, self.stores, None).has_lost_raft_data)
+
+    def test_group(self):
+        """A server counts as one of a group once another server has joined its LAN pool."""
+        file, lan = EarlierStarts(self.load(), self.stores, None).file, SimpleNamespace(name="s1")
+        consensus = Mock(configuration=SimpleNamespace(servers=["s1"]))
+        recorder = RaftDataRecorder(file, AgentWarnings(), consensus, lan, is_lost=False)
+        joined = MemberEvent(EventKind.JOIN, server_member("s2"))
+        recorder.update()
+        recorder.on_event(SimpleNamespace(name="s1.dc1"), joined)
+        for event in (object(), joined._replace(member=member("c1"))):
+            recorder.on_event(lan, event)
+        self.assertEqual((file.record.raft, file.is_deleted()), (ALONE, False))
+        recorder.on_event(lan, joined)
+        self.assertEqual(file.record.raft, IN_GROUP)
+        self.files.clear()
+        self.assertTrue(file.is_deleted())

@@ -1,0 +1,452 @@
+"""When an agent takes a token from its cache, its disk or another server, and when it must not."""
+
+from types import SimpleNamespace
+
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.door.guarded import Guarded, an_id
+from txconsul.acl.token_uses import SEEN_SECONDS
+from txconsul.agent.stored.unconfirmed import TRY_SECONDS
+from txconsul.agent.tokens.proxy_tokens import ProxyTokens
+from txconsul.agent.tokens.remote_token_resolver import (
+    RENEWAL_SECONDS,
+    SHARE_SECONDS,
+    UNKNOWN_ACCESSOR,
+    RemoteTokenResolver,
+)
+from txconsul.agent.tokens.replicated_token_resolver import ReplicatedTokenResolver
+from txconsul.agent.tokens.shared_tokens import SharedTokens
+from txconsul.agent.tokens.stored_tokens import TokenPermissions
+from txconsul.configuration.sections.cluster import ACL
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
+from txconsul.door.read_responses import ReadResponse
+from txconsul.door.token_resolver import ACLNotFound
+from txconsul.errors import ACLDisabled, NoKnownServers, NoPathToDatacenter, PermissionDenied, TooManyRequests
+from txconsul.language.go.time import pack_time
+from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLRole, ACLToken
+from txconsul.records.acl.requests import ACLTokenResponse
+from txconsul.serf.server_members import CACHED_TOKENS
+
+SETTINGS = ACL(
+    enabled=True,
+    default_policy="deny",
+    down_policy="extend-cache",
+    policy_ttl=30.0,
+    role_ttl=30.0,
+    token_ttl=30.0,
+    enable_key_list_policy=False,
+    enable_token_replication=False,
+    enable_token_persistence=False,
+    tokens={},
+)
+POLICY = ACLPolicy(id=an_id(2), name="p", rules='acl = "read"')
+TOKEN = ACLToken(accessor_id="server", secret_id="secret", policies=(ACLLink(id=POLICY.id),))
+STORED = TokenPermissions("disk", "", (), None)
+SHARED = ReadResponse(1, ACLTokenResponse(token=replace(TOKEN, accessor_id="shared")))
+
+
+class _Disk(dict):
+    """Stands for the stored tokens."""
+
+    seconds_to_try = 0
+    has, use = dict.__contains__, dict.get
+
+    async def save(self, secret, permissions):
+        self[secret] = permissions
+
+    async def delete(self, secret):
+        self.pop(secret, None)
+
+
+class _OtherServers:
+    """Stands for the caches of the other servers, which have C{found}."""
+
+    def __init__(self, found=None):
+        self.found, self.refreshed = found, []
+
+    async def find(self, secret):
+        return self.found
+
+    def refresh(self, secret):
+        self.refreshed.append(secret)
+        return succeed(None)
+
+    def renew_if_outdated(self, secret):
+        pass
+
+
+class _ResolverTestCase(SynchronousTestCase):
+    """
+    An agent of C{dc2}.
+
+    @ivar response: the token that the servers have, their error, or a Deferred while they are silent.
+    @ivar source: the datacenter that responds.
+    """
+
+    def make(self, *, store=None, disk=None, shared=None, source="dc2", **settings):
+        self.clock, self.response, self.source, self.asked, self.wall = Clock(), TOKEN, source, [], 0
+        self.clock.advance(100)
+        if disk is not None:
+            disk.clock = self.clock
+        self.resolver = RemoteTokenResolver(
+            self.ask,
+            replace(SETTINGS, **settings),
+            "dc2",
+            "node",
+            self.clock.seconds,
+            lambda: self.wall,
+            asked="dc1" if store else "",
+            store=store,
+            is_proxy_token=lambda token: False,
+            shared=shared,
+            stored=disk,
+            clock=self.clock,
+        )
+
+    def ask(self, method, request, context):
+        self.asked.append(method.removeprefix("ACL."))
+        if isinstance(self.response, Exception):
+            raise self.response
+        if isinstance(self.response, Deferred):
+            return self.response
+        if method == "ACL.TokenRead":
+            return ReadResponse(1, ACLTokenResponse(token=self.response, source_datacenter=self.source))
+        return ReadResponse(1, [POLICY] if method == "ACL.PolicyResolve" else [ACLRole(id=an_id(3))])
+
+    def begin(self, token="secret"):
+        """Return a Deferred of the authorizer for a request."""
+        try:
+            return succeed(self.resolver.authorizer(token))
+        except TokenUnresolved as unresolved:
+            return unresolved.known.addCallback(lambda _: self.resolver.authorizer(token))
+
+    def accessor(self, token="secret"):
+        return self.successResultOf(self.begin(token)).accessor
+
+    def later(self, response, seconds=31):
+        """Let the cached token become outdated."""
+        self.clock.advance(seconds)
+        self.response = response
+        self.asked.clear()
+
+    def finish(self, coroutine):
+        return self.successResultOf(Deferred.fromCoroutine(coroutine))
+
+
+class CacheTests(_ResolverTestCase):
+    """An agent that has only its memory."""
+
+    def test_refusals(self):
+        """A local token of another datacenter is refused, and so is one that a server has refused."""
+        for source, local, is_valid in (("dc1", True, False), ("dc1", False, True), ("dc2", True, True)):
+            self.make(source=source)
+            self.response = replace(TOKEN, local=local)
+            self.accessor() if is_valid else self.failureResultOf(self.begin(), PermissionDenied)
+        for refusal in (None, PermissionDenied(), NoKnownServers(ACLNotFound.text)):
+            self.make()
+            self.accessor()
+            self.later(refusal)
+            self.failureResultOf(self.begin(), PermissionDenied)
+            self.assertIsNone(self.resolver.accessor_of("secret"))
+
+    def test_flood(self):
+        """A rate limit of the servers gives an unknown token no permissions, but extends a cached one."""
+        self.make(default_policy="allow")
+        self.accessor()
+        self.later(TooManyRequests())
+        self.failureResultOf(self.begin("invented"), TooManyRequests)
+        self.assertEqual(self.accessor(), "server")
+
+    def test_downPolicy(self):
+        """Without servers, an unknown token gets the default policy, unless C{down_policy} is one itself."""
+        for default, down, allowed in (
+            ("allow", "deny", False),
+            ("deny", "allow", True),
+            ("allow", "async-cache", True),
+        ):
+            self.make(default_policy=default, down_policy=down)
+            self.assertEqual(self.resolver.without_servers("secret").may("write", "node", "a"), allowed)
+
+    def test_accessors(self):
+        """An accessor is known only for the recovery token, and for a cached token that has not expired."""
+        self.make()
+        self.resolver.recover_with("recovery")
+        self.response = replace(TOKEN, expiration_time=pack_time(10**18))
+        self.accessor()
+        self.later(NoKnownServers())
+        self.assertEqual(self.accessor("other"), UNKNOWN_ACCESSOR)
+        found = [*map(self.resolver.accessor_of, ("secret", "recovery", "other", "new"))]
+        self.assertEqual(found, ["server", "agent-recovery:node", None, None])
+        self.wall = 10**18
+        self.assertEqual(self.resolver.accessor_of("secret"), "")
+
+    def test_links(self):
+        """Roles and policies are requested again only after their own time."""
+        self.make(token_ttl=1.0)
+        self.response = replace(TOKEN, roles=(ACLLink(id=an_id(3)),))
+        for seconds, links in ((0, 2), (2, 0), (30, 2)):
+            self.later(self.response, seconds)
+            self.assertTrue(self.successResultOf(self.begin()).may("read", "acl"))
+            self.assertEqual(len(self.asked), 1 + links)
+
+    def test_expireAll(self):
+        """After an outage each token is requested again, also at a server whose state has its policies."""
+        for store in (None, Guarded().store):
+            self.make(store=store)
+            self.response = replace(TOKEN, policies=None)
+            self.accessor()
+            self.resolver.expire_all()
+            self.response = None
+            self.failureResultOf(self.begin(), ACLNotFound)
+
+    def test_asyncCache(self):
+        """An outdated token works while it is renewed, and its uses are reported once in a while."""
+        self.make(down_policy="async-cache")
+        used = []
+        self.resolver.on_unseen_use = used.append
+        self.accessor()
+        for seconds, reports in ((31, []), (SEEN_SECONDS, ["server"]), (1, ["server"])):
+            self.later(Deferred(), seconds)
+            self.assertEqual((self.accessor(), used), ("server", reports))
+
+    def test_silentServers(self):
+        """A request stops waiting for a cached token only if that comes from another datacenter."""
+        for source in ("dc1", "dc2"):
+            self.make(source=source)
+            self.accessor()
+            self.later(Deferred())
+            cached, new = self.begin(), self.begin("new")
+            self.clock.advance(RENEWAL_SECONDS)
+            self.assertNoResult(new)
+            if source == "dc2":
+                self.assertNoResult(cached)
+                continue
+            self.assertEqual(self.successResultOf(cached).accessor, "server")
+            self.clock.advance(31)
+            self.assertEqual(self.accessor(), "server")
+
+
+class SecondaryTests(_ResolverTestCase):
+    """Agents that share the tokens of the primary datacenter."""
+
+    def server(self, **options):
+        self.state, self.others = Guarded(), _OtherServers(SHARED)
+        self.make(store=self.state.store, shared=self.others, source="dc1", **options)
+
+    def test_takenFromOthers(self):
+        """Another server's copy counts only while the primary is down, and if C{down_policy} extends caches."""
+        for is_server, error, policy, found, accessor in (
+            (True, NoKnownServers(), "extend-cache", SHARED, "shared"),
+            (True, NoKnownServers(), "deny", SHARED, UNKNOWN_ACCESSOR),
+            (True, NoKnownServers(), "extend-cache", None, UNKNOWN_ACCESSOR),
+            (True, NoKnownServers(), "extend-cache", ReadResponse(1, ACLTokenResponse()), UNKNOWN_ACCESSOR),
+            (True, ACLDisabled(), "extend-cache", SHARED, ALLOW_ALL.accessor),
+            (False, NoPathToDatacenter(), "extend-cache", SHARED, "shared"),
+            (False, NoKnownServers(), "extend-cache", SHARED, UNKNOWN_ACCESSOR),
+        ):
+            self.make(store=Guarded().store if is_server else None, shared=_OtherServers(found), down_policy=policy)
+            self.response = error
+            self.assertEqual(self.accessor(), accessor, (is_server, error, policy))
+
+    def test_notTakenFromOthers(self):
+        """A copy does not replace a token that is cached here, or one that the primary refuses."""
+        self.server()
+        self.accessor()
+        self.later(NoKnownServers())
+        self.assertEqual(self.accessor(), "server")
+        self.later(None)
+        self.failureResultOf(self.begin("new"), ACLNotFound)
+
+    def test_copyComesLater(self):
+        """A token that nobody had at first is looked for again."""
+        self.server()
+        self.response, self.others.found = NoKnownServers(), None
+        self.assertEqual(self.accessor(), UNKNOWN_ACCESSOR)
+        self.later(self.response, 2)
+        self.others.found = SHARED
+        self.assertEqual(self.accessor(), "shared")
+
+    def test_passedOn(self):
+        """The others hear of a new, changed or deleted token, and of an unchanged one now and then."""
+        self.server()
+        changed = replace(TOKEN, description="changed")
+        for response, seconds, count in ((TOKEN, 0, 1), (TOKEN, 31, 1), (changed, 31, 2), (changed, SHARE_SECONDS, 3)):
+            self.later(response, seconds)
+            self.accessor()
+            self.assertEqual(len(self.others.refreshed), count)
+        self.later(None)
+        for token in ("invented", "secret"):
+            self.failureResultOf(self.begin(token), ACLNotFound)
+        self.assertEqual(self.others.refreshed[3:], ["secret"])
+
+    def test_replicatedPolicy(self):
+        """A replicated policy applies at once, without a request. The token itself is still renewed in time."""
+        self.server()
+        self.accessor()
+        self.later(TOKEN, 1)
+        self.state.policy(2, 'acl = "deny"')
+        self.assertEqual((self.successResultOf(self.begin()).may("read", "acl"), self.asked), (False, []))
+        self.later(None)
+        self.failureResultOf(self.begin(), ACLNotFound)
+
+    def test_linksNotReplicated(self):
+        """After a change of the state, a token is requested again if the state lacks one of its roles or policies."""
+        for token in (TOKEN, replace(TOKEN, policies=None, roles=(ACLLink(id=an_id(3)),))):
+            self.server()
+            self.response = token
+            self.accessor()
+            self.later(None, 1)
+            self.state.policy(9, "")
+            self.failureResultOf(self.begin(), ACLNotFound)
+
+    def test_givenToOthers(self):
+        """A server gives only a token that it has cached, and that has not expired."""
+        self.server()
+        self.response = replace(TOKEN, expiration_time=pack_time(10**18))
+        self.assertIsNone(self.resolver.cached("secret"))
+        self.accessor()
+        self.assertEqual(self.resolver.cached("secret")[0].expanded_policies, (POLICY,))
+        self.wall = 10**18
+        self.assertIsNone(self.resolver.cached("secret"))
+
+    def test_changedToken(self):
+        """Only the changed token is requested again, and only a refusal ends it."""
+        self.server()
+        self.accessor()
+        for accessor, response, kept in (
+            ("other", None, True),
+            ("SERVER", NoKnownServers(), True),
+            ("SERVER", None, False),
+        ):
+            self.response = response
+            self.finish(self.resolver.token_changed(accessor))
+            self.assertEqual(self.resolver.accessor_of("secret") is not None, kept)
+
+
+class DiskTests(_ResolverTestCase):
+    """A client agent that has stored the token."""
+
+    def setUp(self):
+        self.disk = _Disk(secret=STORED)
+        self.make(disk=self.disk)
+
+    def test_serverCounts(self):
+        """A response replaces the stored permissions, and a refusal deletes them. An outage does not."""
+        self.response = NoKnownServers()
+        self.assertEqual((self.accessor(), self.accessor("other")), ("disk", UNKNOWN_ACCESSOR))
+        self.later(TOKEN)
+        self.assertEqual((self.accessor(), self.disk["secret"].accessor), ("server", "server"))
+        self.assertEqual((self.disk.cached("secret"), self.disk.cached("new")), (self.disk["secret"], None))
+        self.later(None)
+        self.finish(self.resolver.renew_stored("secret"))
+        self.assertEqual((self.disk, self.resolver.accessor_of("secret")), ({}, None))
+
+    def test_dropped(self):
+        """Permissions from the disk end when the disk no longer has them."""
+        self.response = NoKnownServers()
+        for ask in (self.accessor, lambda: self.resolver.without_servers("secret").accessor):
+            self.disk["secret"] = STORED
+            self.assertEqual(self.accessor(), "disk")
+            self.disk.clear()
+            self.clock.advance(2)
+            self.assertEqual(ask(), UNKNOWN_ACCESSOR)
+            self.clock.advance(2)
+
+    def test_droppedWithAsyncCache(self):
+        """They also end while a request for them is open."""
+        self.make(disk=self.disk, down_policy="async-cache")
+        self.response = NoKnownServers()
+        self.accessor()
+        self.later(Deferred())
+        self.assertEqual(self.accessor(), "disk")
+        self.disk.clear()
+        self.assertNoResult(self.begin())
+
+    def test_notStored(self):
+        """A token that a server has sent is extended, also if it is not one to store."""
+        self.accessor()
+        self.disk.clear()
+        self.later(NoKnownServers())
+        self.assertEqual(self.accessor(), "server")
+
+    def test_silentServers(self):
+        """Requests wait a moment for the servers, and then use the stored permissions while there are any."""
+        self.response = Deferred()
+        stored, other = self.begin(), self.begin("other")
+        self.clock.advance(TRY_SECONDS / 2)
+        self.assertNoResult(stored)
+        self.clock.advance(TRY_SECONDS)
+        self.assertEqual(self.successResultOf(stored).accessor, "disk")
+        self.assertNoResult(other)
+        self.clock.advance(2)
+        self.assertEqual(self.accessor(), "disk")
+        self.clock.advance(2)
+        self.disk.clear()
+        self.assertNoResult(self.begin())
+
+    def test_afterStart(self):
+        """Just after the start, a stored token is requested again after a failure, but not after a decision."""
+        self.disk.seconds_to_try, self.response = 1, NoKnownServers()
+        self.assertEqual(self.accessor("other"), UNKNOWN_ACCESSOR)
+        waiting = self.begin()
+        self.later(TOKEN, 0)
+        self.clock.advance(TRY_SECONDS / 4)
+        self.assertEqual(self.successResultOf(waiting).accessor, "server")
+        self.later(None)
+        self.failureResultOf(self.begin(), ACLNotFound)
+        self.disk["secret"], self.response = STORED, ACLDisabled()
+        self.assertIs(self.successResultOf(self.begin()), ALLOW_ALL)
+
+    def test_refusedAction(self):
+        """After a server has refused an action, the stored permissions are replaced, or else deleted."""
+        self.finish(self.resolver.update_stored("other"))
+        self.assertEqual(self.asked, [])
+        self.finish(self.resolver.update_stored("secret"))
+        self.assertEqual(self.disk["secret"].accessor, "server")
+        self.response = NoKnownServers()
+        self.finish(self.resolver.update_stored("secret"))
+        self.assertEqual(self.disk, {})
+
+
+class PartTests(SynchronousTestCase):
+    """The small parts around the resolver."""
+
+    def test_replicated(self):
+        """The primary decides until the replication is done. Without it, only the initial token waits for the state."""
+        for is_replicated, primary, token, expected in (
+            (True, "primary", "a", "state"),
+            (False, "primary", "initial", "primary"),
+            (False, UNKNOWN_ACCESSOR, "a", UNKNOWN_ACCESSOR),
+            (False, UNKNOWN_ACCESSOR, "initial", "state"),
+        ):
+            sources = [SimpleNamespace(authorizer={token: Authorizer(name)}.get) for name in ("state", primary)]
+            resolver = ReplicatedTokenResolver(*sources, {token: is_replicated}.get, "initial")
+            self.assertEqual(resolver.authorizer(token).accessor, expected)
+
+    def test_shared(self):
+        """Only other servers that know the method are asked. Errors and empty responses do not count."""
+        responses = {"empty": ReadResponse(1, ACLTokenResponse()), "full": ReadResponse(1, SHARED.value, 5.0)}
+        servers = [SimpleNamespace(name=name, flags={CACHED_TOKENS}) for name in ("own", "failing", *responses)]
+        servers.append(SimpleNamespace(name="old", flags=()))
+        asked = []
+        forwarder = SimpleNamespace(ask=lambda server, *call: asked.append(server.name) or responses[server.name])
+        finding = Deferred.fromCoroutine(SharedTokens(forwarder, lambda: servers, "own", Clock()).find("secret"))
+        self.assertIs(self.successResultOf(finding), responses["full"])
+        self.assertEqual(asked, ["failing", "empty", "full"])
+
+    def test_proxies(self):
+        """Only the last token of a proxy counts, and only while it is registered."""
+        registered = {"a", "b"}
+        tokens = ProxyTokens(registered.__contains__)
+        for proxy, token in (("a", "old"), ("a", "new"), ("b", "other"), ("c", "early")):
+            tokens.add(proxy, token)
+        registered.add("c")
+        self.assertEqual([*map(tokens.has, ("old", "new", "other", "early"))], [False, True, True, False])
+        registered.remove("b")
+        self.assertFalse(tokens.has("other"))
+        tokens.add("c", "late")
+        registered.add("b")
+        self.assertFalse(tokens.has("other"))
