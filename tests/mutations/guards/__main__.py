@@ -25,6 +25,12 @@ _NO_NAMESPACE = (
     "Mutants switch off the guards against outside addresses, so they run only in a network namespace without a route"
     " out. None could be made: use Linux with unshare and ip, and allow user namespaces."
 )
+#: With huge pages, a fork takes half the time.
+_VARIABLES = {
+    "PYTHONHASHSEED": "0",
+    "PYTHONMALLOC": "malloc",
+    "GLIBC_TUNABLES": "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=67108864",
+}
 
 
 def _options() -> Namespace:
@@ -51,7 +57,7 @@ def _run_in_copy() -> int:
         shutil.copytree(ROOT, copy, ignore=unneeded, symlinks=True)
         environment = {"PATH": os.environ["PATH"], "PYTHONPATH": str(copy), "HOME": home, "TMPDIR": str(temporary)}
         command = [*ISOLATED, sys.executable, "-m", __package__, "--original", str(ROOT), *sys.argv[1:]]
-        return subprocess.run(command, cwd=copy, env={**environment, "PYTHONHASHSEED": "0"}).returncode
+        return subprocess.run(command, cwd=copy, env=environment | _VARIABLES).returncode
 
 
 def _choose(options: Namespace, modules: dict[str, Probed]) -> list[Mutant]:

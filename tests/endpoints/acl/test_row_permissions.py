@@ -1,0 +1,177 @@
+"""The exact permissions that each kind of row needs to be read or written."""
+
+from msgspec.structs import replace
+
+from tests.door.guarded import an_id
+from tests.endpoints.acl.permitted import EndpointTestCase, permitted, without_each
+from txconsul.door.authorizer import ALLOW_ALL
+from txconsul.door.pending_writes import PendingWrites
+from txconsul.endpoints.acl import filters
+from txconsul.endpoints.acl.write_permissions import WritePermissions
+from txconsul.errors import PermissionDenied
+from txconsul.records.catalog.nodes import CheckServiceNode, DeregisterRequest, Node, RegisterRequest, ServiceNode
+from txconsul.records.catalog.prepared_queries import PreparedQuery, PreparedQueryRequest
+from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
+from txconsul.records.command import Command
+from txconsul.records.config_entry.mesh import MeshConfigEntry
+from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
+from txconsul.records.health import HealthCheck
+from txconsul.records.kv.keys import DirEntry
+from txconsul.records.kv.sessions import Session
+from txconsul.records.mesh.gateway_service import GatewayService
+from txconsul.records.txn import TxnResult
+from txconsul.records.ui import ServiceInfo
+
+NODE, SERVICE = Node(node="n"), NodeService(id="id", service="s")
+CHECK = HealthCheck(node="n", check_id="c")
+SERVICE_CHECK = replace(CHECK, service_id="id", service_name="s")
+PROXY = replace(SERVICE, kind="connect-proxy", proxy=ConnectProxyConfig(destination_service_name="d"))
+
+
+class ReadTests(EndpointTestCase):
+    """The filters of responses."""
+
+    def test_rows(self):
+        """A row is visible with these permissions, and not without any one of them."""
+        name = GatewayService().gateway
+        link = GatewayService(gateway=replace(name, name="g"), service=replace(name, name="s"))
+        node, service, both = "node:read:n", "service:read:s", "node:read:n service:read:s"
+        for visible, row, needed in (
+            (filters.service_node, ServiceNode(node="n", service_name="s"), both),
+            (filters.placed_service, (NODE, SERVICE), both),
+            (filters.check, CHECK, node),
+            (filters.check, SERVICE_CHECK, both),
+            (filters.instance, CheckServiceNode(node=NODE, service=SERVICE), both),
+            (filters.behind_gateway, ServiceInfo(gateway_service=link), f"{service} service:read:g"),
+            (filters.behind_gateway, ServiceInfo(gateway_service=link, node=NODE), f"{both} service:read:g"),
+            (filters.session, Session(node="n"), "session:read:n"),
+            (filters.result, TxnResult(), ""),
+            (filters.result, TxnResult(kv=DirEntry(key=b"k")), "key:read:k"),
+            (filters.result, TxnResult(node=NODE), node),
+            (filters.result, TxnResult(service=SERVICE), service),
+            (filters.result, TxnResult(check=CHECK), node),
+            (filters.result, TxnResult(check=SERVICE_CHECK), service),
+        ):
+            self.assertTrue(visible(permitted(needed), row), row)
+            self.assertEqual([word for word, others in without_each(needed) if visible(others, row)], [], row)
+
+    def test_incomplete(self):
+        """A row that lacks the part by which it is checked is never visible."""
+        for row in (CheckServiceNode(node=NODE), CheckServiceNode(service=SERVICE)):
+            self.assertFalse(filters.instance(ALLOW_ALL, row))
+        self.assertFalse(filters.behind_gateway(ALLOW_ALL, ServiceInfo()))
+
+
+class WriteTests(EndpointTestCase):
+    """A write needs each name that its row has, has had, or is about to get."""
+
+    def setUp(self):
+        super().setUp()
+        self.pending = PendingWrites()
+
+    def register(self, node="n", **fields):
+        self.served.write(Command.REGISTER, RegisterRequest(node=node, address="a", **fields))
+
+    def propose(self, command):
+        self.pending.add(self.store, command)
+
+    def needs(self, permissions, method, *arguments):
+        def require(authorizer):
+            getattr(WritePermissions(self.store, self.pending, authorizer), f"require_{method}")(*arguments)
+
+        self.assertNeeds(" ".join(word.replace(":", ":write:").rstrip(":") for word in permissions.split()), require)
+
+    def test_nodes(self):
+        """A node has each spelling of its name, and replaces the nodes with its ID."""
+        self.register("Ab")
+        self.register("old", id=an_id(1))
+        self.propose(RegisterRequest(node="aB", address="other"))
+        self.propose(RegisterRequest(node="next", id=an_id(1)))
+        self.needs("node:ab node:Ab node:aB", "node_update", Node(node="ab"))
+        self.needs("node:n node:old node:next", "node_update", Node(node="n", id=an_id(1)))
+        self.needs("session:ab session:Ab session:aB", "new_session", "ab")
+        for permissions, may in (("node_prefix:write:", True), ("node:write:ab node:write:Ab", False)):
+            self.assertEqual(
+                WritePermissions(self.store, self.pending, permitted(permissions)).may_write_node("ab"), may
+            )
+
+    def test_services(self):
+        """A service replaces the one with its ID. A proxy also needs its destination."""
+        self.needs("service:s", "service", "n", replace(PROXY, kind=""))
+        self.needs("service:s service:d", "service", "n", PROXY)
+        self.register(service=replace(SERVICE, service="old"))
+        self.propose(RegisterRequest(node="n", service=replace(PROXY, service="next")))
+        self.needs("service:s service:old service:next service:d", "service", "n", SERVICE)
+
+    def test_meshGateways(self):
+        """Only a new mesh gateway with an unusual name needs C{mesh:write}, also in place of another service."""
+        gateway = replace(SERVICE, kind="mesh-gateway")
+        self.needs("service:mesh-gateway", "service", "n", replace(gateway, service="mesh-gateway"))
+        self.needs("service:s", "service", "n", replace(gateway, kind="ingress-gateway"))
+        self.needs("service:s mesh:", "service", "n", replace(gateway, kind="Mesh-Gateway"))
+        self.register(service=SERVICE)
+        self.needs("service:s mesh:", "service", "n", gateway)
+        self.register(service=gateway)
+        self.needs("service:s", "service", "n", gateway)
+        self.needs("service:s service:new mesh:", "service", "n", replace(gateway, service="new"))
+
+    def test_checks(self):
+        """A check belongs to the service with its service ID, or else to its node. It replaces the one with its ID."""
+        self.needs("node:n", "check", CHECK)
+        self.needs("node:n service:s", "check", replace(CHECK, service_name="s"))
+        self.needs("service:s", "check", SERVICE_CHECK)
+        self.register(service=replace(SERVICE, service="old"), check=SERVICE_CHECK)
+        self.needs("node:n service:old", "check", CHECK)
+        self.propose(RegisterRequest(node="n", checks=(replace(SERVICE_CHECK, service_id="x", service_name="next"),)))
+        self.needs("service:old service:next", "stored_check", "n", "c")
+
+    def test_checkOfNewService(self):
+        """The name in a check does not count if the same request writes its service."""
+        permissions = WritePermissions(self.store, self.pending, permitted("service:write:s"))
+        check = replace(SERVICE_CHECK, service_name="")
+        self.assertRaises(PermissionDenied, permissions.require_check, check)
+        permissions.require_service("n", SERVICE)
+        permissions.require_check(check)
+
+    def test_configEntries(self):
+        """An entry needs its kind's permission, for each spelling of its name."""
+        self.needs("mesh:", "config_entry", MeshConfigEntry, "mesh")
+        entry = ServiceConfigEntry(kind="service-defaults", name="Ab")
+        self.served.write(Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=entry))
+        self.propose(ConfigEntryRequest(op="upsert", entry=replace(entry, name="aB")))
+        self.needs("service:ab service:Ab service:aB", "config_entry", ServiceConfigEntry, "ab")
+
+    def test_queries(self):
+        """A query needs its name, unless it has none and is no template."""
+        query = PreparedQuery(id=an_id(1))
+        template = replace(query, template=replace(query.template, type="name_prefix_match"))
+        for pending in (PreparedQueryRequest(op="update", query=query), PreparedQueryRequest(op="update")):
+            self.propose(pending)
+        self.propose(PreparedQueryRequest(op="delete", query=replace(query, name="deleted")))
+        self.needs("", "stored_query", query)
+        self.assertRaises(PermissionDenied, self.needs, "", "query", template)
+        self.propose(PreparedQueryRequest(op="update", query=replace(query, name="next")))
+        self.needs("query:q query:next", "stored_query", replace(query, name="q"))
+        self.propose(PreparedQueryRequest(op="update", query=replace(template, id=an_id(2))))
+        self.assertRaises(PermissionDenied, self.needs, "", "stored_query", replace(query, id=an_id(2)))
+
+    def test_changedNodes(self):
+        """A registration changes a node unless it has the stored values, and no pending write changes them."""
+        self.register()
+        node = self.store.tables.nodes.rows["n"]
+        moved = replace(node, address="b")
+        for pending, written, skips, changes in (
+            (None, node, False, False),
+            (None, moved, False, True),
+            (None, moved, True, False),
+            (None, replace(node, node="new"), True, True),
+            (RegisterRequest(node="n", address="a"), node, False, False),
+            (RegisterRequest(node="n", address="b"), node, False, True),
+            (DeregisterRequest(node="n"), node, True, True),
+            (DeregisterRequest(node="n", service_id="id"), node, True, False),
+            (DeregisterRequest(node="n", check_id="c"), node, True, False),
+        ):
+            self.pending = PendingWrites()
+            self.propose(pending)
+            self.assertEqual(self.pending.changes_node(self.store, written, skips), changes, (pending, written, skips))
