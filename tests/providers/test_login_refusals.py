@@ -1,0 +1,221 @@
+"""Each reason for which an auth method refuses its settings, a claim, or what its provider says."""
+
+import json
+from unittest.mock import Mock
+
+from cryptography.hazmat.primitives.asymmetric import ed25519, x25519
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.net.tls.issued import authority, certificate_pem
+from tests.providers.jwt_keys import PUBLIC
+from txconsul.errors import InvalidRequest, TxconsulError
+from txconsul.providers import jwt_claims, jwt_keys
+from txconsul.providers.auth_context import AuthMethodContext
+from txconsul.providers.auth_methods import AuthMethods
+from txconsul.providers.fetcher import ErrorResponse, Fetcher
+from txconsul.providers.jwt_method import JWTMethod
+from txconsul.providers.kubernetes import KubernetesMethod
+from txconsul.providers.oidc import exchange_queue
+from txconsul.providers.oidc.provider import OpenIDProvider, ProviderURLs
+from txconsul.providers.oidc.settings import (
+    OIDCClientAssertion,
+    OIDCClientAssertionKey,
+    read_private_key,
+    read_settings,
+)
+from txconsul.records.acl.objects import ACLAuthMethod
+from txconsul.records.acl.requests import HIDDEN
+from txconsul.storage.disk_thread import Inline
+
+OIDC = {
+    "OIDCDiscoveryURL": "https://issuer",
+    "OIDCClientID": "id",
+    "OIDCClientSecret": "secret",
+    "AllowedRedirectURIs": ["https://ui/back", "http://localhost:1/back", "http://user@localhost:1/other"],
+}
+URLS = ProviderURLs("", "token", "", "userinfo", "")
+
+
+class _ProviderTestCase(SynchronousTestCase):
+    """@ivar documents: what the next requests to the provider return or raise."""
+
+    def setUp(self):
+        self.documents, self.requests = [], []
+        self.context = AuthMethodContext(name="m", network=Mock(clock=Clock()), now=lambda: 1000.0, environment={})
+        self.patch(Fetcher, "document", self.document)
+
+    async def document(self, url, **options):
+        self.requests.append(options)
+        if isinstance(document := self.documents.pop(0), Exception):
+            raise document
+        return document
+
+    def assertRefused(self, cause, function, *arguments, **options):
+        async def call():
+            return await function(*arguments, **options)
+
+        self.assertIn(cause, str(self.failureResultOf(Deferred.fromCoroutine(call()), TxconsulError).value))
+
+
+class JWTTests(_ProviderTestCase):
+    """Claims, keys and settings."""
+
+    def test_times(self):
+        """A token needs one time that is a number, and must not be issued in the future."""
+        leeways = {"expiration": 0, "not_before": 0, "skew": 0}
+        for cause, claims in (
+            ("no issue time", {}),
+            ("expected number", {"exp": True}),
+            ("expected number", {"exp": "2000"}),
+            ("issued in the future", {"nbf": 1000, "iat": 2000}),
+        ):
+            self.assertRefused(cause, jwt_claims.check_times, claims, 1000, **leeways)
+        for name in ("iat", "exp", "nbf"):
+            jwt_claims.check_times({name: 1000}, 1000, **leeways)
+
+    def test_audience(self):
+        """A bound audience must be in the token."""
+        self.assertRefused("does not match", jwt_claims.check_audience, {}, ("us",), strict=False)
+        jwt_claims.check_audience({"aud": "them"}, (), strict=False)
+
+    def test_mapping(self):
+        """Only ASCII digits select an item of a list. Missing and empty values are left out."""
+        names = {"/a/0": "first", "/a/\u0660": "other digit", "/a/x": "word", "b": "missing"}
+        self.assertEqual(jwt_claims.map_claims({"a": ["x"]}, names), {"first": "x"})
+        self.assertEqual(jwt_claims.map_list_claims({"a": ["", "x"]}, {"a": "list"}), {"list": ("x",)})
+
+    def test_keys(self):
+        """Only keys and algorithms for signatures count, and a provider must name its keys."""
+        key = x25519.X25519PrivateKey.generate().public_key()
+        for pem in ("", key.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()):
+            self.assertRefused("does not contain any valid", jwt_keys.read_public_key, pem)
+        jwt_keys.read_public_key(PUBLIC)
+        metadata = {"id_token_signing_alg_values_supported": ["none", "HS256", "RS256"]}
+        self.assertEqual(jwt_keys.supported_algorithms(metadata), ("RS256",))
+        fetcher = Fetcher(self.context.network)
+        self.documents += [{"issuer": "i", "jwks_uri": 1}, {"issuer": "i", "jwks_uri": ""}, {}]
+        for _ in range(2):
+            self.assertRefused("names no keys", jwt_keys.discover, fetcher, "i")
+        self.assertRefused("there are none", jwt_keys.PublishedKeys(fetcher).fetch, "url")
+
+    def test_authorities(self):
+        """A CA belongs to its own URL."""
+        pem = certificate_pem(authority("ca", ca=True)[0]).decode()
+        for own, other in (("JWKS", "OIDCDiscovery"), ("OIDCDiscovery", "JWKS")):
+            JWTMethod({f"{own}URL": "https://a", f"{own}CACert": pem}, self.context)
+            settings = {f"{other}URL": "https://a", f"{own}CACert": pem}
+            self.assertRefused("should not be set unless", JWTMethod, settings, self.context)
+
+    def test_unknownType(self):
+        """A type without a provider can neither be written nor used."""
+        methods = AuthMethods(self.context.network, self.context.now, Inline())
+        self.assertRefused("Type should be one of", methods.validate_type, "other")
+        self.assertRefused("no auth method registered", methods.identify, ACLAuthMethod(type="other"), "")
+
+
+class KubernetesTests(_ProviderTestCase):
+    """Logins with the token of a service account."""
+
+    def method(self, **settings):
+        pem = certificate_pem(authority("ca", ca=True)[0]).decode()
+        return KubernetesMethod({"Host": "a", "CACert": pem, "ServiceAccountJWT": "a.b.c", **settings}, self.context)
+
+    def test_settings(self):
+        """It needs a CA, and a token that fits into a header."""
+        self.assertRefused("CACert is required", self.method, CACert="")
+        for token in ("a.b", "a.b.\xe9", "a.b.c\n", "a.b.c d"):
+            self.assertRefused("not a valid JWT", self.method, ServiceAccountJWT=token)
+
+    def test_review(self):
+        """Only a service account without an error is accepted."""
+        for cause, status in (
+            ("lookup failed: why", {"error": "why", "user": {"username": "system:serviceaccount:a:b"}}),
+            ("not a service account", {"user": {"username": "system:node:a:b"}}),
+        ):
+            self.documents[:] = [{"status": {"authenticated": True, **status}}, {}]
+            self.assertRefused(cause, self.method().identify, "a.b.c")
+
+
+class OIDCTests(_ProviderTestCase):
+    """Logins in a browser."""
+
+    def provider(self):
+        return OpenIDProvider(read_settings(OIDC), self.context)
+
+    def error(self, status, **fields):
+        return ErrorResponse(Mock(status=status, body=json.dumps(fields).encode()))
+
+    def test_settings(self):
+        """Each invalid setting is named. Empty settings of the type C{jwt} are accepted."""
+        for name, value in (
+            ("JWKSURL", "https://a"),
+            ("OIDCClientID", ""),
+            ("OIDCClientSecret", ""),
+            ("OIDCClientSecret", HIDDEN),
+            ("OIDCDiscoveryURL", "ftp://a"),
+            ("OIDCDiscoveryURL", "https:a"),
+            ("OIDCDiscoveryURL", "https://a b"),
+            ("AllowedRedirectURIs", ["/back"]),
+            ("AllowedRedirectURIs", ["https://a b"]),
+            ("OIDCLogoutURL", "http://a"),
+            ("OIDCPostLogoutRedirectURIs", ["http://a"]),
+        ):
+            self.assertRefused(f"'{name}'", read_settings, {**OIDC, name: value})
+        read_settings({**OIDC, "JWKSURL": "", "OIDCLogoutURL": "https://a"})
+
+    def test_redirects(self):
+        """A redirect must be listed. Only the port of a loopback address may differ."""
+        for uri, is_allowed in (
+            ("https://ui/back", True),
+            ("http://localhost:2/back", True),
+            ("https://ui:2/back", False),
+            ("http://localhost:2/other", False),
+            ("http://user@localhost:2/back", False),
+            ("http://localhost\\@a/back", False),
+        ):
+            self.assertEqual(read_settings(OIDC).allows_redirect(uri), is_allowed, uri)
+
+    def test_privateKey(self):
+        """An assertion needs RS256 and an RSA key."""
+        self.assertRefused("must be RS256", read_private_key, OIDCClientAssertion(key_algorithm="ES256"))
+        pem = ed25519.Ed25519PrivateKey.generate().private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+        key = OIDCClientAssertionKey(pem_key=pem.decode())
+        self.assertRefused("must be an RSA key", read_private_key, OIDCClientAssertion(private_key=key))
+
+    def test_clientSecret(self):
+        """The secret is sent in the other way only if the provider refuses the client. That way is remembered."""
+        provider = self.provider()
+        for refusal, in_header in (
+            (self.error(401), [True, False]),
+            (self.error(400, error="invalid_client"), [False, True]),
+        ):
+            self.documents, self.requests = [refusal, {"id_token": "a"}, {"id_token": "a"}], []
+            for _ in range(2):
+                self.successResultOf(Deferred.fromCoroutine(provider.exchange(URLS, {}, "")))
+            self.assertEqual(["Authorization" in one["headers"] for one in self.requests], [*in_header, in_header[1]])
+
+    def test_responses(self):
+        """A response must be an object, and claims those of the same user. An error never has the secret."""
+        for cause, document in (
+            ('refuses the code: status 400, "<hidden>"', self.error(400, error="secret")),
+            ("failed: timeout", InvalidRequest("timeout")),
+            ("has no ID token", []),
+        ):
+            self.documents.append(document)
+            self.assertRefused(cause, self.provider().exchange, URLS, {}, "")
+        for claims in ([], {"sub": "other"}):
+            self.documents.append(claims)
+            self.assertRefused("not those of the ID token's subject", self.provider().userinfo, URLS, "", "me")
+
+    def test_queue(self):
+        """An exchange that waits gets the turn of one that ends."""
+        self.patch(exchange_queue, "RUNNING_MAX", 1)
+        queue, running = exchange_queue.ExchangeQueue(Clock()), Deferred()
+        Deferred.fromCoroutine(queue.run("a", lambda: running))
+        waiting = Deferred.fromCoroutine(queue.run("b", lambda: succeed("b")))
+        self.assertNoResult(waiting)
+        running.callback(None)
+        self.assertEqual(self.successResultOf(waiting), "b")
