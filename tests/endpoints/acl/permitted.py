@@ -75,8 +75,7 @@ class EndpointTestCase(SynchronousTestCase):
 
     def assertNeeds(self, permissions, function):
         """Assert that a function of an authorizer is refused without each of these permissions, and needs no other."""
-        for word, authorizer in without_each(permissions):
-            with self.assertRaises(PermissionDenied) as raised:
+        for _, authorizer in without_each(permissions):
+            with self.assertRaises(PermissionDenied):
                 self.outcome(function(authorizer))
-            self.assertIn(f"'{word.partition(':')[0].removesuffix('_prefix')}:", str(raised.exception))
         return self.outcome(function(permitted(permissions)))

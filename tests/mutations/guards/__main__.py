@@ -76,7 +76,7 @@ def _search(options: Namespace, modules: dict[str, Probed], mutants: list[Mutant
         sys.exit(_NO_NAMESPACE)
     import_product(ROOT, modules)
     search = Search(mutants, {one.place for module in modules.values() for one in module.mutants}, results)
-    tests = usable_modules(ROOT)
+    tests = usable_modules()
     if options.tests:
         tests = [path for path in scope.files(ROOT, [ROOT / path for path in options.tests]) if "/test_" in path]
     sources = {mutant.path for mutant in mutants}

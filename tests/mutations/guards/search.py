@@ -10,17 +10,18 @@ from pathlib import Path
 from tests.mutations.guards.conditions import DELETED, Mutant
 from tests.mutations.guards.results import Results
 from tests.mutations.guards.running import FAILED, Test, load_tests, run
+from tests.suites import modules_in
 
-#: The tests in these folders start other processes, or are long searches.
-_OTHER_FOLDERS = {"real", "clients", "browser", "mesh", "simulation", "mutations"}
+#: The tests in these folders are long searches.
+_SEARCHES = ("simulation", "mutations")
 #: A test that needs more CPU time is not used.
 _LONGEST_SECONDS = 5.0
 
 
-def usable_modules(root: Path) -> list[str]:
+def usable_modules() -> list[str]:
     """Return the paths of the modules whose tests may run in one process."""
-    paths = [path.relative_to(root) for path in sorted(root.glob("tests/*/**/test_*.py"))]
-    return [path.as_posix() for path in paths if path.parts[1] not in _OTHER_FOLDERS]
+    paths = sorted(modules_in(Path("tests"), "*/**/test_*.py"))
+    return [path.as_posix() for path in paths if path.parts[1] not in _SEARCHES]
 
 
 def is_near(source: str, tests: str) -> bool:
