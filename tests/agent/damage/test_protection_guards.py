@@ -12,9 +12,10 @@ from tests.net.tls.issued import authority, certificate_pem
 from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.protection.comparison import EarlierStarts, ProtectionComparison
 from txconsul.agent.protection.raft_data import RaftDataRecorder
+from txconsul.agent.protection.settings import protections
 from txconsul.configuration.own_files import PROTECTION_FILE
 from txconsul.configuration.protection_file import ALONE, IN_GROUP, ProtectionRecord
-from txconsul.records.operator.client_problems import NEW_AUTHORITY, WEAKER_ACLS
+from txconsul.records.operator.client_problems import NEW_AUTHORITY, WEAKER_ACLS, WEAKER_GOSSIP
 from txconsul.records.secure.cluster import encode
 from txconsul.serf.outputs import EventKind, MemberEvent
 from txconsul.storage.disk_thread import Inline
@@ -93,3 +94,20 @@ class ProtectionTests(ConfigurationTestCase):
         self.assertEqual(file.record.raft, IN_GROUP)
         self.files.clear()
         self.assertTrue(file.is_deleted())
+
+    def test_implied(self):
+        """Intentions follow the default of ACLs, and gossip is verified only where it has a key."""
+        for hcl, denies in (("enabled = true", True), ("enabled = false", False)):
+            found = protections(self.load(hcl=f'acl {{ {hcl} default_policy = "deny" }}'), {"LAN": denies})
+            implied = found[WEAKER_ACLS]["intentions that deny by default"], *found[WEAKER_GOSSIP].values()
+            self.assertEqual(set(implied), {denies})
+
+    def test_lostKey(self):
+        """A pool that had a key must keep it."""
+        self.files[PROTECTION_FILE] = encode(ProtectionRecord(settings=("a key for LAN gossip (encrypt)",)))
+        self.assertEqual(self.warnings_at_start(""), (WEAKER_GOSSIP,))
+
+    def test_noBootstrap(self):
+        """A server without C{bootstrap} keeps its settings."""
+        self.files[PROTECTION_FILE], server = encode(ProtectionRecord(raft=IN_GROUP)), self.load("-server")
+        self.assertIs(EarlierStarts(server, self.stores, None).restrict(server), server)

@@ -1,9 +1,11 @@
 """What a secured agent refuses in its invitation, its file and its credentials."""
 
 import os
+from contextlib import chdir
 from random import Random
 from types import SimpleNamespace
 
+from cryptography import x509
 from msgspec.structs import replace
 
 from tests.agent.configuring import ConfigurationTestCase
@@ -28,6 +30,7 @@ from txconsul.records.secure.cluster import (
     encode,
 )
 from txconsul.records.secure.invitation import BadInvitation, Invitation, node_name_problem, parse_invitation
+from txconsul.state.secure import SecureState
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.named_files import FilesInDirectory, FilesInMemory
 
@@ -68,7 +71,8 @@ class InvitationTests(ConfigurationTestCase):
 
         line = INVITATION.line()
         self.assertEqual(read("", {INVITATION_VARIABLE: line}), INVITATION)
-        self.assertEqual(read(self.write("txconsul1.a.eyJ", line)), INVITATION)
+        with chdir(self.directory()):
+            self.assertEqual(read(self.write("txconsul1.a.eyJ", line, ".").removeprefix("./")), INVITATION)
         self.assertEqual((read(""), read(os.devnull)), (None, None))
         self.assertIn("is empty", str(self.assertRaises(CannotSetUp, read, os.devnull, may_be_pipe=True)))
         for path in (self.directory(), self.mktemp()):
@@ -230,3 +234,30 @@ class CredentialsTests(FoundedTestCase):
         self.set_status(caught_up=True)
         self.clock.advance(1)
         self.assertEqual((self.agent.trust.removed_keys, self.agent.server_copy.removed_keys), ({"state"}, ("state",)))
+
+    def test_storedRemovals(self):
+        """A server refuses the removed keys of its file from its start, also while it has no state."""
+        copy = ServerCopy(cluster=self.first, removed_keys=("stored",))
+        agent = self.new_agent(replace(self.agent.file, server_copy=copy))
+        self.assertEqual(agent.trust.removed_keys, {"stored"})
+        self.assertIsNone(SecureState().server_copy())
+        self.set_status(caught_up=False)
+        self.delete(self.first)
+        self.start(StateCopy(self.server, agent))
+        self.assertEqual(agent.server_copy, copy)
+
+    def test_firstCopy(self):
+        """An invited server takes its first copy from a state that is still catching up."""
+        agent = self.new_agent(replace(self.agent.file, server_copy=None))
+        self.set_status(caught_up=False)
+        self.start(StateCopy(self.server, agent))
+        self.assertEqual(agent.server_copy.cluster, self.first)
+
+    def test_unchanged(self):
+        """An unchanged file is not written again. A certificate has no wildcard address."""
+        self.result(self.agent.change())
+        self.files.clear()
+        self.result(self.agent.change())
+        names = self.agent.certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        addresses = [*map(str, names.get_values_for_type(x509.IPAddress))]
+        self.assertEqual((self.files, addresses), ({}, ["127.0.0.1", "::1", "10.0.0.1"]))

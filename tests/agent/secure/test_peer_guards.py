@@ -6,10 +6,12 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
+from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.secure.authorities import chain_of, cluster_of, credentials_of
-from tests.leader.secure.founded import NOW, FoundedTestCase, caller, id_of
+from tests.leader.secure.founded import NOW, FoundedTestCase, caller, id_of, member
+from txconsul.agent.secure import operator_parts
 from txconsul.agent.secure.exchange import DatacenterExchange
 from txconsul.agent.secure.open_connections import OpenConnections
 from txconsul.agent.secure.server_addresses import RETRY_SECONDS, ConfirmedAddresses
@@ -20,6 +22,7 @@ from txconsul.errors import NoLeader, Unavailable
 from txconsul.records.raft.status import ServerIdentity
 from txconsul.records.secure.cluster import CLIENT, CLOSE_SECONDS, SERVER, KnownDatacenter, ServerAddresses
 from txconsul.records.secure.setup import SetupRefused, SetupRequest, SetupResponse
+from txconsul.serf.messages import MemberStatus
 
 
 class TrustTests(SynchronousTestCase):
@@ -100,6 +103,21 @@ class AddressTests(FoundedTestCase):
             self.assertEqual([addresses.address_for_raft(id_of("s2"), gossiped) for _ in range(2)], [used, used])
             self.assertEqual(asked, questions)
             self.clock.advance(RETRY_SECONDS)
+
+    def test_warning(self):
+        """An address that is not confirmed is logged, unless the agent has stopped."""
+        addresses = ConfirmedAddresses(self.identify, self.consensus, self.clock)
+        with capturedLogs() as events:
+            addresses.address_for_raft("stopped", "a")
+            self.start(addresses).address_for_raft("running", "a")
+        self.assertEqual([event["id"] for event in events], ["running"])
+
+    def test_outdatedAgents(self):
+        """A distrust waits only for admitted agents that are alive and lack the version."""
+        members = [member("late"), member("forged"), member("off", MemberStatus.FAILED), member("ok", authority="2")]
+        pools = SimpleNamespace(lan=SimpleNamespace(node=object(), core=SimpleNamespace(members=members)))
+        admission = SimpleNamespace(is_admitted=lambda one: one.name != "forged")
+        self.assertEqual(operator_parts._outdated_agents(pools, admission, 2), ["late"])
 
 
 class ExchangeTests(FoundedTestCase):
@@ -214,3 +232,15 @@ class ExchangeTests(FoundedTestCase):
             self.change_cluster(datacenters=others)
             self.assertIn(cause, self.respond(self.report()))
             self.assertEqual(self.writer.cluster.datacenters, others)
+
+    def test_forgottenBeforeCall(self):
+        """A datacenter is not called after it was forgotten, and none before the cluster is founded."""
+        found = Deferred()
+        self.addresses_of, self.configured_addresses = lambda *_: [], lambda known: found
+        self.start(self.exchange)
+        self.change_cluster(datacenters=())
+        found.callback(["a:1"])
+        self.assertIn("does not know", self.exchange.jobs[0].status(0).last_error)
+        self.delete(self.writer.cluster)
+        self.clock.advance(20)
+        self.assertEqual(self.calls, [])

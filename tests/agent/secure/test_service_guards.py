@@ -4,6 +4,7 @@ from random import Random
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
+from cryptography.hazmat.primitives.serialization import Encoding
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 
@@ -30,6 +31,7 @@ from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.children import INVITATION_VARIABLE
 from txconsul.configuration.own_files import SECURED_AGENT_FILE
 from txconsul.connect.agents_authority import fingerprint
+from txconsul.connect.known_datacenters import report_of
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound, RootDenied
 from txconsul.errors import BadRequest, ConfigurationError, DiskFull, NoLeader, Unavailable
@@ -309,6 +311,22 @@ class StartTests(_AgentTestCase):
             self.result(report_unused_invitation(secured, self.load(), self.environment, Inline(), warnings))
             self.assertEqual(bool(warnings.codes), warns)
 
+    def test_accepted(self):
+        """After a refusal that is not final, an agent starts with what the next response has."""
+        signed = first_file()
+        certificate = chain_of(signed.founding.cluster)[0].public_bytes(Encoding.PEM).decode()
+        report = report_of(signed.founding.cluster, (), is_primary=True)
+        for role, datacenter in ((SERVER, "dc1"), (DATACENTER, "dc2")):
+            self.files.clear()
+            self.invite(role)
+            self.responses["a:1"] = SetupRefused("later", is_final=False)
+            starting = self.begin()
+            credentials = replace(signed.credentials, certificate=certificate)
+            self.responses["a:1"] = SetupResponse(credentials=credentials, report=report)
+            self.clock.advance(1)
+            self.successResultOf(starting)
+            self.assertEqual(self.preparation.settings["datacenter"], datacenter)
+
 
 class RenewalTests(_AgentTestCase):
     """When the server C{s1} asks another one for credentials. It has stored the address of C{s2}."""
@@ -393,6 +411,17 @@ class RenewalTests(_AgentTestCase):
         self.renewal.on_tls_error(SimpleNamespace(datacenter=""))
         self.clock.pump([1] * 10)
         self.assertEqual((self.called, self.own), ([self.S2.rpc], "10.1.2.3:8300"))
+
+    def test_stoppedEarly(self):
+        """An agent that stops before its pools are open joins nobody."""
+        self.begin(self.S2, version="")
+        opened = Deferred()
+        self.pools.join.reset_mock()
+        self.pools.when_open = lambda: opened
+        self.renewal.startService()
+        self.renewal.stopService()
+        opened.callback(None)
+        self.pools.join.assert_not_called()
 
 
 class DefaultTokenTests(FoundedTestCase):

@@ -14,6 +14,7 @@ from txconsul.agent.tokens.proxy_tokens import ProxyTokens
 from txconsul.agent.tokens.remote_token_resolver import (
     RENEWAL_SECONDS,
     SHARE_SECONDS,
+    STILL_DOWN_SECONDS,
     UNKNOWN_ACCESSOR,
     RemoteTokenResolver,
 )
@@ -228,6 +229,22 @@ class CacheTests(_ResolverTestCase):
             self.clock.advance(31)
             self.assertEqual(self.accessor(), "server")
 
+    def test_noOtherServers(self):
+        """An agent that cannot ask other caches applies C{down_policy}. Uses of an unknown token are not reported."""
+        self.make(store=Guarded().store)
+        self.resolver.on_unseen_use, self.response = self.fail, NoKnownServers()
+        self.assertEqual(self.accessor(), UNKNOWN_ACCESSOR)
+
+    def test_firstRenewal(self):
+        """Before any response has named a datacenter, a server knows that it asks another one, and a client not."""
+        for store in (Guarded().store, None):
+            self.make(store=store, source="")
+            self.accessor()
+            self.later(Deferred())
+            waiting = self.begin()
+            self.clock.advance(RENEWAL_SECONDS)
+            self.successResultOf(waiting) if store else self.assertNoResult(waiting)
+
 
 class SecondaryTests(_ResolverTestCase):
     """Agents that share the tokens of the primary datacenter."""
@@ -409,6 +426,25 @@ class DiskTests(_ResolverTestCase):
         self.response = NoKnownServers()
         self.finish(self.resolver.update_stored("secret"))
         self.assertEqual(self.disk, {})
+
+    def test_stillDown(self):
+        """Just after a failed request, no request waits for the next one. Later they do again."""
+        for seconds, waits in ((2, False), (2 * STILL_DOWN_SECONDS, True)):
+            self.setUp()
+            self.response = NoKnownServers()
+            self.accessor()
+            self.later(Deferred(), seconds)
+            waiting = self.begin()
+            self.clock.advance(0)
+            self.assertEqual(waiting.called, not waits)
+
+    def test_firstSilence(self):
+        """A token that a server has just sent waits for its renewal, although it is stored."""
+        self.accessor()
+        self.later(Deferred())
+        waiting = self.begin()
+        self.clock.advance(0)
+        self.assertNoResult(waiting)
 
 
 class PartTests(SynchronousTestCase):

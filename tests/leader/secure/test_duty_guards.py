@@ -7,6 +7,7 @@ from tests.leader.secure.founded import NOW, FoundedTestCase, founding, id_of, i
 from txconsul.connect.agents_authority import ROOT_SECONDS
 from txconsul.connect.root_lifetimes import LAST_CERTIFICATE_SECONDS
 from txconsul.endpoints.secure.errors import AgentNotFound, RemovalRefused, RotationRefused
+from txconsul.errors import NoLeader
 from txconsul.leader.secure import root_rotation
 from txconsul.leader.secure.founding import FoundingDuty
 from txconsul.leader.secure.removal import DEREGISTER_SECONDS, AgentRemoval, removed_key
@@ -101,6 +102,28 @@ class RemovalTests(FoundedTestCase):
         self.assertEqual(
             (sorted(self.server.store.tables.nodes.rows), len(self.state.removed)), (["again", "other"], 4)
         )
+
+    def test_oldKeys(self):
+        """A removed key is forgotten after its last certificate, but not while its agent has a record."""
+        self.change_cluster(authority=replace(self.writer.cluster.authority, removed_keys=(record("old").key, "other")))
+        self.put(record("c1"), *(removed_key(record(name), NOW - LAST_CERTIFICATE_SECONDS) for name in ("old", "c1")))
+        self.start(self.removal)
+        self.assertEqual([row.name for row in self.state.removed.values()], ["c1"])
+        self.assertEqual(self.writer.cluster.authority.removed_keys, ("other",))
+
+    def test_failedStep(self):
+        """There is one step at a time, and one that has failed is repeated after a pause."""
+        steps = []
+        self.consensus.transfer_leadership = lambda: steps.append(Deferred()) or steps[-1]
+        self.change_cluster(leaving=self.founding.agent.key)
+        self.start(self.removal)
+        self.change_cluster(domain="other")
+        for seconds, count in ((0, 1), (RETRY_SECONDS, 2)):
+            self.clock.advance(0)
+            if not steps[0].called:
+                steps[0].errback(NoLeader())
+            self.clock.advance(seconds)
+            self.assertEqual(len(steps), count)
 
 
 class RotationTests(FoundedTestCase):
@@ -221,3 +244,12 @@ class TokenTests(FoundedTestCase):
         self.start(FoundingDuty(self.writer, lambda: self.founding, lambda: None))
         self.assertEqual(self.writer.cluster, self.founding.cluster)
         self.assertIsNotNone(self.token(self.founding.management_token))
+
+    def test_noLongerDue(self):
+        """A replication token that has come back while the leader waited is not replaced."""
+        verified = self.consensus.unverified = Deferred()
+        self.writer.exclusively(lambda: write_global_tokens(self.writer, self.writer.cluster))
+        self.start(ReplicationTokenDuty(self.writer))
+        self.consensus.unverified = None
+        verified.callback(None)
+        self.assertEqual(self.writer.cluster, self.founding.cluster)

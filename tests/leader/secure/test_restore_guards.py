@@ -137,3 +137,11 @@ class RestoreTests(FoundedTestCase):
         self.restore()
         self.assertEqual(self.server.store.acl_tokens.bootstrap_index, 7)
         self.assertIn("other", self.server.store.tables.metadata.rows)
+
+    def test_largeCatalog(self):
+        """The records between those that matter are read in steps, and kept."""
+        for number in range(100):
+            self.register(str(number))
+        self.save()
+        self.restore()
+        self.assertEqual(len(self.server.store.tables.nodes.rows), 100)

@@ -186,6 +186,12 @@ class RedemptionTests(_SetupTestCase):
             self.redeem(name)
         self.redeem("again", node_name="gone", node_id=id_of("gone"))
 
+    def test_networks(self):
+        """The addresses of one IPv6 network wait together."""
+        for number in range(BURST):
+            self.redemption.failures.add(f"fd00::{number}")
+        self.assertRefused("too many failed", self.redemption.failures.check, "fd00::ffff")
+
 
 class DatacenterTests(_SetupTestCase):
     """The admission of datacenters."""

@@ -1,0 +1,156 @@
+"""Which tokens an agent stores, when it stops using them, and what it reports of their use."""
+
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
+
+from twisted.internet.defer import Deferred, fail, succeed
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.agent.stored.items import ClusterMarks, StoredItems
+from txconsul.agent.tokens.agent_tokens import AgentTokens
+from txconsul.agent.tokens.deleted_tokens import DeletedTokens
+from txconsul.agent.tokens.stored_tokens import StoredTokens, TokenPermissions
+from txconsul.agent.tokens.token_use_sender import GATHER_SECONDS, RETRY_SECONDS, TokenUseSender
+from txconsul.door.read_responses import ReadResponse
+from txconsul.door.token_resolver import ACLNotFound
+from txconsul.errors import NoLeader
+from txconsul.records.acl.objects import ACLToken
+from txconsul.records.acl.requests import ACLTokenResponse
+from txconsul.records.query import Context
+from txconsul.serf.server_members import TOKEN_USE
+from txconsul.testing.cache_disk import CacheDisk
+
+PERMISSIONS = TokenPermissions("accessor", "", (), None)
+
+
+class StoredTests(SynchronousTestCase):
+    """The agent itself uses the anonymous token and C{own}, and a service uses C{service}."""
+
+    def setUp(self):
+        self.clock = Clock()
+        self.items = StoredItems(CacheDisk().mount(self.clock), self.clock, self.clock.seconds, "dc1", "id", 72 * 3600)
+        self.items.startService()
+        self.settle()
+        self.items.note_cluster(ClusterMarks(("root",)), 0.0)
+        owners = Mock(agent_tokens={"", "own"}, service_tokens=list, current_tokens=lambda: {"", "own", "service"})
+        owners.of_token = lambda secret: {"web"} if secret == "service" else set()
+        self.tokens = StoredTokens(self.items, owners, Mock(), self.clock)
+
+    def settle(self):
+        self.clock.pump([0.002] * 20)
+
+    def save(self, *secrets, permissions=PERMISSIONS):
+        for secret in secrets:
+            Deferred.fromCoroutine(self.tokens.save(secret, permissions))
+        self.settle()
+
+    def test_owners(self):
+        """Only the tokens of the agent and of its services are stored. The anonymous one is never missed."""
+        secrets = ("", "own", "service", "client")
+        self.save(*secrets[1:])
+        self.assertEqual([*map(self.tokens.use, secrets)], [None, PERMISSIONS, PERMISSIONS, None])
+        self.assertEqual([*map(self.tokens.lacks, secrets)], [False, False, False, True])
+
+    def test_changed(self):
+        """New permissions apply only when the disk has them. They end with the token's time."""
+        self.save("own")
+        self.assertFalse(self.tokens.has_expired("own", 9))
+        Deferred.fromCoroutine(self.tokens.save("own", TokenPermissions("accessor", "", (), 5)))
+        self.assertIsNone(self.tokens.use("own"))
+        self.settle()
+        self.assertEqual([self.tokens.has_expired("own", now) for now in (4, 5)], [False, True])
+
+    def test_toVerify(self):
+        """Once in a while, servers are asked about the stored tokens that they have not sent lately."""
+        self.save("", "own")
+        self.clock.advance(self.items.note_seconds)
+        self.assertEqual([self.tokens.to_verify() for _ in range(2)], [["own"], []])
+        self.clock.advance(self.items.note_seconds + 1)
+        self.save("service")
+        self.assertEqual(self.tokens.to_verify(), ["own"])
+
+    def test_refusedRequest(self):
+        """A stored token is requested again after another request has not found it."""
+        self.save("own")
+        for error, context, renews in (
+            (ACLNotFound(), Context(token="own"), True),
+            (ACLNotFound(), Context(token="own", source="acl"), False),
+            (ACLNotFound(), Context(token="client"), False),
+            (NoLeader(), Context(token="own"), False),
+        ):
+            forwarder, renew = Mock(send=Mock(return_value=fail(error))), AsyncMock()
+            self.failureResultOf(DeletedTokens(forwarder, self.tokens, renew, None, "").send(0, "", 0, context))
+            self.assertEqual(renew.called, renews)
+
+    def test_verified(self):
+        """While the agent runs, one round at a time asks for the tokens. Only a missing one is requested again."""
+        responses = {"exists": ACLToken(), "empty": None, "deleted": ACLNotFound(), "down": NoLeader()}
+        rounds = [list(responses), ["silent"], ["empty"]]
+        stored, renewed = SimpleNamespace(on_checked=[], to_verify=lambda: rounds.pop(0)), []
+
+        def ask(method, request, context):
+            if isinstance(found := responses.get(request.token_id, Deferred()), Exception):
+                raise found
+            return found if isinstance(found, Deferred) else ReadResponse(1, ACLTokenResponse(token=found))
+
+        deleted = DeletedTokens(None, stored, lambda secret: succeed(renewed.append(secret)), ask, "")
+        (verify,) = stored.on_checked
+        verify()
+        self.assertEqual(renewed, [])
+        deleted.startService()
+        for _ in range(3):
+            verify()
+        self.assertEqual((renewed, len(rounds)), (["empty", "deleted"], 1))
+
+
+class DefaultTests(SynchronousTestCase):
+    """The tokens for requests without one."""
+
+    def test_newDefaults(self):
+        """A reload brings a token that has changed, or that an empty token of the API has hidden."""
+        tokens = AgentTokens({"default": "same", "dns": ""})
+        self.assertEqual(tokens.defaults(), {"default": "same"})
+        self.assertEqual(tokens.new_defaults({"default": "same", "dns": "new"}), {"dns": "new"})
+        self.assertIsNone(tokens.set("default", ""))
+        self.assertEqual((tokens.new_defaults({"default": "same"}), tokens.new_defaults({})), ({"default": "same"}, {}))
+
+    def test_file(self):
+        """Empty tokens and unknown names are neither read nor written."""
+        path = Path(self.mktemp())
+        path.write_text('{"default": "", "other": "a"}')
+        tokens = AgentTokens({"default": "configured"}, path)
+        self.assertEqual(tokens.default, "configured")
+        tokens.set("dns", "")
+        self.assertEqual(path.read_text(), "{}")
+
+
+class SenderTests(SynchronousTestCase):
+    """Reports of uses that no server has seen."""
+
+    def test_servers(self):
+        """A report is repeated until a server takes it, unless none of the known servers could."""
+        for servers, attempts in (
+            (["old"], []),
+            (["old", "down", "up", "down"], ["down", "up"]),
+            (["down"], ["down", "down"]),
+            ([], ["up"]),
+        ):
+            clock, asked = Clock(), []
+            known = [SimpleNamespace(name=name, flags=() if name == "old" else {TOKEN_USE}) for name in servers]
+
+            def ask(server, *call, asked=asked):
+                asked.append(server.name)
+                return succeed(True) if server.name == "up" else fail(NoLeader())
+
+            routing = Mock(router=Mock(locals=known.copy), forwarder=Mock(ask=ask))
+            sender = TokenUseSender(Mock(lan=Mock(clock=clock)), routing, str)
+            sender.startService()
+            for accessor in "ab":
+                sender.add(accessor)
+            clock.advance(GATHER_SECONDS)
+            known.append(SimpleNamespace(name="down" if servers == ["down"] else "up", flags={TOKEN_USE}))
+            del known[:-1]
+            clock.advance(RETRY_SECONDS)
+            self.assertEqual(asked, attempts)
