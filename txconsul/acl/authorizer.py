@@ -108,6 +108,7 @@ class PolicyAuthorizer:
 
     @ivar default: whether a request is allowed if no rule applies.
     @ivar readable_types: the types of named resources of which the token may read every one.
+    @ivar reads_all: whether it may read everything but ACLs, so also all intentions and cluster-wide resources.
     @ivar writes_service: whether it may write at least one service.
     """
 
@@ -118,6 +119,11 @@ class PolicyAuthorizer:
         self._named = {resource: _names(policy, resource) for resource in NAMED}
         self._named["intention"] = _names(policy, "service", intention_access)
         self.readable_types = frozenset([resource for resource in NAMED if self.may_every(READ, resource)])
+        self.reads_all = (
+            len(self.readable_types) == len(NAMED)
+            and self.may_every(READ, "intention")
+            and all(self.may(READ, resource) for resource in CLUSTER_WIDE if resource != "acl")
+        )
         self.writes_service = self.may_some(WRITE, "service")
 
     def may(self, verb: str, resource: str, name: str | bytes = "") -> bool:

@@ -15,7 +15,6 @@ from msgspec import Struct
 from twisted.internet.defer import Deferred
 
 from txconsul.acl.authorizer import PolicyAuthorizer
-from txconsul.acl.resource_types import NAMED
 from txconsul.acl.rules import read_rules
 from txconsul.errors import PermissionDenied, Unavailable
 from txconsul.language.go.quote import quote
@@ -34,7 +33,7 @@ class Authorizer(Struct, eq=False, gc=False):
 
     @ivar accessor: the accessor ID of the token; empty for none. C{description}: what it is for.
     @ivar secret: the token itself, for requests to other servers.
-    @ivar reads_all: whether everything may be read, so that responses can be shared.
+    @ivar reads_all: whether everything but ACLs may be read, so that no row needs a check.
     @ivar reads_catalog: whether all nodes and services may be read.
     @ivar default: whether something is allowed that no rule matches.
     @ivar decision: the same object for all tokens with the same permissions; None if everything is allowed.
@@ -109,7 +108,7 @@ class TokenAuthorizer(Authorizer):
     def __post_init__(self) -> None:
         self.reports_filtered = self.secret not in ("", ANONYMOUS_SECRET)
         self.default = self.decision.default
-        self.reads_all = len(self.decision.readable_types) == len(NAMED)
+        self.reads_all = self.decision.reads_all
         self.reads_catalog = self.reads_every("node") and self.reads_every("service")
 
     def may(self, verb: str, resource: str, name: str | bytes = "") -> bool:

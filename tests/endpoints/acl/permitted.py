@@ -25,7 +25,7 @@ def permitted(permissions="", default=False):
     rules = []
     for resource, verb, *name in (word.split(":") for word in permissions.split()):
         if resource == "intention":
-            rules.append(f'service "{name[0]}" {{ policy = "deny" intentions = "{verb}" }}')
+            rules.append(f'service "{name[0]}" {{ policy = "read" intentions = "{verb}" }}')
         else:
             rules.append(f'{resource} "{name[0]}" {{ policy = "{verb}" }}' if name else f'{resource} = "{verb}"')
     return TokenAuthorizer("accessor", PolicyAuthorizer(map(read_rules, rules), default=default), secret="secret")

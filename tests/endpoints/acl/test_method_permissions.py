@@ -9,6 +9,7 @@ from twisted.internet.defer import succeed
 
 from tests.door.guarded import an_id
 from tests.endpoints.acl.permitted import EndpointTestCase, permitted
+from txconsul.acl.resource_types import NAMED as NAMED_TYPES
 from txconsul.codec.json import from_json
 from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID
 from txconsul.door.authorizer import ALLOW_ALL
@@ -78,6 +79,7 @@ NAMED = {
     ("node:write:x", "node"): "Health.ShareChecks Operator.ReportProblems",
     ("event:write:x", "name"): "Internal.EventFire",
 }
+INTENTIONS_IN_ENTRIES = SystemMetadataEntry(key=FORMAT, value=FORMAT_OF_ENTRIES)
 SERVICE = NodeService(id="id", service="s", port=1)
 CHECK = HealthCheck(node="n", check_id="c", name="c", status="critical")
 PROXY = replace(SERVICE, kind="connect-proxy", proxy=ConnectProxyConfig(destination_service_name="s"))
@@ -457,6 +459,25 @@ class EntryTests(_MethodTestCase):
         self.assertLacks("mesh:read", "ConfigEntry.Get", kind="jwt-provider", name="a")
         self.assertLacks("service:read:s", "ConfigEntry.Get", "service:write:other", kind="service-defaults", name="s")
 
+    def test_readerOfAllNames(self):
+        """A token that reads all names of each type lists only the entries and intentions that it may read."""
+        self.served.write(Command.SYSTEM_METADATA, SystemMetadataRequest(op="upsert", entry=INTENTIONS_IN_ENTRIES))
+        for entry in (
+            entry_of("inline-certificate", PrivateKey="secret"),
+            entry_of("control-plane-request-limit"),
+            entry_of("service-intentions", Sources=[{"Name": "s", "Action": "allow"}]),
+        ):
+            self.served.write(Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=entry))
+        names = " ".join(f"{resource}_prefix:read:" for resource in NAMED_TYPES)
+        others = f"{names} operator:read keyring:read"
+        for permissions, method, fields in (
+            (f"{others} mesh:deny", "ConfigEntry.List", {"kind": "inline-certificate"}),
+            (names, "ConfigEntry.ListAll", {"kinds": ("inline-certificate", "control-plane-request-limit")}),
+            (f"{others} intention:deny:s", "Intention.List", {}),
+        ):
+            self.assertEqual(self.call(method, permitted(permissions), **fields), [], method)
+            self.assertTrue(self.call(method, permitted(others), **fields))
+
 
 class IntentionTests(_MethodTestCase):
     """Intentions from C{a} to C{b}."""
@@ -465,8 +486,7 @@ class IntentionTests(_MethodTestCase):
 
     def setUp(self):
         super().setUp()
-        entry = SystemMetadataEntry(key=FORMAT, value=FORMAT_OF_ENTRIES)
-        self.served.write(Command.SYSTEM_METADATA, SystemMetadataRequest(op="upsert", entry=entry))
+        self.served.write(Command.SYSTEM_METADATA, SystemMetadataRequest(op="upsert", entry=INTENTIONS_IN_ENTRIES))
 
     def test_write(self):
         """Each operation needs the destination, also if the request has only an ID."""
