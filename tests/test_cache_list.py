@@ -8,6 +8,7 @@ from pathlib import Path
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 import txconsul
+from tests import slow
 from txconsul.testing import MemoryCluster
 
 PACKAGE = Path(txconsul.__file__).parent
@@ -26,6 +27,7 @@ class CacheListTests(SynchronousTestCase):
             raise SkipTest("the documentation is not installed")
         self.tables = PAGE.read_text().partition("\n## All caches\n")[2].partition("\n## ")[0]
 
+    @slow
     def test_modules(self) -> None:
         """Each module with a cache is named."""
         modules = {path.relative_to(PACKAGE).as_posix(): path for path in PACKAGE.rglob("*.py")}

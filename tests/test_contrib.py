@@ -12,6 +12,7 @@ from typing import Any
 import yaml
 from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
+from tests import slow
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.configuration import agent_flags, load
 
@@ -139,6 +140,7 @@ class ServerStartTests(SynchronousTestCase):
         self.assertIn(f"-data-dir={data}", flags)
         return flags
 
+    @slow
     def test_onlyOneFounder(self) -> None:
         """Only the first server founds a cluster, and only while the invitation's place has the word for that."""
         founds, joins = ["-secure"], ["-invitation-file"]

@@ -20,7 +20,7 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 from zope.interface import implementer
 from zope.interface.verify import verifyObject
 
-from tests import ROOT
+from tests import ROOT, slow
 from tests.extending_page import examples
 from tests.real.process import own_address
 from tests.waiting import DEADLINE_SECONDS, eventually
@@ -223,6 +223,7 @@ class RunningTests(TestCase):
         agent.startService()
         self.assertIn(directory.name, str(await self.assertFailure(agent.when_ready(), TxconsulError)))
 
+    @slow
     async def test_leave(self) -> None:
         """A leave over HTTP stops the service. A client agent also leaves when the application stops it."""
         fast = {"gossip_lan": {"gossip_interval": "10ms"}}

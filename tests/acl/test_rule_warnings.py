@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.acl.strategies import rule_texts, valid_rules
 from txconsul.acl import rule_warnings as module
 from txconsul.acl.rule_warnings import warnings_for_rules
@@ -58,6 +59,7 @@ class RemarkTests(SynchronousTestCase):
         """Valid rules give no warning."""
         self.assertEqual(warnings_for_rules(text), [])
 
+    @slow
     @given(st.text(max_size=40) | rule_texts)
     def test_anything(self, text: str) -> None:
         """Any text is read without an exception."""

@@ -9,6 +9,7 @@ from typing import Any
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.agent.garbage_collector import (
     BLOCKS,
     COUNT_SECONDS,
@@ -107,6 +108,7 @@ class FreezerTests(SynchronousTestCase):
             self.assertAlmostEqual(clock.getDelayedCalls()[0].getTime() - clock.seconds(), pause)
         freezer.stopService()
 
+    @slow
     def test_release(self) -> None:
         """Free memory is released only after some work."""
         clock, cpu_seconds, released = Clock(), [0.0], []
@@ -118,6 +120,7 @@ class FreezerTests(SynchronousTestCase):
             self.assertEqual(len(released), count)
         freezer.stopService()
 
+    @slow
     def test_calmed(self) -> None:
         """The process's collector looks rarely, and not at what was there before."""
         self.addCleanup(gc.set_threshold, *gc.get_threshold())
@@ -151,6 +154,7 @@ class CyclesTests(SynchronousTestCase):
         gc.enable()
         return found / TIMES
 
+    @slow
     def test_requests(self) -> None:
         """Reads, writes, waits and refusals leave what the simplest request does."""
         ask = self.server.ask

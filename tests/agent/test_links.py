@@ -10,6 +10,7 @@ from twisted.python.components import proxyForInterface
 from zope.interface import alsoProvides, implementer
 
 from simulation.agents_tls import openssl_time
+from tests import slow
 from tests.agent.certificates.issued import SERVER, VERIFIED, Files
 from txconsul.interfaces import INetwork, ISecureNetwork, ITransportProvider
 from txconsul.net.reactor import parse_description
@@ -101,6 +102,7 @@ class ClusterCase(Files):
 class RouteTests(ClusterCase):
     """Which network gets which connection."""
 
+    @slow
     def test_twoDatacenters(self) -> None:
         """Raft, calls, snapshots, keys, replication and the doctor use their links, and nothing goes past them."""
         cluster = self.make(3, 1, 2, transports=ALL_LINKS, encrypt=KEY, primary_datacenter="dc1")
@@ -180,6 +182,7 @@ class RouteTests(ClusterCase):
             [("server1", "wan", "gossip"), ("server1", "wan", "calls")],
         )
 
+    @slow
     def test_serverAt(self) -> None:
         """Servers are found by both ports, at their new address after a move, and not after they are reaped."""
         cluster = self.start(self.make(datacenters=2, transports={"wan": "recording"}))
@@ -238,6 +241,7 @@ class ReportTests(ClusterCase):
         self.assertEqual(len(self.warnings()), 2)
         self.assertIn("its calls and gossip.", self.findings(cluster["client1"])["wan-without-tls"])
 
+    @slow
     def test_doctorWithoutUDP(self) -> None:
         """With C{tls}, no port counts as closed, and the probes of the ports leave no warning in the log."""
         tls = {"internal_rpc": self.files(SERVER) | VERIFIED}

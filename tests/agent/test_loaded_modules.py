@@ -10,6 +10,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 import txconsul
+from tests import slow
 from txconsul.agent.server.endpoint_modules import MODULES
 from txconsul.endpoints.methods import NOT_IMPORTED
 
@@ -27,6 +28,7 @@ def output_of(code, *arguments):
 
 
 class LoadedModulesTests(SynchronousTestCase):
+    @slow
     def test_client_agent(self):
         """The code of servers and for Envoys, HTTP/2 and protobuf are loaded only where they are needed."""
         loaded = loaded_by("txconsul.agent.lifecycle.startup", "txconsul.agent.lifecycle.startup_validation")
@@ -34,6 +36,7 @@ class LoadedModulesTests(SynchronousTestCase):
         unwanted = {"txconsul.consensus", "txconsul.agent.server.server", "txconsul.xds", "hpack", "google.protobuf"}
         self.assertEqual(loaded & unwanted, set())
 
+    @slow
     def test_running_client_agent(self):
         """A client agent with a data directory loads neither the state, nor Raft's stores, nor unused options."""
         code = """
@@ -75,6 +78,7 @@ print(*sys.modules)
         before, after = output_of(f"{code}; print(len(m))").split()
         self.assertEqual(before, after)
 
+    @slow
     def test_oidc(self):
         """A server without such an auth method loads none of its provider, nor does a login with a bearer token."""
         loaded = loaded_by(
@@ -82,6 +86,7 @@ print(*sys.modules)
         )
         self.assertEqual(loaded & {"txconsul.providers.oidc", "txconsul.cli.commands.acl.browser_login"}, set())
 
+    @slow
     def test_unused_limits(self):
         """A server loads the code of limits with the first limit."""
         loaded = loaded_by("txconsul.agent.lifecycle.startup", "txconsul.agent.server.delegate")
@@ -103,6 +108,7 @@ print(*sys.modules)
         }
         self.assertEqual(imported, set(MODULES))
 
+    @slow
     def test_zones(self):
         """A server loads the code of redundancy zones only when they are used."""
         loaded = loaded_by("txconsul.agent.server.delegate", "txconsul.agent.server.gauges")

@@ -7,6 +7,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
+from tests import slow
 from tests.agent.cluster.envoys import ANONYMOUS
 from tests.agent.cluster.memory_mesh import ACL, PUBLIC, MeshTestCase, named_sources, rules_of
 from txconsul.agent.mesh import update_rate
@@ -60,6 +61,7 @@ class FailedQueryTests(MeshTestCase):
         self.assertEqual(named_sources(envoy.has[LISTENER][PUBLIC]), ["shop"])
         self.assertEqual(self.logged("the instances of db in dc2"), 1)
 
+    @slow
     def test_lostDatacenter(self) -> None:
         """When a datacenter goes down, its last instances stay, and this is logged once."""
         self.start(("dc1", "dc2"), ports={"grpc": 8502}, primary_datacenter="dc1")

@@ -8,6 +8,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.caching.core import Cache, CancelFetch, Changed, Deliver, DeliverError, Fetch
 from txconsul.caching.entry import (
     RETENTION_SECONDS,
@@ -532,6 +533,7 @@ class WatchTests(SynchronousTestCase):
 class RandomTests(SynchronousTestCase):
     """Any sequence of events."""
 
+    @slow
     def test_everySequence(self) -> None:
         """
         Each request gets one result; no entry has two fetches; the stored value is the source's last; at the end,

@@ -20,6 +20,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.cli.invoking import answer, invoke
 from txconsul.cli.api_client import APIClient, APIResponse
 from txconsul.cli.command_table import COMMANDS
@@ -95,6 +96,7 @@ class Finished(BaseException):
     """The command has done all that the test looks at."""
 
 
+@slow
 class FlagTests(SynchronousTestCase):
     """Reads get the responses of a server in memory. Writes are only recorded, so that its state stays the same."""
 

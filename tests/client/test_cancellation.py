@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import count
 
+from tests import slow
 from tests.client.cancelling import CancellationTestCase
 
 
@@ -20,6 +21,7 @@ class RecipeTests(CancellationTestCase):
         self.assertEqual(self.sessions(), [])
         self.result(acquire())
 
+    @slow
     def test_lock(self) -> None:
         """A free lock."""
 
@@ -29,6 +31,7 @@ class RecipeTests(CancellationTestCase):
 
         self.cancel_everywhere(hold, self.lock_is_free)
 
+    @slow
     def test_contendedLock(self) -> None:
         """A lock for which the program first waits."""
 
@@ -44,6 +47,7 @@ class RecipeTests(CancellationTestCase):
 
         self.cancel_everywhere(both, self.lock_is_free)
 
+    @slow
     def test_election(self) -> None:
         """A candidate."""
         self.cancel_everywhere(lambda: self.client.election("jobs").run(self.work), self.lock_is_free)

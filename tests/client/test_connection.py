@@ -6,6 +6,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
+from tests import slow
 from tests.client.simulated import ClientTestCase, Program
 from txconsul.client import Client, Closed, Refused, Unreachable
 
@@ -94,6 +95,7 @@ class WatchTests(ClientTestCase):
         self.result(anext(watch))
         return anext(watch)
 
+    @slow
     def test_many(self) -> None:
         """With more watches than the agent allows connections, writes and renewals go on, and each sees its change."""
         lock = self.client.lock("jobs", ttl=10)

@@ -7,6 +7,7 @@ from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred
 
+from tests import slow
 from tests.client.simulated import ClientTestCase, Program
 from txconsul.client import Lock, Unreachable
 
@@ -55,6 +56,7 @@ class ElectionTests(ClientTestCase):
         self.assertEqual([one.is_leader for one in self.elections], [True, False, False])
         self.assertEqual([self.result(one.leader()) for one in self.elections], ["candidate1"] * 3)
 
+    @slow
     def test_cutLink(self) -> None:
         """A leader without contact stops before another one begins, and takes part again later."""
         watch = self.elections[1].watch()

@@ -6,6 +6,7 @@ from typing import Any
 
 from twisted.internet.defer import CancelledError
 
+from tests import slow
 from tests.client.simulated import ClientTestCase, Program
 from txconsul.client import EventsLost, Transaction, Unreachable, Unsupported
 from txconsul.testing import MemoryCluster
@@ -123,6 +124,7 @@ class EventTests(ClientTestCase):
         self.assertEqual(self.take(self.kv.events("p/", after=a.position), 3), [a, b, c])
         self.assertEqual(self.take(self.kv.events("p/", after=b.position), 1), [c])
 
+    @slow
     def test_faults(self) -> None:
         """Each change comes once and in order, despite a cut link, a pause, and a leader that is cut off."""
         seen: list[Any] = []

@@ -10,7 +10,7 @@ from typing import Any
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.task import deferLater
 
-from tests import seeds
+from tests import seeds, slow
 from tests.client.simulated import ClientTestCase, Program
 from txconsul.client import ClientError, LockLost, NotAcquired, Unreachable
 from txconsul.testing import MemoryCluster
@@ -240,6 +240,7 @@ class LockTests(ClientTestCase):
 class HangingAgentTests(ClientTestCase):
     """The holder's client agent hangs, and gossip reports its node as failed."""
 
+    @slow
     def test_oneHolder(self) -> None:
         """The holder gives up before the next one begins, also with a TTL above the longest lock delay."""
         for ttl in (15, 120):
@@ -323,6 +324,7 @@ class WorkersTestCase(ClientTestCase):
 class FencingTests(WorkersTestCase):
     """What a lock protects is safe from a holder that is late."""
 
+    @slow
     def test_pausedHolder(self) -> None:
         """
         A holder that was paused goes on to write before it knows of its loss. The resource refuses that, since a later
@@ -345,6 +347,7 @@ class FencingTests(WorkersTestCase):
 class HistoryTests(WorkersTestCase):
     """The same with random faults."""
 
+    @slow
     def test_histories(self) -> None:
         """Each seed gives another history."""
         for seed in seeds("locks", 1):

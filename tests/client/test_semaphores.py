@@ -7,6 +7,7 @@ from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred
 
+from tests import slow
 from tests.client.cancelling import CancellationTestCase
 from tests.client.simulated import ClientTestCase, Program
 from txconsul.client import (
@@ -217,6 +218,7 @@ class ArgumentTests(ClientTestCase):
         self.assertRaises(ValueError, self.client.kv.events, "", after=0)
 
 
+@slow
 class CancellationTests(CancellationTestCase):
     """Cancellation at each await."""
 

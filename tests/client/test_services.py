@@ -13,6 +13,7 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.testing import MemoryReactorClock
 from zope.interface.verify import verifyObject
 
+from tests import slow
 from tests.client.simulated import ClientTestCase, Program
 from txconsul.client import ClientError, Refused, RegisteredServer, ServiceEndpoint
 
@@ -206,6 +207,7 @@ class RegistrationTests(ClientTestCase):
         self.cluster.advance(60)
         self.assertEqual(self.result(self.client.services.healthy("web")), [])
 
+    @slow
     def test_crash(self) -> None:
         """Without its program, the check fails, and later the agent forgets the instance."""
         program = Program(self.cluster, "other")

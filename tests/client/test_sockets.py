@@ -16,6 +16,7 @@ from typing import Any
 from cryptography.hazmat.primitives import serialization
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.net.tls.issued import authority
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.client import BlockingClient, ClientError, Unreachable
@@ -101,6 +102,7 @@ class SocketTests(SynchronousTestCase):
         self.serve(b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\n<html>")
         self.assertIn("not the address", str(self.assertRaises(ClientError, next, self.client().kv.watch("a"))))
 
+    @slow
     def test_forgottenClient(self) -> None:
         """Its connection is closed."""
         self.serve(OK, then_wait=True)

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import slow, tries
 from tests.codec.entry_hashes import HASHES
 from tests.records.strategies import records
 from tests.vectors import data, load
@@ -217,6 +217,7 @@ class HashTests(SynchronousTestCase):
                 next(steps)
             self.assertEqual(finish(steps), go_hash(entry), kind)
 
+    @slow
     def test_anyEntry(self) -> None:
         """Every entry has a hash, whatever its content."""
         for record in KINDS.values():

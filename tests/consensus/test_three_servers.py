@@ -9,6 +9,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.network import Network
+from tests import slow
 from tests.consensus.host import Host
 from txconsul.errors import LeadershipLost, NoLeader, Unavailable
 from txconsul.raft.messages import InstallSnapshot
@@ -101,6 +102,7 @@ class ThreeServersTests(SynchronousTestCase):
         self.failureResultOf(waiting, Unavailable)
         self.assertIs(self.leader(), leader)
 
+    @slow
     def test_stalledDisk(self) -> None:
         """
         A leader with a hanging disk transfers its leadership, and writes continue; with a hanging disk of a follower,

@@ -8,6 +8,7 @@ from unittest.mock import patch
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.network import Network
+from tests import slow
 from tests.consensus.host import Host, WordMachine
 from txconsul.errors import LeadershipLost, NotYetUpgraded, UnknownCommand
 from txconsul.records.command import SINCE
@@ -111,6 +112,7 @@ class UnknownCommandTests(SynchronousTestCase):
         self.assertEqual(len(self.hosts["a"].watcher.roles), roles)
         self.write(b"more")
 
+    @slow
     def test_leading(self) -> None:
         """A leader that reaches such a command fails its pending calls, and steps down."""
         self.start(*self.hosts)

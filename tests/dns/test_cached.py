@@ -7,6 +7,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.caching import CachedServer
 from tests.dns.asking import NOW, Asking, question
 from txconsul.caching.entry import FetchLimits
@@ -124,6 +125,7 @@ class CachedTests(SynchronousTestCase):
         self.assertEqual(len(asking.cached.cache), 1)
         self.assertEqual(asking.ask("none.query.consul").rcode, NXDOMAIN)
 
+    @slow
     def test_anySequence(self) -> None:
         """
         After any changes, failures and expirations, responses are up to date while servers can be reached, and encoded

@@ -8,6 +8,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.dns.asking import question, responses, show
 from txconsul.dns.catalog_lookups import MISSING_METHOD_SECONDS, MissingMethods
 from txconsul.dns.message import NOERROR, NXDOMAIN, Message, decode
@@ -97,6 +98,7 @@ class ClusterTests(SynchronousTestCase):
         self.assertEqual(self.calls, ["Catalog.ReverseLookup"] * len(NAMES))
         self.assertEqual(self.names("server1"), NAMES)
 
+    @slow
     def test_olderServers(self) -> None:
         """If the servers lack the method, Consul's give the same names. It is tried again only after a while."""
         self.missing = {"Catalog.ReverseLookup", "Catalog.NameWithSuffix"}

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import slow, tries
 from tests.counting import at_most_lines
 from txconsul.dns.message import (
     AAAA,
@@ -159,6 +159,7 @@ class RoundTripTests(SynchronousTestCase):
 class MalformedTests(SynchronousTestCase):
     """Invalid messages are refused, with limited work."""
 
+    @slow
     def test_mutated(self) -> None:
         """100,000 mutated messages are read or refused, with little work."""
         rng = Random(4)

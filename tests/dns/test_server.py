@@ -10,6 +10,7 @@ from twisted.internet.defer import maybeDeferred
 from twisted.internet.testing import StringTransportWithDisconnection
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.dns.asking import Asking, FakePlace, many, question, show
 from txconsul.dns.catalog_lookups import STALE_SECONDS
 from txconsul.dns.message import (
@@ -153,6 +154,7 @@ class KeepingTests(SynchronousTestCase):
             (answer,) = asking.send(question("web.service.consul", id=id))
             self.assertEqual(decode(answer).id, id)
 
+    @slow
     def test_even(self) -> None:
         """All instances appear about equally often."""
         asking = many(10)
@@ -212,6 +214,7 @@ class RefusalTests(SynchronousTestCase):
         self.assertEqual((decode(answer).id, decode(answer).rcode), (7, FORMERR))
         self.assertEqual(asking.send(b"\0\7"), [])
 
+    @slow
     def test_mutated(self) -> None:
         """Any bytes have one valid answer with the right id, or none."""
         asking = many(20)

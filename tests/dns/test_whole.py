@@ -11,6 +11,7 @@ from twisted.names import dns
 from twisted.names.error import DNSNameError
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.server.one_server import OneServer
 from tests.dns.asking import NOW, Asking, FakeNetwork, question, responses, show
 from tests.dns.fuzzing import Edge, attack
@@ -45,6 +46,7 @@ class MemoryTests(SynchronousTestCase):
             one.start()
         self.assertEqual(one.failures, [])
 
+    @slow
     def test_mutated(self) -> None:
         """
         Thousands of questions with mistakes, over UDP and TCP, have one answer or none, and need little work;

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.endpoints.serving import Served, evaluated
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.rules import read_rules
@@ -114,6 +115,7 @@ class ViewsTests(SynchronousTestCase):
         self.assertEqual((answer.value, answer.view), ([], None))
         self.assertEqual(len(self.views), 0)
 
+    @slow
     def test_neverOld(self) -> None:
         """After any change, every cached answer and its index are those of a new read."""
         rng = Random(4)
@@ -240,6 +242,7 @@ class SharingTests(SynchronousTestCase):
                 self.assertEqual([row.node for row in rows], [name for name in names if name != denied])
                 self.assertEqual(hidden, denied in names)
 
+    @slow
     def test_sameAsUncached(self) -> None:
         """Each token gets the rows and the flag of a read with its own permissions, at once or in slices."""
         rng = Random(7)
@@ -311,6 +314,7 @@ class BoundsTests(SynchronousTestCase):
         self.assertGreater(self.empty_view_bytes("a" * 100_000), 100_000)
         self.assertGreater(self.empty_view_bytes("\udcff" * 100_000), 100_000)
 
+    @slow
     def test_manyDropped(self) -> None:
         """A write that changes thousands of views drops all at once, and they are freed in steps."""
         views, store = self.served.door.views, self.served.store
@@ -454,6 +458,7 @@ class SlicesTests(SynchronousTestCase):
         self.assertEqual(len(self.successResultOf(waiting).value), 350)
         self.assertEqual((self.served.context.blocking, self.served.clock.getDelayedCalls()), (0, []))
 
+    @slow
     def test_touchedAtAnyMoment(self) -> None:
         """Whenever something changes while the answer of a blocking query is read, the query is answered with that."""
         for turns in range(12):

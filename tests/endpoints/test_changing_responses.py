@@ -15,7 +15,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import seeds
+from tests import seeds, slow
 from tests.endpoints.command_samples import IDS, INGRESS, NODE_IDS, TERMINATING, Sample, entry
 from tests.endpoints.following import TOKENS, Client, Server
 from tests.endpoints.read_samples import FIELDS, requests
@@ -189,6 +189,7 @@ HISTORIES: dict[str, list[Sample]] = {
 class KnownChangeTests(SynchronousTestCase):
     """Changes that responses have missed."""
 
+    @slow
     def test_histories(self):
         """Each response follows each command."""
         for name, commands in HISTORIES.items():
@@ -250,6 +251,7 @@ class KnownChangeTests(SynchronousTestCase):
                 self.assertFalse(client.is_missed(finish(steps)), client)
 
 
+@slow
 class SearchTests(SynchronousTestCase):
     """Random commands."""
 

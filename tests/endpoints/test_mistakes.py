@@ -7,7 +7,7 @@ from typing import Any
 from hypothesis import HealthCheck, Phase, given, settings
 from twisted.trial.unittest import FailTest, SynchronousTestCase
 
-from tests import long_search, tries
+from tests import long_search, slow, tries
 from tests.endpoints.mistakes import MISTAKES
 from tests.endpoints.model_comparison import hold
 from tests.state.sequences import COMMANDS
@@ -23,6 +23,7 @@ class MistakeTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.patch(read_check, "ROWS_MAX", -1)  # the check of watch keys would find some of them before the model
 
+    @slow
     def test_none(self) -> None:
         """Without a mistake nothing is found."""
         self.assertIsNone(self.search(tries(40)))

@@ -12,6 +12,7 @@ from twisted.internet.defer import Deferred, inlineCallbacks
 from twisted.internet.protocol import Factory
 from twisted.trial.unittest import TestCase
 
+from tests import slow
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.http.server import HTTPFactory
@@ -57,6 +58,7 @@ class HostileTests(TestCase):
     def cancelled(self, deferred: Any) -> None:
         self.waiting -= 1
 
+    @slow
     @inlineCallbacks
     def test_othersAreServed(self) -> Any:
         """An honest client is served during and after the attack, and all resources are released."""

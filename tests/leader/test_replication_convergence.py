@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import seeds
+from tests import seeds, slow
 from tests.endpoints.serving import Served
 from txconsul.codec.config_entry import entry_from
 from txconsul.connect.discovery_chain import Chain
@@ -184,6 +184,7 @@ class ConfigEntryTestCase(Datacenters):
 class ConfigEntryTests(ConfigEntryTestCase):
     """All servers of the secondary datacenter can store entries without validation."""
 
+    @slow
     def test_anyStates(self) -> None:
         """
         Also an inconsistent state is copied, and only what the primary lacks is deleted. With the first seed, it has an
@@ -213,6 +214,7 @@ class OlderServerTests(ConfigEntryTestCase):
         super().setUp()
         self.secondary.leader.servers_without = lambda feature: ["old.dc1"]
 
+    @slow
     def test_anyStates(self) -> None:
         """No intentions that the primary has are ever deleted. What cannot be copied is reported."""
         for seed in (3232734051, *seeds("entry-replication", 200)):
@@ -372,6 +374,7 @@ class ACLTests(Datacenters):
         self.run_once(replication, lambda: all(replicator.index for replicator in replication))
         return replication.status.last_error_message
 
+    @slow
     def test_anyStates(self) -> None:
         """Names, secrets and links differ in every way, also across batches."""
         for seed in seeds("acl-replication", 600):

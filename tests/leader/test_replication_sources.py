@@ -8,6 +8,7 @@ from uuid import UUID
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.job_statuses import statuses
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from tests.cli.invoking import FakeAgent, answer, invoke
@@ -105,6 +106,7 @@ class SourceTestCase(LoggingTestCase):
         return [job.subject for job in jobs if job.name == "replication_source" and job.is_failing]
 
 
+@slow
 class PauseTests(SourceTestCase):
     """The source comes back with an empty disk."""
 

@@ -6,6 +6,7 @@ import gc
 
 from twisted.internet.protocol import Protocol
 
+from tests import slow
 from tests.agent.certificates.issued import SERVER, Files
 from tests.net.live_objects import count
 from txconsul.errors import ServerUnreachable
@@ -21,6 +22,7 @@ from txconsul.testing import MemoryCluster
 from txconsul.yamux.connection import Multiplex
 
 
+@slow
 class ConnectionTests(Files):
     """The collector is off."""
 

@@ -10,6 +10,7 @@ from twisted.internet.task import Clock
 from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.net.tls.issued import key_pem
 from tests.providers.jwt_keys import KEY, PUBLIC
 from tests.providers.mock_openid import CLIENT_ID, CONFIG, ISSUER, REDIRECT, RULE, SECRET, MockOpenID, query_of, rsa_key
@@ -97,6 +98,7 @@ class OIDCTestCase(SynchronousTestCase):
 
 
 class LoginTests(OIDCTestCase):
+    @slow
     def test_securedCluster(self):
         """A login through a client agent outlasts a leader. Its state is refused after the logout, by any leader."""
         self.start(3, 1, secure=True)

@@ -11,6 +11,7 @@ from twisted.internet.defer import Deferred, fail
 from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.job_statuses import statuses
 from tests.connect.making import key
 from tests.providers.sample_plugins import (
@@ -125,6 +126,7 @@ class AuthorityTests(ClusterCase):
             self.assert_signs(self.roots()[0], old)
             self.assertEqual(self.stored_keys(), [stored])
 
+    @slow
     def test_secondaryDatacenter(self) -> None:
         """A plugin works on both sides, also together with the built-in authority."""
         self.start(1, [self.factory], {**LABELLED, "primary_datacenter": "dc1"}, datacenters=("dc1", "dc2"))
@@ -263,6 +265,7 @@ class AuthorityTests(ClusterCase):
         self.assertEqual(shown, {"Label": "hidden", "LeafCertTTL": "2h"})
 
 
+@slow
 class AuthMethodTests(ClusterCase):
     """C{Type} of auth methods."""
 

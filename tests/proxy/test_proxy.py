@@ -12,6 +12,7 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.agents_tls import openssl_time
+from tests import slow
 from txconsul.agent.local.config_entry_merging import ServiceEntries
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.tls.client import ClientTLS
@@ -122,6 +123,7 @@ class ProxyTests(SynchronousTestCase):
         self.assertEqual((customer.heard, customer.lost), (b"", True))
         self.assertTrue(any("/svc/web may not come in" in line for line in self.logged), self.logged)
 
+    @slow
     def test_required(self) -> None:
         """If the proxy does not support a required restriction, it refuses all connections, and logs the reason."""
         self.both()
@@ -395,6 +397,7 @@ class ProxyTests(SynchronousTestCase):
         self.cluster.advance(RETRY_SECONDS)
         self.assertEqual(self.visit(b"a").heard, b"A")
 
+    @slow
     def test_renewed(self) -> None:
         """Certificates are renewed while the proxies run, and new connections use them."""
         db, _ = self.both()

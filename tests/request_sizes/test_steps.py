@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from twisted.internet.protocol import Factory
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import slow, tries
 from tests.net.protocols import Idle
 from tests.request_sizes.cases import all_cases
 from tests.request_sizes.measuring import DNS, GROWTH_MAX, GRPC, HTTP, RPC, Agents, Case, StepCounter, growth
@@ -26,6 +26,7 @@ def sample(cases: list[Case], number: int) -> list[Case]:
     return cases[:: max(1, len(cases) // tries(number))]
 
 
+@slow
 class StepTests(SynchronousTestCase):
     """The work for a request without a token is small, and linear in the size of each part."""
 

@@ -9,6 +9,7 @@ from OpenSSL import SSL, crypto
 from twisted.internet.defer import Deferred
 from twisted.internet.ssl import CertificateOptions
 
+from tests import slow
 from tests.net.tls.issued import CA, SERVER, STRANGER
 from tests.rpc.snapshot.fake_door import Door, archive_of
 from tests.rpc.wire import CLIENT, PEER, Raw, WireCase
@@ -109,6 +110,7 @@ class TLSTests(WireCase):
         self.pool = self.trusting(CA[0])
         self.assertEqual(self.successResultOf(self.call("Test.Echo", b"\x80")), b"\x80")
 
+    @slow
     def test_freedWithoutCollector(self) -> None:
         """Both sides of a closed connection are freed at once: the collector never looks at long-lived objects."""
         gc.collect()

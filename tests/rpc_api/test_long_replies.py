@@ -8,6 +8,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.rpc_api.long_values import CROWDED, ENTRIES, INSTANCES, SERVICES, VALUES
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.read_responses import ReadResponse
@@ -40,6 +41,7 @@ class LongReplyTests(SynchronousTestCase):
         self.assertEqual((answer.index, answer.last_contact, answer.known_leader, answer.hidden), (7, 0.5, True, True))
         return answer.value
 
+    @slow
     def test_values(self) -> None:
         """Lists and maps, at the top of a reply or deeper."""
         for method, value in VALUES.items():

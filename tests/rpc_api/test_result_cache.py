@@ -9,6 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.read_responses import ReadResponse, View
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
@@ -98,6 +99,7 @@ class ResultCacheTests(SynchronousTestCase):
             self.assertGreater(len({*map(id, before)} & {*map(id, after)}), 1800)
             before = after
 
+    @slow
     def test_anyChanges(self) -> None:
         """Lists and maps arrive as they are, also with repeated rows and with names that are not UTF-8."""
         rng = Random(3)
@@ -199,6 +201,7 @@ class ClusterTests(SynchronousTestCase):
         self.assertEqual((first.status, first.body), (second.status, second.body))
         return [row["Service"]["Port"] for row in json.loads(first.body)] if first.status == 200 else first.status
 
+    @slow
     def test_alwaysCurrent(self) -> None:
         """Responses follow writes, a restore, another leader, a changed policy, and a deleted token."""
         self.register(1)

@@ -6,6 +6,7 @@ from base64 import b64encode
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.serf.pool import SerfPool
 from txconsul.errors import InvalidRequest
 from txconsul.serf.keyring_queries import INSTALL, LIST, REMOVE, USE, KeyResults, request
@@ -116,6 +117,7 @@ class MemberTests(SerfCase):
         pool.run(30.0)
         self.assertEqual(pool.outputs("n1", Left), [Left()])
 
+    @slow
     def test_failure(self) -> None:
         """A killed node has failed; after a forced leave, it has left; with prune, it is removed immediately."""
         for prune, status, kinds in (
@@ -149,6 +151,7 @@ class MemberTests(SerfCase):
         self.assertEqual(pool.status("n4"), {MemberStatus.ALIVE, MemberStatus.LEAVING})
         self.assertTrue(pool.until(lambda: pool.status("n4") == {MemberStatus.ALIVE}, 300.0))
 
+    @slow
     def test_comesBack(self) -> None:
         """A failed node that returns is alive for all, by its own join or by the others' reconnects."""
         pool = self.pool(8, reconnect_interval=5.0)

@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.serf.lamport import LTIME_MAX
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
@@ -94,6 +95,7 @@ class ModelTests(SynchronousTestCase):
         self.assertEqual(snapshot.is_due, bool(problems))
         self.assertEqual(replayed(snapshot.contents())[1], [])
 
+    @slow
     def test_mutated(self) -> None:
         """If bytes are changed, removed or duplicated, only their lines are lost."""
         random = Random(5)

@@ -12,7 +12,7 @@ from simulation import agents
 from simulation.agents import AgentsWorld
 from simulation.agents_workloads import Registers
 from simulation.seeds import simulate
-from tests import long_search, seeds
+from tests import long_search, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.consensus.read_indexes import ReadIndexes
@@ -23,6 +23,7 @@ from txconsul.state.kv_events.changes import events_of
 from txconsul.storage.memory import MemoryLogStore
 
 
+@slow
 class AgentsTests(SynchronousTestCase):
     """No invariant is violated in any cluster."""
 
@@ -46,6 +47,7 @@ class AgentsTests(SynchronousTestCase):
                 self.fail("\n" + report)
 
 
+@slow
 class MistakeTests(PlantedErrorCase):
     """Planted errors are found. Any change of the agents may change which seed finds one."""
 

@@ -12,7 +12,7 @@ from simulation.datacenters.mesh import MeshClient
 from simulation.datacenters.replication import ReplicatedWriter
 from simulation.invariants import InvariantViolated
 from simulation.seeds import simulate, simulate_all
-from tests import long_search, seeds
+from tests import long_search, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.tokens import remote_token_resolver
 from txconsul.door import token_resolver
@@ -27,6 +27,7 @@ from txconsul.rpc_api.remote_requests import RemoteRequest
 from txconsul.swim.moves import MoveChecks
 
 
+@slow
 class DatacentersTests(SynchronousTestCase):
     """No rule is violated in any federation."""
 
@@ -82,6 +83,7 @@ class MistakeTests(PlantedErrorCase):
             reports = (simulate(seed, servers, kind="datacenters") or "" for seed in range(20))
             self.assertTrue(any(f"({rule})" in report for report in reports), "nothing was found")
 
+    @slow
     def test_noWaitForReplication(self) -> None:
         """A secondary that responds to a write before it has replicated it."""
         self.patch(replicated_writes, "WAIT_SECONDS", 0.0)

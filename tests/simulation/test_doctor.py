@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation.seeds import WORLDS, simulate
 from simulation.single_faults.expectations import EXPECTATIONS
 from simulation.single_faults.world import FAULTS, SOURCES, DoctorWorld, seed_of
-from tests import SEED_BASE, long_search
+from tests import SEED_BASE, long_search, slow
 from txconsul.endpoints.operator.doctor import agents, diagnosis
 from txconsul.endpoints.operator.doctor.grouping import group_by_cause
 
@@ -26,6 +26,7 @@ class DeclarationTests(SynchronousTestCase):
         self.assertEqual(set(WORLDS) - set(SOURCES), {"raft", "doctor", "zones"})
 
 
+@slow
 class SampleTests(SynchronousTestCase):
     """A few faults, in which the rules must apply."""
 

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation import agents
 from simulation.agents_workloads import Registers
 from simulation.seeds import simulate
-from tests import long_search, seeds
+from tests import long_search, seeds, slow
 from tests.simulation.planted_errors import leave_out_doctor
 from txconsul.leader.kv import expiry as key_expiry
 from txconsul.leader.kv.expiry import KeyExpiry
@@ -25,6 +25,7 @@ class ExpiryTests(SynchronousTestCase):
         self.patch(agents, "FOLLOWED_SHARE", 0.0)
         self.patch(agents, "WORKLOADS", (Registers,))
 
+    @slow
     def test_seeds(self) -> None:
         """No key expires early, nor late while a leader works."""
         for seed in seeds("expiry", 6):

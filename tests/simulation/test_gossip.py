@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation import gossip_experiments as experiments
 from simulation.__main__ import main
 from simulation.gossip import GossipWorld, address_of
-from tests import tries
+from tests import slow, tries
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.settings import Settings
 from txconsul.swim.messages import MemberState
@@ -17,6 +17,7 @@ from txconsul.swim.timing import LAN
 NODES = min(max(tries(30), 30), 60)
 
 
+@slow
 class GossipWorldTests(SynchronousTestCase):
     """The basis of the published figures."""
 

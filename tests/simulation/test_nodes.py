@@ -7,7 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.seeds import simulate
-from tests import long_search, seeds
+from tests import long_search, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.leader.catalog import member_registration
 
@@ -15,6 +15,7 @@ from txconsul.leader.catalog import member_registration
 class NodesTests(SynchronousTestCase):
     """In the end, the catalog has what the living agents have."""
 
+    @slow
     def test_seeds(self) -> None:
         """Clusters with random faults."""
         for seed in seeds("nodes", 6):

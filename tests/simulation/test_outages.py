@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.outages import datacenter, world
 from simulation.seeds import simulate
-from tests import long_search, seeds
+from tests import long_search, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.mesh import blocking_watch
 from txconsul.agent.stored import files, items, lazy_writes, write_queue
@@ -49,6 +49,7 @@ def only(change="deny", disk="good", outage="down", settings=(), **constants):
         yield
 
 
+@slow
 class OutagesTests(SynchronousTestCase):
     """No rule is violated in any world."""
 
@@ -88,6 +89,7 @@ class MistakeTests(PlantedErrorCase):
             reports = (simulate(seed, kind="outages") or "" for seed in range(10))
             self.assertTrue(any(f"({rule})" in report for report in reports), "nothing was found")
 
+    @slow
     def test_appliedBeforeStored(self) -> None:
         """An agent that applies a denial without waiting for the disk."""
         write_now = StoredFileQueue.write_now

@@ -10,10 +10,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.raft_cluster import RaftWorld
 from simulation.seeds import simulate
-from tests import ROOT, seeds
+from tests import ROOT, seeds, slow
 from tests.waiting import DEADLINE_SECONDS
 
 
+@slow
 class RaftTests(SynchronousTestCase):
     """No invariant is violated for any seed."""
 

@@ -10,12 +10,13 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation import agents
 from simulation.agents_workloads import Registers
 from simulation.seeds import simulate
-from tests import long_search, seeds
+from tests import long_search, seeds, slow
 from tests.simulation.planted_errors import leave_out_doctor
 from txconsul.leader.kv import replication as key_replication
 from txconsul.leader.kv.replication import differences
 
 
+@slow
 class ReplicationTests(SynchronousTestCase):
     """Every world has two datacenters, and few other clients."""
 

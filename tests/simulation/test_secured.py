@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation.secured import world
 from simulation.secured.deployment import DAY
 from simulation.seeds import simulate
-from tests import long_search, seeds
+from tests import long_search, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.secure import secured_agent
@@ -22,6 +22,7 @@ from txconsul.records.secure.gossip import RingRotation
 class SecuredTests(SynchronousTestCase):
     """No rule is violated in any world."""
 
+    @slow
     def test_smallWorld(self):
         """Two years without an operator. Each rule about them has applied."""
         self.patch(world, "OPERATOR_SHARE", 0)

@@ -7,7 +7,7 @@ from functools import partial
 from twisted.internet.defer import gatherResults
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import SEED_BASE, long_search
+from tests import SEED_BASE, long_search, slow
 from tests.simulation.random_writes import RULE_SETS
 from tests.simulation.truth import TruthWorld
 from txconsul.agent.requests import agent_cache
@@ -28,6 +28,7 @@ def move(world, number):
     return world.write(("PUT", "catalog/register", body))
 
 
+@slow
 class TruthTests(SynchronousTestCase):
     """No response is wrong."""
 
@@ -92,6 +93,7 @@ class MistakeTests(SynchronousTestCase):
                 world.round(lambda change=change: change(world))
         return "\n".join(world.findings)
 
+    @slow
     def test_permissions(self):
         """Nothing follows the permissions of tokens."""
         self.patch(TokenWatches, "watch", lambda *arguments: None)

@@ -5,13 +5,14 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.seeds import simulate
-from tests import long_search, seeds
+from tests import long_search, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.leader.autopilot_zones import ZoneVoters
 from txconsul.raft import autopilot_zones
 
 
 class ZonesTests(SynchronousTestCase):
+    @slow
     def test_seeds(self):
         """Clusters that lose servers and zones."""
         for seed in seeds("zones", 3):

@@ -8,6 +8,7 @@ from random import Random
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.storage.disk import FakeDisk, Stepped
 from tests.storage.refusal import refusal
 from txconsul.errors import Corrupt, DiskFailed, DiskFull
@@ -282,6 +283,7 @@ class SegmentFileTests(SynchronousTestCase):
 class TornTailTests(SynchronousTestCase):
     """Damage in the last batch truncates it; damage before it stops the server."""
 
+    @slow
     def test_tornAtEveryByte(self) -> None:
         """A partly written last batch is truncated, whichever part is missing."""
         first, second = entries(1, 3), entries(4, 2, size=5)
@@ -331,6 +333,7 @@ class TornTailTests(SynchronousTestCase):
                 disk.names[FIRST].shown[at] ^= 1 << bit
                 self.assertEqual(contents(open_log(disk)), first, f"byte {at}")
 
+    @slow
     def test_flipBeforeLastBatch(self) -> None:
         """Any flipped bit before the last batch stops the server, and the message has file and offset."""
         disk, (middle, begin, _) = written(entries(1, 3, size=5), entries(4, 2, size=5), entries(6, 1))

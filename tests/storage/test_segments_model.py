@@ -8,6 +8,7 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.storage.disk import Crashed, FakeDisk, Stepped
 from txconsul.errors import DiskFull
 from txconsul.records.raft.log import Entry
@@ -175,6 +176,7 @@ class ModelTests(SynchronousTestCase):
             model.recover(model.disk.after_crash(rng, sector))
             model.check()
 
+    @slow
     def test_crashAtEveryOperation(self) -> None:
         """One long sequence, with a crash before each of its disk operations."""
         story = ["append", "sync", "step"] * 8 + ["truncate", "append", "sync", "step", "compact", "step", "step"] * 4

@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import vectors
+from tests import slow, vectors
 from txconsul.errors import Corrupt
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.snapshot_archive import ArchiveReader, open_archive, write_archive
@@ -163,6 +163,7 @@ class BadArchiveTests(SynchronousTestCase):
         self.refused(tar(members, bytes(1 << 20)), "extra data after the last member")
         self.refused(tar(members) + b"more", "extra data after the end")
 
+    @slow
     def test_bombs(self) -> None:
         """A small archive cannot make the reader store more than the limits."""
         huge = bytes(50_000_000)

@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.storage.disk import Crashed, FakeDisk
 from txconsul.errors import Corrupt, DiskFailed, DiskFull
 from txconsul.storage.stable import COPY_BYTES, VOTE_BYTES_MAX, StableStore, Vote, decode_copy, encode_copy
@@ -79,6 +80,7 @@ class StableFaultTests(SynchronousTestCase):
                     found = StableStore(PATH, files=disk.after_crash(Random(again), sector)).load()
                     self.assertIn(found, (done, begun), f"crash at {number}")
 
+    @slow
     def test_tornAtEveryByte(self) -> None:
         """If one copy is partly written, from either end, a complete vote is found."""
         old, new = encode_copy(Vote(1, 5, "a")), encode_copy(Vote(2, 6, "b"))
@@ -91,6 +93,7 @@ class StableFaultTests(SynchronousTestCase):
                     self.assertIn(found, allowed)
                     self.assertEqual(disk.names[PATH].durable[:COPY_BYTES], disk.names[PATH].durable[COPY_BYTES:])
 
+    @slow
     def test_flippedBit(self) -> None:
         """A flipped bit anywhere is repaired from the other copy."""
         for at in range(2 * COPY_BYTES):

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import vectors
+from tests import slow, vectors
 from txconsul.swim.broadcasts import Broadcasts
 from txconsul.swim.lifeguard import Awareness, Suspicion, suspicion_timeout
 from txconsul.swim.probe_order import ProbeOrder
@@ -154,6 +154,7 @@ class PermutationTests(SynchronousTestCase):
         self.assertEqual(sorted(iter(order.next, None)), list(range(size)))
         self.assertIs(order.next(), None)
 
+    @slow
     def test_spread(self) -> None:
         """Each number is first, and last, about equally often."""
         random = Random(3)

@@ -6,6 +6,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.swim.fuzzing import LABEL, Target, attack, census
 from tests.swim.hostile import VSN
 from txconsul.serf.messages import Query, RelayAddress, RelayHeader, UserEventMessage, write, write_relay
@@ -22,6 +23,7 @@ STRANGER = Wrapping(LABEL, Keyring([b"another key, 16b"]), entropy=bytes)
 class FuzzingTests(SynchronousTestCase):
     """Errors in fields, lengths and layers, in packets that are encrypted again."""
 
+    @slow
     def test_packets(self) -> None:
         """Only declared exceptions occur, and every decoder is reached."""
         random = Random(1)

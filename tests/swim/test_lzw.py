@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import vectors
+from tests import slow, vectors
 from txconsul.swim.lzw import BadCompression, compress, decompress_in_pieces
 
 ENOUGH = 1 << 24
@@ -60,6 +60,7 @@ class LzwTests(SynchronousTestCase):
         for size in range(len(whole)):
             self.assertRaises(BadCompression, decompress, whole[:size], ENOUGH)
 
+    @slow
     def test_mutated(self) -> None:
         """Changed bytes are refused, or decompressed to other data, without any other exception."""
         random = Random(7)

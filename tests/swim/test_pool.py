@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.swim.pool import SwimPool
 from txconsul.swim.messages import MemberState
 from txconsul.swim.outputs import LogLine, MemberChanged, Sent
@@ -19,6 +20,7 @@ class PoolTests(SynchronousTestCase):
         self.assertTrue(pool.agrees())
         self.assertEqual({len(view) for view in pool.views().values()}, {30})
 
+    @slow
     def test_death(self) -> None:
         """A killed member is dead for all within the suspicion timeout, and no other is."""
         pool = SwimPool(20)
@@ -86,6 +88,7 @@ class PoolTests(SynchronousTestCase):
         problems = [one for name in pool.nodes for one in pool.outputs(name, LogLine)]
         self.assertTrue(any(isinstance(one, LogLine) and "TCP" in one.text for one in problems))
 
+    @slow
     def test_healedPartition(self) -> None:
         """Two halves merge again after a short partition."""
         pool = SwimPool(10)
@@ -99,6 +102,7 @@ class PoolTests(SynchronousTestCase):
         pool.cut_streams.clear()
         self.assertTrue(pool.until(pool.agrees, 60.0))
 
+    @slow
     def test_loss(self) -> None:
         """With a packet loss of one in four, all members get all news, and none is declared dead."""
         pool = SwimPool(25, loss=0.25)
@@ -109,6 +113,7 @@ class PoolTests(SynchronousTestCase):
         gone = [one for name in pool.nodes for one in pool.outputs(name, MemberChanged)]
         self.assertFalse([one for one in gone if isinstance(one, MemberChanged) and one.member.is_gone])
 
+    @slow
     def test_sameSeed(self) -> None:
         """The same seed gives the same events."""
 

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import vectors
+from tests import slow, vectors
 from tests.swim.recorded import fields, node_fields, plain
 from txconsul.codec import gomsgpack
 from txconsul.steps import finish
@@ -209,6 +209,7 @@ class HostileTests(SynchronousTestCase):
             head = b"\x0a" + pool.encrypted_size(size).to_bytes(4, "big")
             self.assertRaises(BadGossip, read, pool, head + pool.encrypt(whole[:size], head))
 
+    @slow
     def test_mutated(self) -> None:
         """Changed streams, encrypted again so that they reach the decoders, are refused or decoded to other data."""
         random, pool = Random(13), wrapping(Keyring([KEY]))

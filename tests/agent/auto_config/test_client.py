@@ -9,6 +9,7 @@ from cryptography import x509
 from twisted.internet.defer import succeed
 from zope.interface import implementer
 
+from tests import slow
 from tests.agent.auto_config.datacenter import GOSSIP_KEY, ROOT, DatacenterTestCase
 from tests.agent.auto_config.intro_tokens import intro_token
 from tests.agent.certificates.issued import CA, CLIENT, SERVER
@@ -68,6 +69,7 @@ class StartTests(DatacenterTestCase):
         self.assertEqual((configuration.acl.enabled, configuration.acl.tokens, configuration.encrypt), (False, {}, ""))
         self.assertTrue(configuration.encrypt_verify_incoming)
 
+    @slow
     def test_followerWithServerDown(self) -> None:
         """The first address is a failed server, the second a follower. Later the client outlives that leader."""
         self.create(3)
@@ -108,6 +110,7 @@ class StartTests(DatacenterTestCase):
         self.cluster.advance(100)
         self.assert_registers()
 
+    @slow
     def test_stopWhileWaiting(self) -> None:
         """A stop ends the attempts, during a call and during a pause."""
         self.create(3)
@@ -223,6 +226,7 @@ class FileTests(DatacenterTestCase):
         self.assert_registers()
         self.assertEqual((self.serial_number(), len(self.node_tokens())), (before, 1))
 
+    @slow
     def test_damaged(self) -> None:
         """A damaged file is replaced, and its content is not logged."""
         stored = json.loads(self.file.read_text())
@@ -290,6 +294,7 @@ class FileTests(DatacenterTestCase):
         self.assertEqual(len(self.logged("auto_config: configured")), 1)
 
 
+@slow
 class ExpiryTests(DatacenterTestCase):
     """Certificates that are valid for an hour."""
 

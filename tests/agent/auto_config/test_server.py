@@ -13,6 +13,7 @@ from twisted.web.server import Site
 from twisted.web.static import Data
 
 from simulation.agents_tls import openssl_time
+from tests import slow
 from tests.agent.auto_config.datacenter import ROOT, DatacenterTestCase
 from tests.agent.auto_config.intro_tokens import KEY, authorization, intro_token
 from tests.agent.certificates.issued import BEHIND
@@ -153,6 +154,7 @@ class ServerTests(DatacenterTestCase):
         self.assert_registers()
         self.assertIn("Failed JWT authorization", self.refusal(jwt=intro_token("web", iss="other")))
 
+    @slow
     def test_manyAtFollower(self) -> None:
         """A follower forwards only some requests at a time: the leader limits the connections of each address."""
         self.create(3)

@@ -13,6 +13,7 @@ from twisted.protocols.tls import TLSMemoryBIOFactory
 from zope.interface import implementer
 
 from simulation.agents_tls import openssl_time
+from tests import slow
 from tests.agent.certificates.issued import BEHIND, CA, SERVER, VERIFIED, Files
 from tests.net.tls.issued import STRANGER
 from txconsul.errors import RemoteError
@@ -140,6 +141,7 @@ class AutoEncryptTests(Files):
         self.assertNotEqual(self.shown(), before)
         self.assertEqual(client.ask("PUT", "/v1/kv/a", "1").text, "true")
 
+    @slow
     def test_renewed(self) -> None:
         """The certificate is renewed before it expires."""
         self.quiet()
@@ -151,6 +153,7 @@ class AutoEncryptTests(Files):
         self.assertNotEqual(self.shown(), first)
         self.assertEqual(client.ask("PUT", "/v1/kv/a", "1").text, "true")
 
+    @slow
     def test_expired(self) -> None:
         """A client that was disconnected until its certificate expired requests a first one again."""
         self.quiet()

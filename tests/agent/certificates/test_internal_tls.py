@@ -12,6 +12,7 @@ from typing import Any
 from OpenSSL import SSL, crypto
 from twisted.logger import formatEvent, globalLogPublisher
 
+from tests import slow
 from tests.agent.certificates.issued import CA, CLIENT, FOREIGN_SERVER, MESH, PRETENDER, SERVER, VERIFIED, Files, shown
 from tests.agent.configuring import ConfigurationTestCase
 from tests.net.tls.issued import STRANGER, certificate_pem
@@ -227,6 +228,7 @@ class ClusterTests(Files):
         self.assertEqual(cluster["dc2-server1"].ask("GET", "/v1/kv/a?raw").body, b"there")
         cluster.stop()
 
+    @slow
     def test_impostor(self) -> None:
         """
         A client's certificate is not accepted for a server: connections to it fail, and it cannot join the Raft group.

@@ -8,6 +8,7 @@ from typing import Any
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.errors import UnknownCommand
 from txconsul.net.http.http1 import Response
 from txconsul.testing import MemoryCluster, memory_agent
@@ -40,6 +41,7 @@ ASKED: list[tuple[str, str, Any, Callable[[Response], bool]]] = [
 ]
 
 
+@slow
 class StartingTests(SynchronousTestCase):
     """A server's state is nothing to answer from until it is as new as its leader's."""
 
@@ -133,6 +135,7 @@ class StartingTests(SynchronousTestCase):
 class AuthorizationTests(SynchronousTestCase):
     """Intention checks of the mesh, by an agent without its own state."""
 
+    @slow
     def test_outage(self) -> None:
         """During an outage of all servers, cached answers stay valid. Requests without a cached answer fail."""
         cluster = MemoryCluster(servers=1, clients=2).start()
@@ -150,6 +153,7 @@ class AuthorizationTests(SynchronousTestCase):
 class UpgradeTests(SynchronousTestCase):
     """Servers of several releases in one group."""
 
+    @slow
     def test_unknownCommand(self) -> None:
         """A server that cannot apply a new command keeps its old state, and catches up after its upgrade."""
         cluster = MemoryCluster(servers=3).start()

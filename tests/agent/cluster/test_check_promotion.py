@@ -7,6 +7,7 @@ from unittest.mock import patch
 
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from tests.cli.invoking import invoke
@@ -52,6 +53,7 @@ class PromotionCheckTests(LoggingTestCase):
         self.assertEqual((outcome.status, outcome.out), (1, b""))
         return outcome.err
 
+    @slow
     def test_lostPrimary(self):
         """Every agent responds quickly while the primary is silent, also when the leader is."""
         self.federate(3, acl=acl(enable_token_replication=True))
@@ -118,6 +120,7 @@ class PromotionCheckTests(LoggingTestCase):
         self.assertRegex(findings["unreplicated-tokens"], "^loss: [23] global tokens of dc1 would be lost")
         self.assertRegex(findings["replication"], "^loss: .*It fails: ")
 
+    @slow
     def test_emptyPrimary(self):
         """A primary that has lost its disk is no obstacle. The age of the replication survives a restart."""
         self.federate(acl=acl(enable_token_replication=True))
@@ -144,6 +147,7 @@ class PromotionCheckTests(LoggingTestCase):
         self.assertIn("dc1 is the primary datacenter", self.refusal("server1"))
         self.assertIn("Only an agent of", ask(self.cluster["server1"], "GET", "txconsul/promotion?dc=dc2").text)
 
+    @slow
     def test_olderServers(self):
         """Older voters prevent a promotion, and older secondaries delay the new root."""
         self.federate(2, ("dc1", "dc2", "dc3"))

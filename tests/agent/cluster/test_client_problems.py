@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+from tests import slow
 from tests.agent.cluster.problems import ACL, KEY, METHOD, OTHER_KEY, RECOVERY, ROOT, ProblemsTestCase
 from tests.net.tls.issued import CA, CLIENT, SERVER, STRANGER, certificate_pem, key_pem
 from txconsul.agent.doctor import problem_sender
@@ -25,6 +26,7 @@ class ReportTests(ProblemsTestCase):
         self.assertEqual(self.reports_received(), 1)
         self.assertIn("problems that 1 client agent reports", self.diagnose()["Checked"])
 
+    @slow
     def test_clocks(self):
         """Wrong clocks are one finding at every agent. It survives new servers and a new leader, and ends with them."""
         self.make(3, 2)

@@ -6,6 +6,7 @@ from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.testing import MemoryCluster
 
 SERVICE = {"Name": "web", "Port": 80, "Check": {"TTL": "1h", "Status": "passing"}}
@@ -116,6 +117,7 @@ class ClientTests(SynchronousTestCase):
 class LimitTests(SynchronousTestCase):
     """Servers with a limit of two requests per second, and a client agent that sends more."""
 
+    @slow
     def test_tooOften(self) -> None:
         """
         Refused stale reads are retried on all servers for a while. Writes over the leader's limit are refused at once.

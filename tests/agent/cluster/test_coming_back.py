@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import txconsul.agent.lifecycle.agent
+from tests import slow
 from tests.agent.cluster.gossip_files import keep_gossip_files
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from txconsul.testing import MemoryCluster
@@ -27,6 +28,7 @@ TABLE = {
 }
 
 
+@slow
 class ComingBackTests(LoggingTestCase):
     def setUp(self):
         super().setUp()

@@ -6,6 +6,7 @@ from typing import Any
 
 from twisted.internet.protocol import Factory
 
+from tests import slow
 from tests.agent.certificates.issued import SERVER, Files
 from tests.net.protocols import Idle
 from txconsul.http.server import LINGER_SECONDS
@@ -37,6 +38,7 @@ class LimitTests(Files):
         self.cluster.advance(0.1)
         return clients
 
+    @slow
     def test_allPorts(self) -> None:
         """With all ports full, descriptors remain, and each port has got its share. Closed connections make room."""
         self.start(limits={"http_max_conns_per_client": 0})

@@ -1,5 +1,6 @@
 """The doctor names an agent whose copy runs, and none that has moved."""
 
+from tests import slow
 from tests.agent.secure.operated import OperatedTestCase
 from txconsul.agent.doctor.examiner import SHARED_SECONDS
 from txconsul.testing import MemoryCluster
@@ -39,10 +40,12 @@ class CopyTests(OperatedTestCase):
         copy.kill()
         self.assertEqual(self.findings(asked), [])
 
+    @slow
     def test_securedClient(self):
         cluster = self.start(3, 2)
         self.check(cluster["client1"], cluster["client2"])
 
+    @slow
     def test_securedServer(self):
         self.check(self.start(3, 1) and self.followers()[0], self.leader())
 
@@ -51,6 +54,7 @@ class CopyTests(OperatedTestCase):
         cluster = self.start_open(1, 1)
         self.check(cluster["server1"], cluster["server1"], retry_join=["client1"])
 
+    @slow
     def test_joinsAtClient(self):
         """The servers learn of a copy that has talked only to a client agent."""
         cluster = self.start_open(1, 8)
@@ -61,6 +65,7 @@ class CopyTests(OperatedTestCase):
             gossip_lan={"gossip_interval": "1h", "probe_interval": "1h"},
         )
 
+    @slow
     def test_moved(self):
         """An agent that starts again at another address is no finding, whether its old machine responds or not."""
         cluster = self.start_open(3, 2)

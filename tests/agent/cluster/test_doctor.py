@@ -10,6 +10,7 @@ from typing import Any
 from twisted.internet.defer import CancelledError
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.cli.invoking import Outcome, invoke
 from tests.net.tls.issued import CA, SERVER, authority, certificate_pem, key_pem
@@ -20,6 +21,7 @@ from txconsul.testing.memory_agent import BEGAN_UTC
 ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
 
 
+@slow
 class DoctorTests(SynchronousTestCase):
     """Three servers and a client agent."""
 

@@ -13,6 +13,7 @@ from typing import Any
 from twisted.logger import LogEvent, LogLevel, formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.net.tls.issued import CA, SERVER, certificate_pem, key_pem
 from txconsul.agent.doctor.examiner import SHARED_SECONDS
 from txconsul.agent.doctor.member_history import FILE_NAME
@@ -120,6 +121,7 @@ class OutageTestCase(SynchronousTestCase):
         return seen
 
 
+@slow
 class ServerTests(OutageTestCase):
     """Servers fail, and come back."""
 
@@ -336,6 +338,7 @@ class ServerTests(OutageTestCase):
 class ClientTests(OutageTestCase):
     """Client agents fail."""
 
+    @slow
     def test_paused(self) -> None:
         """A paused client is named to those who may read its node, and only counted for others."""
         self.start(3, 2)
@@ -356,6 +359,7 @@ class ClientTests(OutageTestCase):
         self.assertEqual(self.watch(15), [[]])
 
 
+@slow
 class JobTests(OutageTestCase):
     """Jobs of the leader fail, and are repaired."""
 
@@ -418,6 +422,7 @@ class JobTests(OutageTestCase):
 class ReplicationTests(OutageTestCase):
     """A secondary datacenter copies keys from the primary."""
 
+    @slow
     def test_sourceDown(self) -> None:
         """The source fails, and comes back."""
         self.start(1, 1, ("dc1", "dc2"), encrypt=KEY)
@@ -451,6 +456,7 @@ class ReplicationTests(OutageTestCase):
 class PollingTests(OutageTestCase):
     """Many requests."""
 
+    @slow
     def test_shared(self) -> None:
         """Requests share an examination, but each has its token checked. Open ports are not tried each time."""
         self.start()
@@ -484,6 +490,7 @@ class PollingTests(OutageTestCase):
 class DatacenterTests(OutageTestCase):
     """C{?dc}."""
 
+    @slow
     def test_other(self) -> None:
         """A server of the other datacenter checks the token and examines, also without a leader."""
         self.start(3, 1, ("dc1", "dc2"), encrypt=KEY)

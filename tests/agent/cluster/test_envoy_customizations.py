@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from tests import slow
 from tests.agent.cluster.envoys import SECRET
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 
@@ -132,6 +133,7 @@ class MeshWriteTests(MeshTestCase):
         )
         self.assertEqual(self.logged("mesh:write"), 0)
 
+    @slow
     def test_lostFromCatalog(self) -> None:
         """A proxy that the agent has accepted returns to the catalog, and keeps its settings at the agent."""
         path, rules = f"acl/policy/{self.policy['ID']}", self.policy["Rules"]

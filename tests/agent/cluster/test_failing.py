@@ -7,6 +7,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.secured import ROOT, ask
 from txconsul.testing import MemoryAgent, MemoryCluster
 
@@ -164,6 +165,7 @@ class FailingTests(SynchronousTestCase):
         self.assertNotIn("x-consul-results-filtered-by-acls", headers)  # it would tell that something else is failing
         self.assertEqual(self.failing(secret="")["Services"], [])
 
+    @slow
     def test_since(self) -> None:
         """The time is that of the last change of the status. A new output or a refused write does not change it."""
         self.register("a", "first", "critical")
@@ -183,6 +185,7 @@ class FailingTests(SynchronousTestCase):
         self.register("a", "web", "critical")
         self.assertApproximates(seconds(self.failing("service=web")["Checks"][0]) - start, 120, 1)
 
+    @slow
     def test_sessionCheck(self) -> None:
         """A check that follows a session fails when the session ends, though it keeps its index."""
         self.register("a", "web", "critical")
@@ -194,6 +197,7 @@ class FailingTests(SynchronousTestCase):
         self.put(f"session/destroy/{session}")
         self.assertApproximates(seconds(self.failing()["Nodes"][0]) - start, 30, 1)
 
+    @slow
     def test_serversAgree(self) -> None:
         """A server that was down has the same time, also without a leader."""
         late = next(server for server in self.cluster.servers if not server.leads)
@@ -212,6 +216,7 @@ class FailingTests(SynchronousTestCase):
         for agent in (late, self.client):
             self.assertEqual(self.failing("stale&service=web", agent)["Checks"], expected)
 
+    @slow
     def test_restored(self) -> None:
         """Of a check in a snapshot, it is known that it has been failing at least since the restore."""
         self.register("a", "web", "critical")
@@ -224,6 +229,7 @@ class FailingTests(SynchronousTestCase):
         self.assertTrue(service["AtLeast"])
         self.assertApproximates(seconds(service) - start, 60, 5)
 
+    @slow
     def test_restartedFromSnapshot(self) -> None:
         """Of a check in its snapshot, a server knows the time of the first write after it, not that of its restart."""
         self.register("a", "web", "critical")

@@ -9,6 +9,7 @@ from twisted.internet.protocol import DatagramProtocol
 from twisted.internet.task import LoopingCall
 from twisted.names import dns
 
+from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase, acl, ask
 from txconsul.door.rate_limits import LOOKUP_WAIT_SECONDS, LOOKUPS_PER_SECOND
 from txconsul.records.acl.builtin_policies import ANONYMOUS
@@ -65,6 +66,7 @@ class FloodTests(LoggingTestCase):
         self.assertIn(f"accessor_id={ANONYMOUS} (no valid token)", limited)
         self.assertEqual(self.lines(noisy["SecretID"]), [])
 
+    @slow
     def test_everyAgent(self):
         """The limits are shared at the leader, at a follower, and through a client agent."""
         cluster = self.start(3, 1, acl=acl(), limits=LIMITS)
@@ -95,6 +97,7 @@ class FloodTests(LoggingTestCase):
         self.assertApproximates(asked["ACL.TokenRead"] - before, LOOKUPS_PER_SECOND, 2)
         self.assertApproximates(refused, 1000 - LOOKUPS_PER_SECOND * LOOKUP_WAIT_SECONDS, 10)
 
+    @slow
     def test_refusedLookupGivesNoPermission(self):
         """C{down_policy} does not apply to an invented token whose lookup was refused by a rate limit."""
         cluster = self.start(1, 1, acl=acl(down_policy="allow"), limits=LIMITS)

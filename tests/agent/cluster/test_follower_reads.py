@@ -5,6 +5,7 @@ from __future__ import annotations
 from twisted.internet.defer import CancelledError, Deferred, gatherResults
 from twisted.internet.task import deferLater
 
+from tests import slow
 from tests.agent.cluster.replicas import FAST, ReplicaTestCase, counter
 from txconsul.net.http.http1 import Response
 from txconsul.net.memory import Conditions
@@ -56,6 +57,7 @@ class ReadTests(ReadTestCase):
             self.assertEqual((headers["x-consul-knownleader"], headers["x-consul-lastcontact"]), ("true", "0"))
         self.assertEqual(calls(self.leader, "KVS.Get"), 0)
 
+    @slow
     def test_overlappingConsistentReads(self) -> None:
         """Consistent reads never wait for the next regular heartbeat, although the replica gets messages too."""
         self.cluster.advance(1.0)
@@ -175,6 +177,7 @@ class ReadTests(ReadTestCase):
 class BlockingTests(ReadTestCase):
     """Blocking queries wait at the replica."""
 
+    @slow
     def test_wakes(self) -> None:
         """They return with a change, or when their time is up."""
         for mode in ("", "&consistent"):
@@ -195,6 +198,7 @@ class BlockingTests(ReadTestCase):
         self.assertEqual(self.cluster.result(waiting, 0.2).text, "2")
         self.assertEqual(calls(self.leader, "KVS.Get"), 0)
 
+    @slow
     def test_behind(self) -> None:
         """If changes no longer arrive, the leader gets them, with the rest of their wait."""
         waiting = self.watch()

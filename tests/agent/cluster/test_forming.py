@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase
 from txconsul.testing import MemoryCluster
 
@@ -88,6 +89,7 @@ class SeparateClustersTests(FormingTestCase):
         findings = self.last.ask("GET", "/v1/txconsul/diagnosis").json()["Findings"]
         self.assertEqual([finding["Problem"] for finding in findings], ["two-voters"])
 
+    @slow
     def test_restarted(self):
         """After restarts without bootstrap mode, as under C{twist} with C{retry_join}, no tag shows the fault."""
         self.begin({"bootstrap": True}, {"bootstrap": True})

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import MemoryAgent
 
 NO_SPACE = "no space left on device"
 
 
+@slow
 class FullDiskTests(SynchronousTestCase):
     """Three servers and a client agent."""
 

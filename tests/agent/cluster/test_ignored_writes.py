@@ -6,6 +6,7 @@ from typing import Any
 
 from twisted.logger import formatEvent, globalLogPublisher
 
+from tests import slow
 from tests.agent.grpc_services.calling import ROOT, GRPCTestCase
 from txconsul.door.dispatcher import Door
 from txconsul.endpoints.acl import object_writes
@@ -35,6 +36,7 @@ class WriteTests(GRPCTestCase):
     def logged(self, text: str) -> int:
         return sum(text in formatEvent(event) for event in self.log)
 
+    @slow
     def test_exports(self) -> None:
         """Only a request that names the primary datacenter changes its exports."""
         self.start(2, 1, ("dc1", "dc2"))

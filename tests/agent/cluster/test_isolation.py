@@ -8,7 +8,7 @@ from itertools import count, product
 
 from twisted.internet.protocol import Factory
 
-from tests import long_search
+from tests import long_search, slow
 from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.cluster.federated import NOTICE_SECONDS, FederationTestCase
 from tests.agent.cluster.secured import ROOT, ask
@@ -44,6 +44,7 @@ def needs_others(method, target, is_primary, has_tokens):
     )
 
 
+@slow
 class IsolationTests(FederationTestCase):
     """dc2 has three servers and a client agent with C{auto_encrypt}."""
 
@@ -209,6 +210,7 @@ class IsolationTests(FederationTestCase):
         self.check_outage(everywhere=True)
 
 
+@slow
 class CachedTokenTests(FederationTestCase):
     """dc2 does not replicate tokens. A token may read keys, and was used only at the leader."""
 

@@ -8,6 +8,7 @@ from typing import Any, NoReturn
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.job_statuses import statuses
 from txconsul.agent.snapshots.schedule import ArchiveNames
 from txconsul.errors import ConfigurationError
@@ -60,6 +61,7 @@ class JobsTestCase(SynchronousTestCase):
 
 
 class DatacenterTests(JobsTestCase):
+    @slow
     def test_election(self) -> None:
         """No job fails because of an election. Only the leader has the leader's jobs."""
         self.begin(3, 1)
@@ -101,6 +103,7 @@ class DatacenterTests(JobsTestCase):
         leader.disk.full = False
         self.cluster.until(lambda: not self.failing(), 60)
 
+    @slow
     def test_leaderCannotWrite(self) -> None:
         """Each duty that has something to write fails while the disk is full, and catches up afterwards."""
         self.patch(tombstones, "TTL_SECONDS", 1.0)
@@ -302,6 +305,7 @@ class PeeringTests(JobsTestCase):
         self.cluster.advance(26)
         self.assertEqual((self.stream("dc1").is_failing, self.stream("dc1").last_success), (True, 0))
 
+    @slow
     def test_elections(self) -> None:
         """A change of the leader on either side is no failure."""
         self.peer(3)

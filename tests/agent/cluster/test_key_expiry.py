@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul import CONSUL_VERSION
 from txconsul.agent.pools import tags
 from txconsul.testing import MemoryCluster
@@ -12,6 +13,7 @@ FAST = {"performance": {"raft_multiplier": 1}}
 ROUTE = "/v1/txconsul/kv"
 
 
+@slow
 class KeyExpiryTests(SynchronousTestCase):
     """Three servers and a client agent."""
 

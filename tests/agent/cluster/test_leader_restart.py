@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.testing import MemoryCluster
 
 REQUESTS = (
@@ -17,6 +18,7 @@ REQUESTS = (
 class LeaderRestartTests(SynchronousTestCase):
     """Three servers and client agents. Each of these uses another server, so one uses the leader."""
 
+    @slow
     def test_stop(self) -> None:
         """Requests that begin before, during and after the transfer all succeed."""
         connect = {"enabled": True, "ca_config": {"csr_max_per_second": 0}}

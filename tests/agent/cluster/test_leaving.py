@@ -8,6 +8,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import LoopingCall
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.datacenters import ClusterTestCase
 from txconsul.testing import MemoryAgent, MemoryCluster
 
@@ -68,6 +69,7 @@ class LeavingTests(ClusterTestCase):
 class ReturnTests(SynchronousTestCase):
     """All voters leave together, and return."""
 
+    @slow
     def test_others(self) -> None:
         """
         Servers that were not voters yet find the returned ones again. Until then, there are two pools: who has left is
@@ -90,6 +92,7 @@ class ReturnTests(SynchronousTestCase):
 class RollingRestartTests(SynchronousTestCase):
     """All servers are restarted, one after the other, while a client agent gets requests."""
 
+    @slow
     def test_nothingFails(self) -> None:
         """No request fails, or waits for an election."""
         cluster = MemoryCluster(3, 1).start()

@@ -6,6 +6,7 @@ import re
 from collections import Counter
 from pathlib import Path
 
+from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from tests.agent.secure.federation import SecuredDatacentersTestCase
@@ -52,6 +53,7 @@ class LimitTestCase(LoggingTestCase):
 
 
 class GlobalLimitTests(LimitTestCase):
+    @slow
     def test_replacesSettings(self):
         """With C{Priority} the entry counts instead of the file, also after a restart; not so after its deletion."""
         server = self.start(limits={"request_limits": {"mode": "enforcing", "read_rate": 1}})["server1"]
@@ -134,6 +136,7 @@ class GlobalLimitTests(LimitTestCase):
 
 
 class LockOutTests(LimitTestCase):
+    @slow
     def test_onlyOperators(self):
         """A new operator's token deletes the limit at any agent. No other token or request uses the exemption."""
         cluster = self.start(1, 1, ("dc1", "dc2"), primary_datacenter="dc1", acl=acl())
@@ -218,6 +221,7 @@ class SecuredLimitTests(SecuredDatacentersTestCase):
         outcome = invoke(*words, agent=Connected(agent), environment=environment, **options)
         self.assertEqual(outcome.status, 0, outcome)
 
+    @slow
     def test_limitOfZero(self):
         """Elections, replication and the doctor go on, and a client agent of the secondary deletes the limit."""
         cluster = self.federate(2, 2, 1)

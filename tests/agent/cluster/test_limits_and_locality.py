@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 from unittest.mock import patch
 
+from tests import slow
 from tests.agent.cluster.envoys import SECRET
 from tests.agent.cluster.memory_mesh import ACL, PUBLIC, MeshTestCase
 from tests.xds.envoy import Envoy
@@ -110,6 +111,7 @@ class LocalityTests(LimitsTestCase):
         self.assertEqual(encoded.call_count, 6)
         self.assertEqual([*map(priorities, envoys)], [[[1], [2]], [[2], [1]], *[[[1, 2]]] * 4] * 2)
 
+    @slow
     def test_orderOfDatacenters(self) -> None:
         """Datacenters are sorted by the regions of their instances. Their clusters keep their names."""
         self.start(("dc1", "dc2", "dc3"), **FEDERATED, locality={"region": "eu"})
@@ -177,6 +179,7 @@ class OlderAgentTests(LimitsTestCase):
         findings = self.ask("GET", "txconsul/diagnosis").json()["Findings"] or ()
         return [one["Cause"] for one in findings if one["Problem"] == "ignored-mesh-setting"]
 
+    @slow
     def test_refused(self) -> None:
         """A server of another datacenter would ignore the settings. They can be kept and removed, but not added."""
         self.start(("dc1", "dc2"), **FEDERATED)

@@ -11,6 +11,7 @@ from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from twisted.logger import formatEvent
 from twisted.names import dns
 
+from tests import slow
 from tests.agent.certificates.issued import SERVER, Files
 from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.cluster.secured import LoggingTestCase, acl, ask
@@ -51,6 +52,7 @@ def rpc(method, body):
     return b"\0" + msgpack.packb({"ServiceMethod": method, "Seq": 1}) + msgpack.packb(body)
 
 
+@slow
 class StrangerTests(LoggingTestCase, Files):
     """A server and a client agent with all ports, ACLs, a gossip key, a rate limit and a recursor that is down."""
 

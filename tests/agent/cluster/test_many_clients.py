@@ -4,6 +4,7 @@ import json
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.many_clients import PROBLEMS, ManyClients
 from tests.cli.invoking import invoke
@@ -14,6 +15,7 @@ TURN_LINES_MAX = 250_000
 
 
 class ManyClientsTests(SynchronousTestCase):
+    @slow
     def test_diagnosis(self):
         """The problems of 500 of 5,000 client agents take short turns, and are one finding for each kind."""
         counter = StepCounter()

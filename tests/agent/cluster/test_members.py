@@ -6,6 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.testing import MemoryCluster
 
 ROOT = "7d1c5a0e-9a0f-4c1e-8f43-0c6d4f1f2b6a"
@@ -35,6 +36,7 @@ class MembersTests(SynchronousTestCase):
         wan = self.get("/v1/txconsul/members?wan")["Members"]
         self.assertEqual([one["Name"] for one in wan], [f"{server.name}.dc1" for server in self.cluster.servers])
 
+    @slow
     def test_filtered(self) -> None:
         """A token sees only the members whose nodes it may read."""
         body = b'{"NodeIdentities": [{"NodeName": "%b", "Datacenter": "dc1"}]}' % self.client.name.encode()

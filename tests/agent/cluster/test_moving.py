@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.records.raft.log import Suffrage
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import MemoryAgent
@@ -12,6 +13,7 @@ from txconsul.testing.memory_agent import MemoryAgent
 SETTLED_SECONDS = 100.0
 
 
+@slow
 class MovingTests(SynchronousTestCase):
     """Three servers, which find each other by names."""
 

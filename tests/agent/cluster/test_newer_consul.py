@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 from unittest.mock import patch
 
+from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.secured import LoggingTestCase, acl, ask
 from tests.agent.configuring import ConfigurationTestCase
@@ -181,6 +182,7 @@ def _operations(verb, count):
 
 
 class TransactionTests(LoggingTestCase):
+    @slow
     def test_limitOfTheAgent(self):
         """In a secured cluster, the limit of the agent that gets the request counts, not those of the others."""
         cluster = MemoryCluster(3, 1, secure=True)

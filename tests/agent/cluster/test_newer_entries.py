@@ -11,6 +11,7 @@ from unittest.mock import patch
 from twisted.internet.protocol import DatagramProtocol
 from twisted.names import dns
 
+from tests import slow
 from tests.agent.cluster.memory_mesh import MeshTestCase
 from tests.agent.secure.invited import InvitedTestCase
 from tests.xds.snapshots import found
@@ -131,6 +132,7 @@ class NewerEntryTests(MeshTestCase):
             for value, error in invalid:
                 self.assertIn(error, self.ask("PUT", "config", entry(kind, path, value), 500).text, path)
 
+    @slow
     def test_olderServer(self):
         """With an older server, an empty field changes nothing, not even an index. Another value is refused."""
         self.start(("dc1", "dc2"), **FEDERATED)

@@ -6,6 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 ROOT = "11111111-2222-3333-4444-555555555555"
@@ -104,6 +105,7 @@ class RebuiltTests(IdentityTestCase):
             self.ask("PUT", "/v1/agent/service/register", {"Name": "db"})
             self.wait_for("db", "server1", 5)
 
+    @slow
     def test_serverWhileOthersRestart(self) -> None:
         """The new server gets a vote, and its node."""
         self.start(servers=3)
@@ -139,6 +141,7 @@ class RenamedTests(IdentityTestCase):
             meta = self.ask("GET", f"/v1/catalog/node/{name}")["Node"]["Meta"]
             self.assertEqual(sorted(meta), ["consul-network-segment", "consul-version", "rack"])
 
+    @slow
     def test_serverKeepsItsVote(self) -> None:
         """The removal of the old name does not remove the server from the Raft group."""
         self.start(servers=3)
@@ -165,6 +168,7 @@ class CaseTests(IdentityTestCase):
         agent.start()
         return agent
 
+    @slow
     def test_formerNode(self) -> None:
         """A member that has failed or left, and its removal, have no effect on its successor."""
         for end in (lambda: self.client.kill(), lambda: self.client.ask("PUT", "/v1/agent/leave")):
@@ -178,6 +182,7 @@ class CaseTests(IdentityTestCase):
             self.assertKeepsSession(session)
             self.assertEqual((self.healthy("db"), self.healthy("web")), (["CLIENT1"], []))
 
+    @slow
     def test_bothAlive(self) -> None:
         """The registered node keeps its name, services and sessions, also when the other agent leaves."""
         self.start()

@@ -7,6 +7,7 @@ from ipaddress import ip_address
 from twisted.internet.protocol import DatagramProtocol
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.dns.asking import question
 from txconsul.codec import json
 from txconsul.dns.message import AAAA, CNAME, SRV, A, decode, format_name
@@ -136,6 +137,7 @@ class WANAddressTests(TwoDatacentersTestCase):
         for kind in () if name.startswith("_") else ("AAAA" if ":" in host else "A", "ANY"):
             self.assertEqual(self.hosts(self.resolve(agent, name, kind).answer), [host], (name, kind))
 
+    @slow
     def test_everyForm(self):
         """All routes and DNS names agree, at a server and at a client agent. The own datacenter is not affected."""
         query = {"Template": {"Type": "name_prefix_match"}, "Service": {"Service": "${name.full}"}}

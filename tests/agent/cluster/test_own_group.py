@@ -3,6 +3,7 @@
 from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.testing import MemoryCluster
 
 NEW_ID = "5b1f6c0e-7d52-4a3b-9c41-0e8f2a6d7b90"
@@ -47,6 +48,7 @@ class OwnGroupTests(SynchronousTestCase):
         self.assertIn("outside-raft-group", [one["Problem"] for one in findings])
         self.assertIn("node-id", findings[0]["Action"])
 
+    @slow
     def test_addedAgain(self):
         """The warning ends when a leader adds the server."""
         self.make(3)

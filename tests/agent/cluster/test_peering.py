@@ -12,6 +12,7 @@ from twisted.internet.protocol import Factory, Protocol, connectionDone
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.cli.invoking import invoke
 from txconsul.records.peering import PeeringGenerateTokenRequest
@@ -60,6 +61,7 @@ class TwoClusters(SynchronousTestCase):
         return found["State"], found["StreamStatus"]["ImportedServices"], found["StreamStatus"]["ExportedServices"]
 
 
+@slow
 class UnusedPeeringTests(TwoClusters):
     def test_nothingStays(self) -> None:
         """Deleting a peering without imported data makes no tables for it, which each later write would visit."""
@@ -84,6 +86,7 @@ class UnusedPeeringTests(TwoClusters):
 
 
 class SlowDiskTests(TwoClusters):
+    @slow
     def test_activeWhenUsable(self) -> None:
         """A peering is not active before the peer's roots are stored."""
         for server in self.cluster.servers:
@@ -97,6 +100,7 @@ class SlowDiskTests(TwoClusters):
         self.assertEqual((peering["State"], len(peering.get("PeerCAPems", ()))), ("ACTIVE", 1))
 
 
+@slow
 class PeeringTests(TwoClusters):
     """The servers connect directly."""
 
@@ -250,6 +254,7 @@ class Gateway:
         return near
 
 
+@slow
 class ThroughGatewaysTests(TwoClusters):
     """Each cluster has two mesh gateways: C{inbound} in the one that is called, C{outbound} in the one that dials."""
 

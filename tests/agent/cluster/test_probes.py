@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from twisted.internet.defer import Deferred
 
+from tests import slow
 from tests.agent.cluster.probed import HANG_SECONDS, ROOT, ProbeTestCase, refuse
 from txconsul.agent.doctor import probes
 from txconsul.providers.builtin_ca import BuiltinCA
@@ -45,6 +46,7 @@ class DiagnosisTests(ProbeTestCase):
         self.assertEqual([probe["Name"] for probe in results if probe["FromTraffic"]], ["commit", "store", "sign"])
         self.assertEqual(self.last_index(), before)
 
+    @slow
     def test_hangingDisks(self):
         """The first diagnosis of an idle cluster names each disk that hangs, and no server may fail then."""
         cluster = self.start()
@@ -107,6 +109,7 @@ class DiagnosisTests(ProbeTestCase):
         commit = diagnosis["Examination"]["Reports"][0]["Probes"][0]
         self.assertEqual((commit["Name"], commit["State"], diagnosis["Findings"]), ("commit", "unknown", []))
 
+    @slow
     def test_datacenter(self):
         """Another datacenter without a leader still gossips, but its probe fails."""
         cluster = self.start(2, datacenters=("dc1", "dc2"), configuration={"primary_datacenter": "dc1"})
@@ -117,6 +120,7 @@ class DiagnosisTests(ProbeTestCase):
         self.assertEqual(states(diagnosis)["datacenter"], "failed")
         self.assertEqual(diagnosis["Findings"][0]["Datacenters"], ["dc2"])
 
+    @slow
     def test_tokensOfOtherSecondary(self):
         """A secondary that is cut off from the primary still responds. It checks tokens only if it replicates them."""
         for replicates, expected in ((False, "failed"), (True, "ok")):
@@ -176,6 +180,7 @@ class ReadinessTests(ProbeTestCase):
         )
         cluster.advance(20)
 
+    @slow
     def test_silentPrimary(self):
         """The agents of a secondary datacenter stay ready while the primary, which has the tokens, is silent."""
         acl = {**ACL, "tokens": {**ACL["tokens"], "replication": ROOT}}

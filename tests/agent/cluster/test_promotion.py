@@ -5,6 +5,7 @@ from __future__ import annotations
 import jwt
 
 from simulation.agents_tls import openssl_time
+from tests import slow
 from tests.agent.certificates.issued import BEHIND
 from tests.agent.cluster.job_statuses import statuses
 from tests.agent.cluster.mesh_trust import MeshTrust
@@ -108,6 +109,7 @@ class PromotionTestCase(LoggingTestCase):
             self.assertIn(words, ask(agent, "PUT", path, body).text)
 
 
+@slow
 class BuiltinTests(PromotionTestCase):
     def test_lostPrimary(self):
         """With three voters, a client agent and another secondary, and with changes of the leader at each step."""
@@ -342,6 +344,7 @@ class PrimaryDutiesTests(PromotionTestCase):
         self.restart(old)
         self.assertIn("only be used in the primary", ask(old, "POST", "acl/login", login, "").text)
 
+    @slow
     def test_peer(self):
         """The new root waits for a peer, which then accepts the server's new certificate."""
         self.begin()
@@ -366,6 +369,7 @@ class PrimaryDutiesTests(PromotionTestCase):
 
 
 class GatewayTests(FederationTestCase):
+    @slow
     def test_federationAndAutoEncrypt(self):
         """The remaining datacenters find each other through their gateways, and client agents get certificates."""
         self.prepare(1, datacenters=("dc1", "dc2", "dc3"))

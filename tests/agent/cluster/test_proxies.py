@@ -7,6 +7,7 @@ from typing import Any
 from twisted.internet.protocol import Factory, Protocol
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.envoys import ANONYMOUS, PATH, PORTS, SECRET, Calling, hosts
 from tests.xds.envoy import Envoy
 from txconsul.errors import CallLost, TxconsulError
@@ -66,6 +67,7 @@ class EnvoysTests(SynchronousTestCase):
         self.cluster.advance(3)
         return calling.envoy, call
 
+    @slow
     def test_told(self) -> None:
         """First all resources are sent, then only changed ones."""
         envoy, _ = self.call("web-sidecar-proxy")

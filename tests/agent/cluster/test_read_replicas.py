@@ -8,6 +8,7 @@ from uuid import UUID
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.replicas import FAST, ReplicaTestCase, counter
 from txconsul.agent.pools import tags
 from txconsul.configuration import ConfigurationError
@@ -30,6 +31,7 @@ def restart_as_older(agent: MemoryAgent) -> None:
 class MembershipTests(ReplicaTestCase):
     """A read replica has no vote."""
 
+    @slow
     def test_neverPromoted(self) -> None:
         """It stays a non-voter, adds no failure tolerance, and every server shows what it is."""
         replicas = [self.add_replica(), self.add_replica()]
@@ -78,6 +80,7 @@ class MembershipTests(ReplicaTestCase):
         self.cluster.advance(5.0)
         self.assertEqual(replica.ask("GET", "/v1/kv/a?raw&stale").text, "19")
 
+    @slow
     def test_voterBecomesReplica(self) -> None:
         """A voter that restarts as a replica loses its vote, and gets it back when it restarts as a voter."""
         server = self.follower
@@ -114,6 +117,7 @@ class MembershipTests(ReplicaTestCase):
         self.assertIs(self.has_vote(server), False)
 
 
+@slow
 class LostVotersTests(ReplicaTestCase):
     """A replica outlives the voters that it knows."""
 
@@ -154,6 +158,7 @@ class LostVotersTests(ReplicaTestCase):
         self.assertEqual(replica.ask("GET", "/v1/kv/a?raw&stale").text, "1")
 
 
+@slow
 class OlderServerTests(ReplicaTestCase):
     """Servers that do not announce the feature would promote a replica."""
 

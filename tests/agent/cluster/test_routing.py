@@ -6,6 +6,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
+from tests import slow
 from tests.agent.cluster.datacenters import ClusterTestCase
 from txconsul.door.read_responses import ReadResponse
 from txconsul.records.kv.keys import KeyRequest
@@ -165,6 +166,7 @@ class FollowerTests(ClusterTestCase):
         self.assertLess(self.cluster.clock.now - began, 15.0)
         self.assertEqual(self.cluster.result(read).body, b"1")
 
+    @slow
     def test_cutOff(self) -> None:
         """A server without the others has no leader. It answers only stale reads."""
         one = self.others()[0]
@@ -186,6 +188,7 @@ class FollowerTests(ClusterTestCase):
 class DatacenterTests(ClusterTestCase):
     """Two joined datacenters."""
 
+    @slow
     def test_asked(self) -> None:
         """Each datacenter is reached through the other, and both are listed."""
         self.begin("dc1", "dc2")

@@ -9,6 +9,7 @@ import re
 from itertools import count
 from typing import Any
 
+from tests import slow
 from tests.agent.certificates.issued import CLIENT, FOREIGN_SERVER, SERVER, VERIFIED, Files
 from tests.api.asking import settings
 from tests.api.route_samples import (
@@ -57,6 +58,7 @@ def comparable(response: Response) -> tuple[int, dict[str, str], str]:
     return response.status, headers, "" if is_archive else VARIABLE.sub("", body.decode(errors="replace"))
 
 
+@slow
 class SameResponseTests(Files):
     """Two datacenters with TLS, gossip encryption and default deny."""
 

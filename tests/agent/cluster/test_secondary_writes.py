@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests import slow
 from tests.agent.cluster.federated import FederationTestCase
 from tests.agent.cluster.secured import ROOT, ask
 from txconsul.door.method_registry import Rule
@@ -64,6 +65,7 @@ class NewSecondaryTests(FederationTestCase):
         self.assertEqual([token for token in tokens if token["SecretID"] not in stored], [])
 
 
+@slow
 class WriteTests(FederationTestCase):
     """The link has a round trip of 100 ms."""
 

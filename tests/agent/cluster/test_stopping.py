@@ -12,7 +12,7 @@ from twisted.internet.defer import CancelledError, Deferred, fail
 from twisted.internet.protocol import Factory
 from twisted.logger import formatEvent, globalLogPublisher
 
-from tests import SEED_BASE, long_search
+from tests import SEED_BASE, long_search, slow
 from tests.agent.cluster.envoys import PATH, Calling
 from tests.agent.grpc_services import messages
 from tests.agent.grpc_services.calling import GRPC_PORT, ROOT, GRPCTestCase, Responses
@@ -40,6 +40,7 @@ LOCAL: list[Request] = [
 INTERNAL = "Internal Server Error"
 
 
+@slow
 class StoppingTests(GRPCTestCase):
     """Three servers and a client agent. Requests to the client agent become RPC calls at the servers."""
 

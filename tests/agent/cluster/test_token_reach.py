@@ -10,6 +10,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.envoys import Stream
 from tests.agent.grpc_services.calling import ROOT, GRPCTestCase
 from tests.agent.grpc_services.messages import EXCHANGE, SIGN
@@ -329,6 +330,7 @@ class TokenTests(GRPCTestCase):
                 self.assertTrue(attempt(self, secret))
         self.assertEqual(self.gateways(), ["mesh-gateway", "web"])
 
+    @slow
     def test_gatewayInFile(self) -> None:
         """Anti-entropy does not register a mesh gateway from a file whose token lacks C{mesh:write}."""
         self.cluster.result(self.agent.stop())

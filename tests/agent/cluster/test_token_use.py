@@ -6,6 +6,7 @@ import json
 
 from twisted.internet.protocol import DatagramProtocol
 
+from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from tests.agent.secure.federation import SecuredDatacentersTestCase
@@ -43,6 +44,7 @@ class TokenUseTests(LoggingTestCase):
         self.assertNotIn("UnusedSince", use_of(server, used))
         self.assertIn("UnusedSince", use_of(server, new))
 
+    @slow
     def test_withoutNewRequestToServer(self):
         """A token is not called unused while caches, DNS or a stream of a client agent serve it."""
         cluster = self.start(1, 1, acl=acl(token_ttl="1h"), dns_config={"use_cache": True}, **SHORT)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from unittest.mock import patch
 
+from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase, acl, ask
 from txconsul.agent.pools import tags
 from txconsul.testing import MemoryCluster
@@ -82,6 +83,7 @@ class PrimaryTests(LoggingTestCase):
         self.assertEqual((finding["Problem"], finding["Severity"]), ("no-common-primary", "warning"))
         self.assertEqual(len(self.lines("nothing has to change")), 2)
 
+    @slow
     def test_disagreement(self):
         """A secondary follows another secondary. Servers are named where a datacenter disagrees in itself."""
         self.federate({"dc1": "dc1", "dc2": "dc1", "dc3": "dc2"}, servers=2)
@@ -92,6 +94,7 @@ class PrimaryTests(LoggingTestCase):
         self.change("dc3-server1", "dc1")
         self.assertIn("dc2 is the primary for dc3 (dc3-server2).", self.finding("server1")["Cause"])
 
+    @slow
     def test_withoutTag(self):
         """A datacenter that does not announce its primary is asked for it."""
         for primary, keys, problem in (

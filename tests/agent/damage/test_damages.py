@@ -5,7 +5,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import SEED_BASE, long_search, tries
+from tests import SEED_BASE, long_search, slow, tries
 from tests.agent.damage.damages import KINDS, REFUSES, RUNS, WARNS, Damage, Experiment, Wrong
 from tests.agent.damage.deployments import ALONE, AUTO_ENCRYPT, BY_HAND, INVITATION, SECONDARY, THREE
 from tests.agent.damage.disk_agents import without_threads
@@ -38,6 +38,7 @@ KNOWN = {
 }
 
 
+@slow
 class DamageTests(SynchronousTestCase):
     """One test for each way of protection in each layout."""
 

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from twisted.logger import formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.damage.deployments import ALONE, BY_HAND, INVITATION, SECONDARY, THREE, Deployment, Kind
 from tests.agent.damage.disk_agents import without_threads
 from tests.net.tls.issued import authority, certificate_pem
@@ -62,6 +63,7 @@ class DeploymentTestCase(SynchronousTestCase):
 class ByHandTests(DeploymentTestCase):
     kind = Kind(BY_HAND, ALONE)
 
+    @slow
     def test_eachSetting(self):
         """Each weaker setting gives a warning that names it, and that ends when the setting is back."""
         server, rpc = self.server, "verify_outgoing = true\nverify_server_hostname = true"
@@ -126,6 +128,7 @@ class ByHandTests(DeploymentTestCase):
         self.restart(self.server)
         self.assertLogged("runs without: a key for WAN gossip (encrypt). ")
 
+    @slow
     def test_changeOfAuthority(self):
         """Adding a CA and then removing the old one gives no warning. Replacing all at once does."""
         path, new = self.client.inputs / "ca_file", certificate_pem(authority("new")[0])
@@ -182,6 +185,7 @@ class ByHandTests(DeploymentTestCase):
         self.assertIsNotNone(self.client.agent.secured)
 
 
+@slow
 class GroupTests(DeploymentTestCase):
     kind = Kind(BY_HAND, THREE)
 
@@ -211,6 +215,7 @@ class GroupTests(DeploymentTestCase):
 class SecuredTests(DeploymentTestCase):
     kind = Kind(INVITATION, SECONDARY)
 
+    @slow
     def test_eachSign(self):
         """Any one other file shows that a directory was secured, also without the record, which 0.3.0 lacks."""
         first = self.cluster["server1"]
@@ -265,6 +270,7 @@ class SecuredTests(DeploymentTestCase):
         self.restart(self.server)
         self.assertEqual(self.server.warnings, ("lost-raft-data",))
 
+    @slow
     def test_ownInvitations(self):
         """The invitations that agents have used give no warning, also after the old roots have left the trust."""
         self.deployment.start()

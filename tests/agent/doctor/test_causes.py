@@ -7,6 +7,7 @@ import json
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.doctor.faults import ROOT, FaultTestCase, expired
 from tests.cli.invoking import FakeAgent, answer, invoke
@@ -18,6 +19,7 @@ from txconsul.language.go.time import pack_time
 from txconsul.records.operator.doctor import CRITICAL, WARNING, Diagnosis, Finding
 
 
+@slow
 class CauseTests(FaultTestCase):
     def assertOneCause(self, agents, problems, *faulty):
         for agent in agents:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests import slow
 from tests.agent.external_checks.sites import EXTERNAL, ExternalTestCase
 from txconsul.agent.external_checks.external_check import ExternalCheck
 from txconsul.agent.external_checks.result_writer import ResultWriter
@@ -18,6 +19,7 @@ class ResultTests(ExternalTestCase):
         count = len(self.site.requests)
         self.cluster.until(lambda: len(self.site.requests) > count, 60)
 
+    @slow
     def test_writes(self):
         """Only changes are written, many at once, and a new output alone only after check_update_interval."""
         self.launch({"client1": {}}, clients=1, disable_coordinates=True)
@@ -83,6 +85,7 @@ class ResultTests(ExternalTestCase):
             self.cluster.advance(3)
             self.assertEqual(self.checks(), {"c": "critical"})
 
+    @slow
     def test_removal(self):
         """A service and then its node are removed. The time counts on when another agent takes over."""
         settings = {"node_reconnect_timeout": "4m"}

@@ -7,6 +7,7 @@ import re
 from collections import Counter
 from pathlib import Path
 
+from tests import slow
 from tests.agent.cluster.secured import acl, ask
 from tests.agent.external_checks.sites import EXTERNAL, CheckedSite, ExternalTestCase
 from txconsul.endpoints.catalog.external_checks import share_checks
@@ -40,6 +41,7 @@ class TakeoverTests(ExternalTestCase):
         self.assertTrue(paths)
         self.assertEqual([path for path in paths if not senders.get(path, set()) - {lost}], [])
 
+    @slow
     def test_client_agents(self):
         """One dies, hangs, or loses the servers but still reaches the node. It gets its share again."""
         self.launch({"client1": {}, "client2": {}})
@@ -159,6 +161,7 @@ class NotRunTests(ExternalTestCase):
 
 
 class ManualTests(ExternalTestCase):
+    @slow
     def test_secured(self):
         """The example of docs/services.md works at a client agent of a secured cluster."""
         page = Path(__file__).parents[3] / "docs" / "services.md"

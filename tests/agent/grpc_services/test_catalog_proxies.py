@@ -8,6 +8,7 @@ from typing import Any
 
 from twisted.logger import formatEvent, globalLogPublisher
 
+from tests import slow
 from tests.agent.cluster.envoys import Stream, hosts
 from tests.agent.grpc_services.calling import ROOT, GRPCTestCase
 from tests.agent.grpc_services.messages import WATCH_ROOTS, WATCH_SERVERS, registration
@@ -130,6 +131,7 @@ class ConfigurationTests(GRPCTestCase):
         self.cluster.advance(3)
         self.assertEqual([stream.is_served for stream in streams], [True, True, False])
 
+    @slow
     def test_freed(self) -> None:
         """The objects of ended streams are freed, although the cycle collector has frozen them."""
 
@@ -156,6 +158,7 @@ class ConfigurationTests(GRPCTestCase):
         self.assertEqual(count(), before)
 
 
+@slow
 class OutdatedServerTests(GRPCTestCase):
     """A server whose state is old sends proxies to another one."""
 
@@ -233,6 +236,7 @@ class SpreadingTests(GRPCTestCase):
         metrics = agent.agent.context.introspection.exposed_metrics()
         return next(metric.value for metric in metrics if metric.name == f"consul.xds.server.{name}")
 
+    @slow
     def test_refused(self) -> None:
         """A server refuses streams above its share. One that ends makes room."""
         self.begin()
@@ -269,10 +273,12 @@ class SpreadingTests(GRPCTestCase):
         self.cluster.advance(60)
         self.assertEqual((self.outcomes(streams), self.metric(self.leader, "idealStreamsMax")), ({"served": 7}, 7))
 
+    @slow
     def test_processKilled(self) -> None:
         """See L{check_failure}: its host refuses connections."""
         self.check_failure(silent=False)
 
+    @slow
     def test_powerLost(self) -> None:
         """See L{check_failure}: its host does not respond."""
         self.check_failure(silent=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests import slow
 from tests.agent.grpc_services.calling import ROOT, UNKNOWN, GRPCTestCase, Responses
 from tests.agent.grpc_services.messages import WATCH_ROOTS, WATCH_SERVERS
 from txconsul.agent.grpc_services.broadcast import AUTHORIZE_SECONDS
@@ -19,6 +20,7 @@ def addresses(responses: Responses) -> list[list[str]]:
 class WatchServersTests(GRPCTestCase):
     """C{WatchServers}."""
 
+    @slow
     def test_changes(self) -> None:
         """The servers are sent at once, and again only when one fails or joins."""
         self.start(clients=0)
@@ -39,6 +41,7 @@ class WatchServersTests(GRPCTestCase):
         others = [address for address in everyone if address != lost.address]
         self.assertEqual((addresses(responses), responses.status), ([everyone, others, everyone], None))
 
+    @slow
     def test_cutOff(self) -> None:
         """A server that has lost all others still names them, since its clients may reach them."""
         self.start(clients=0)
@@ -67,6 +70,7 @@ class WatchServersTests(GRPCTestCase):
 class WatchRootsTests(GRPCTestCase):
     """C{WatchRoots}."""
 
+    @slow
     def test_rotation(self) -> None:
         """The roots are sent at once, and again after a rotation."""
         self.start()
@@ -109,6 +113,7 @@ class TokenTests(GRPCTestCase):
             for agent in (self.leader, self.follower, self.cluster["client1"]):
                 self.assertStatus(StatusCode.UNAUTHENTICATED, agent, WATCH_ROOTS, secret)
 
+    @slow
     def test_deleted(self) -> None:
         """The streams of a deleted token end, and the others go on."""
         self.start()

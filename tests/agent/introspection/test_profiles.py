@@ -9,6 +9,7 @@ from typing import Any
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.agent.introspection import profiles
 from txconsul.agent.introspection.profiles import NotProfiled, Profiles
 from txconsul.codec.pprof import Frame, Measure, encode_profile, profile_message, profile_text
@@ -61,6 +62,7 @@ class ProfileTests(SynchronousTestCase):
         self.clock = Clock()
         self.profiles = Profiles(self.clock, lambda: 0, self.clock.getDelayedCalls)
 
+    @slow
     def test_cpu(self) -> None:
         """The function that uses the CPU time is named."""
         making: Any = self.profiles.make("profile", 5, False)

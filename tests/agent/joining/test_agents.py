@@ -6,6 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase
 from txconsul.agent.joining.retry_join import RetriesExhausted
 from txconsul.agent.pools.pools import Pools
@@ -62,6 +63,7 @@ class JoinTests(SynchronousTestCase):
         self.assertTrue(cluster["dc2-server1"].is_up)
 
 
+@slow
 class OtherDatacenterTests(LoggingTestCase):
     """C{retry_join_wan} goes on until the other datacenters are found."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from twisted.internet.defer import succeed
 from zope.interface import implementer
 
+from tests import slow
 from tests.agent.auto_config.datacenter import GOSSIP_KEY, DatacenterTestCase
 from tests.agent.auto_config.intro_tokens import intro_token
 from tests.agent.certificates.issued import CLIENT, VERIFIED
@@ -69,12 +70,14 @@ class CorrectedAddressTests(DatacenterTestCase):
         tls = {"internal_rpc": {**self.files(), "verify_outgoing": True}}
         self.correct_retry_join("{}", tls=tls, auto_encrypt={"tls": True})
 
+    @slow
     def test_autoConfig(self):
         """The intro token may have expired long ago."""
         self.create()
         tokens = {OLD: intro_token("client1"), NEW: "expired"}
         self.correct(lambda address: self.settings.update(server_addresses=[address], intro_token=tokens[address]))
 
+    @slow
     def test_autoConfigWithAnotherPort(self):
         """Only a server knows its port for gossip. The agent keeps its token."""
         self.create()

@@ -7,6 +7,7 @@ from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.agent.joining.discovery import CannotDiscover
 from txconsul.agent.joining.retry_join import JoinSettings, RetriesExhausted, RetryJoin
 from txconsul.agent.pools.join_addresses import CannotJoin
@@ -78,6 +79,7 @@ class RetryJoinTests(SynchronousTestCase):
         service = self.start()
         self.assertEqual((self.tried, service.joined), ([], False))
 
+    @slow
     def test_again(self) -> None:
         """A join is retried, soon at first and then after each interval, without limit, until it succeeds."""
         service = self.start("10.0.0.1")

@@ -19,7 +19,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import seeds
+from tests import seeds, slow
 from tests.agent.server.one_server import OneServer
 from txconsul.codec import json
 from txconsul.errors import TxconsulError
@@ -295,6 +295,7 @@ class RestartTests(SynchronousTestCase):
             one.start()
             self.assertSame(seed, before, one, "a restart after that")
 
+    @slow
     def test_archiveAndCrash(self) -> None:
         """After an interrupted restore, the state is the old one or that of the archive, never a mixture."""
         outcomes, ignored = set(), []

@@ -8,6 +8,7 @@ from typing import Any
 
 from twisted.internet.defer import Deferred
 
+from tests import slow
 from tests.agent.cluster.envoys import SECRET
 from tests.agent.cluster.memory_mesh import ACL, PUBLIC, MeshTestCase, named_sources
 from txconsul.agent.mesh.leaf_certificates import LeafCertificates
@@ -92,6 +93,7 @@ class WithoutEnvoyTests(ProxiesTestCase):
         self.patch(SharedWatch, "stop", lambda watch: running.remove(watch) or stop(watch))
         return running
 
+    @slow
     def test_everyKind(self) -> None:
         """Without servers, also after the agent's restart, an Envoy's first start brings what it would with them."""
         self.start(acl=ACL)

@@ -9,6 +9,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 
+from tests import slow
 from tests.agent.monitoring.changing import MetricsTestCase, changes
 from tests.providers.mock_openid import CONFIG, REDIRECT, RULE, MockOpenID
 from txconsul.endpoints.methods import METHODS
@@ -95,6 +96,7 @@ class RequestTests(MetricsTestCase):
         self.ask("POST", "query", {"Name": "q", "Service": {"Service": "web"}})
         self.ask("PUT", "operator/autopilot/configuration", {"CleanupDeadServers": False})
 
+    @slow
     @changes("leader.reapTombstones fsm.tombstone")
     def test_tombstones(self) -> None:
         """The memory of a deleted key ends after a quarter of an hour."""
@@ -267,6 +269,7 @@ class GossipTests(MetricsTestCase):
         self.ask("PUT", "event/fire/deploy")
         self.cluster.advance(1)
 
+    @slow
     @changes(
         "serf.member.failed serf.member.flap memberlist.msg.suspect memberlist.msg.dead memberlist.health.score",
         "memberlist.degraded.probe memberlist.degraded.timeout",

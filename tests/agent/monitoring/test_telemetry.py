@@ -9,6 +9,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 
+from tests import slow
 from tests.agent.configuring import ConfigurationTestCase
 from txconsul.agent.monitoring.gauges import runtime_gauges
 from txconsul.agent.monitoring.telemetry import FOLLOWERS_MAX, QUEUED_INTERVALS_MAX, Telemetry, metrics_for
@@ -105,6 +106,7 @@ class TelemetryTests(ConfigurationTestCase):
             self.telemetry.follow()
         self.assertRaises(Unavailable, self.telemetry.follow)
 
+    @slow
     def test_collector(self) -> None:
         """The duration of garbage collections is measured until the service ends."""
         gc.collect()

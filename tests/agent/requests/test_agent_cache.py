@@ -9,6 +9,7 @@ from typing import Any
 from twisted.internet.defer import CancelledError, Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.caching import CachedServer
 from txconsul.agent.requests.agent_cache import FETCH_SECONDS, NoCachedResponse
 from txconsul.agent.requests.cache_settings import CACHED
@@ -358,6 +359,7 @@ class _Follower:
 class FollowingTests(SynchronousTestCase):
     """Watching through the cache, whatever happens."""
 
+    @slow
     def test_nothingIsMissed(self) -> None:
         """
         Services change, servers fail and return, fetches are limited, entries expire. In the end all clients have the

@@ -6,6 +6,7 @@ import gc
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog.reads import VIEW_SECONDS
 from txconsul.testing import MemoryCluster
@@ -14,6 +15,7 @@ from txconsul.testing import MemoryCluster
 class CacheMemoryTests(SynchronousTestCase):
     """One server."""
 
+    @slow
     def test_freed(self) -> None:
         """A result is freed when the next one replaces it, or when it expires."""
         cluster = MemoryCluster().start()

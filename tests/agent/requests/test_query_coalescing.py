@@ -7,6 +7,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.agent.requests.query_coalescing import QueryCoalescer
 from txconsul.door.door_context import NextHop
 from txconsul.door.read_responses import ReadResponse
@@ -180,6 +181,7 @@ class ClusterTests(SynchronousTestCase):
         """The number of blocking queries at the servers."""
         return sum(server.agent.context.blocking for server in self.cluster.servers if server.agent is not None)
 
+    @slow
     def test_oneWatcher(self) -> None:
         """
         Two hundred equal queries at a client agent are one query at the servers, and all are answered after a change.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase
 from tests.transports.mesh_gateway.datacenters import FederationTestCase
 from txconsul.net.memory import Conditions
@@ -54,6 +55,7 @@ class SilenceTestCase(LoggingTestCase):
 class OtherDatacenterTests(SilenceTestCase):
     """Calls to txconsul's servers."""
 
+    @slow
     def test_oneSilentServer(self):
         """Reads and blocking queries also go to another server. A write stays where it is, and is carried out once."""
         self.federate()
@@ -76,6 +78,7 @@ class OtherDatacenterTests(SilenceTestCase):
         for text in ("does not respond", "responds again"):
             self.assertTrue(self.lines(f"{text}: server={silent.name} address={silent.address}:8300 datacenter=dc2"))
 
+    @slow
     def test_silentDatacenter(self):
         """All servers are noticed together, then calls fail at once, and work soon after the link has returned."""
         self.federate(clients=1)
@@ -138,6 +141,7 @@ class OtherDatacenterTests(SilenceTestCase):
         self.cluster.advance(2.7)
         self.assertTrue(self.here.agent.routing.router.is_unreachable("dc2"))
 
+    @slow
     def test_restarts(self):
         """No read fails while each server restarts, whether it stops, is killed or falls silent."""
         self.federate()
@@ -152,6 +156,7 @@ class OtherDatacenterTests(SilenceTestCase):
                 leader.start()
                 self.cluster.advance(15)
 
+    @slow
     def test_snapshots(self):
         """A snapshot is saved and restored by another server."""
         self.federate()
@@ -236,6 +241,7 @@ class GossipTests(SilenceTestCase):
         self.assertEqual(self.members(self.here)["dc2-server1.dc2"], (self.there[0].address, 1))
         self.assertTrue(self.lines("two agents are called dc2-server1.dc2"))
 
+    @slow
     def test_longCut(self):
         """Servers that have marked each other as failed are alive again soon after the cut."""
         self.federate(1)

@@ -2,10 +2,12 @@
 
 from twisted.internet.defer import Deferred
 
+from tests import slow
 from tests.agent.secure.operated import OperatedTestCase, SteadyLoad
 from txconsul.raft.autopilot import ChangeKind, ServerChange
 
 
+@slow
 class AdmissionTests(OperatedTestCase):
     def test_client_with_tags_of_a_server(self):
         """A client agent that gossips a server's tags is not added to Raft, and does not become that server."""

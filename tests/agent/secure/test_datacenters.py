@@ -5,7 +5,7 @@ from random import Random
 from msgspec.structs import replace
 from twisted.logger import LogLevel, formatEvent, globalLogPublisher
 
-from tests import long_search
+from tests import long_search, slow
 from tests.agent.secure.federation import SecuredDatacentersTestCase
 from tests.leader.secure.applicants import Applicant
 from txconsul.connect.agents_authority import new_founding, public_key_of, setup_chain, sign_agent
@@ -24,6 +24,7 @@ def new_datacenter(name, **body):
 
 
 class NewDatacenterTests(SecuredDatacentersTestCase):
+    @slow
     def test_threeDatacenters(self):
         """Each gets its own root and LAN key, and all that the primary shares. Secondaries trust each other."""
         cluster = self.federate(3, started=2)
@@ -54,6 +55,7 @@ class NewDatacenterTests(SecuredDatacentersTestCase):
         cluster.advance(65)
         self.assertIs(self.stored("dc2"), before)  # an idle exchange writes nothing
 
+    @slow
     def test_withoutPrimary(self):
         """A secondary invites its own agents while the primary is down. The doctor names the failing exchange."""
         cluster = self.federate()
@@ -195,6 +197,7 @@ class AdmissionTests(SecuredDatacentersTestCase):
         self.assertIn("ports.serf_wan", self.ask("dc1", "PUT", "invitation", new_datacenter("dc2")).text)
 
 
+@slow
 class ExchangeTests(SecuredDatacentersTestCase):
     def test_rotations(self):
         """No request fails while roots are replaced and distrusted. A removed server's replication token ends."""
@@ -255,6 +258,7 @@ class ExchangeTests(SecuredDatacentersTestCase):
         self.wait_for_links("dc1", "dc2")
 
 
+@slow
 class LossTests(SecuredDatacentersTestCase):
     def test_promotion(self):
         """The new primary admits datacenters, and the old one returns as a secondary."""

@@ -1,5 +1,6 @@
 """A secured agent does not give a management token to requests without a token."""
 
+from tests import slow
 from tests.agent.cluster.secured import ROOT, acl, ask
 from tests.agent.secure.federation import SecuredDatacentersTestCase
 from tests.agent.secure.invited import InvitedTestCase
@@ -66,6 +67,7 @@ class DefaultTokenTests(InvitedTestCase):
         for token in (self.harmless, ""):
             self.assertEqual(self.set(self.client, "default", token).status, 200)
 
+    @slow
     def test_atStart(self):
         """A token of the start gives a warning once a server responds, until it is replaced."""
         self.begin()

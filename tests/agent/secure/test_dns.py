@@ -1,5 +1,6 @@
 """DNS between secured datacenters."""
 
+from tests import slow
 from tests.agent.secure.federation import SecuredDatacentersTestCase
 from tests.agent.stored.restarting import RestartingTestCase
 
@@ -20,6 +21,7 @@ class OtherDatacenterTests(SecuredDatacentersTestCase):
                 self.assertEqual(self.resolve(f"only{number}.service.dc{number}"), [f"10.9.9.{number}"], agent.name)
                 self.assertEqual(self.resolve(f"n.node.dc{number}"), [f"10.9.9.{number}"], agent.name)
 
+    @slow
     def test_answers(self):
         """Each agent answers for each datacenter, also by a failover, and after the global token was deleted."""
         self.start()

@@ -1,11 +1,12 @@
 """Rotations, removals and restores in a federation."""
 
-from tests import long_search
+from tests import long_search, slow
 from tests.agent.secure.operated import OperatedTestCase, SteadyLoad, secured
 
 NEW_ID = "11111111-1111-4111-8111-111111111111"
 
 
+@slow
 class FederationTests(OperatedTestCase):
     def are_federated(self, one, other):
         """Whether each of two servers can write to the other's datacenter."""

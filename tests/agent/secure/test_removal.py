@@ -2,7 +2,7 @@
 
 import json
 
-from tests import long_search
+from tests import long_search, slow
 from tests.agent.secure.operated import DAY, OperatedTestCase, SteadyLoad, secured
 from txconsul.agent.secure.renewal import CredentialsRenewal
 
@@ -10,6 +10,7 @@ NEW_ID = "11111111-1111-4111-8111-111111111111"
 
 
 class ClientRemovalTests(OperatedTestCase):
+    @slow
     def test_client(self):
         """A client agent is shut out and says so. No other request fails, and its name is free."""
         cluster = self.start(3, 2)
@@ -72,6 +73,7 @@ class ClientRemovalTests(OperatedTestCase):
         lost.start("10.0.1.9")
         self.wait(lambda: b'"passing"' in self.ask(other, "GET", "/v1/health/node/client1").body, 2)
 
+    @slow
     def test_stays_in_gossip(self):
         """An agent that goes on with gossip does not return to the catalog. Its key is forgotten after 30 days."""
         self.patch(CredentialsRenewal, "_on_error", lambda self, error: True)
@@ -127,6 +129,7 @@ class ClientRemovalTests(OperatedTestCase):
             self.assertEqual(self.ask(client, method, f"/v1/operator/{target}", token="").status, 403)
 
 
+@slow
 class ServerRemovalTests(OperatedTestCase):
     def assert_removed(self, lost, old_root):
         """The server is out of Raft and the catalog, and all others trust only a new root."""

@@ -7,6 +7,7 @@ from functools import partial
 from msgspec.structs import replace
 from twisted.internet.error import ConnectionRefusedError
 
+from tests import slow
 from tests.agent.secure.invited import DAY, InvitedTestCase
 from txconsul.connect.agents_authority import new_gossip_key, with_new_root
 from txconsul.errors import DiskFull
@@ -50,6 +51,7 @@ class RenewalTests(InvitedTestCase):
         self.assert_works(cluster["client1"])
         self.assertEqual(self.lines("certificate expires"), [])
 
+    @slow
     def test_wholeCluster(self) -> None:
         """A cluster that was off for longer than its certificates last comes back, and the doctor finds nothing."""
         cluster = self.create(3, 1).start()
@@ -63,6 +65,7 @@ class RenewalTests(InvitedTestCase):
         cluster.advance(30)  # the client's first reports were refused, and it repeats them after 15 s
         self.assertEqual(self.findings(cluster["client1"]), "")
 
+    @slow
     def test_movedServers(self) -> None:
         """After expiry, an agent finds moved servers by retry_join, or by the name in its first or a new invitation."""
         cluster = self.create(clients=3)
@@ -84,6 +87,7 @@ class RenewalTests(InvitedTestCase):
         self.assert_works(*cluster.clients, seconds=60)
         self.assertEqual([server.rpc for server in by_join.agent.secured.credentials.servers], ["10.0.0.99:8300"])
 
+    @slow
     def test_missedChanges(self) -> None:
         """A server and a client agent come back after expiry, two new roots without the old, and new gossip keys."""
         cluster = self.create(3, 1, configuration={"transports": {"lan": "tls"}}).start()

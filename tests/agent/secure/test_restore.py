@@ -3,6 +3,7 @@
 import json
 from io import BytesIO
 
+from tests import slow
 from tests.agent.secure.operated import OperatedTestCase, secured
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.snapshot_archive import write_archive
@@ -31,6 +32,7 @@ class RestoreTests(OperatedTestCase):
         for token in (secured(agent).credentials.agent_token, secured(agent).credentials.dns_token):
             self.assertEqual(self.ask(agent, "GET", "/v1/acl/token/self", token=token).status, 200)
 
+    @slow
     def test_same_cluster(self):
         """Later agents stay, removed ones stay out, and neither a distrusted root nor an invitation comes back."""
         cluster = self.start(2, 1)
@@ -54,6 +56,7 @@ class RestoreTests(OperatedTestCase):
         self.assert_member(follower)
         self.assertNotIn(lost.name, self.nodes(later))
 
+    @slow
     def test_new_machines(self):
         """The snapshot's client agents come back by themselves, and both management tokens work."""
         cluster = self.start(2, 2)

@@ -1,5 +1,6 @@
 """C{txconsul operator rotate-authority}, and what happens to roots by themselves."""
 
+from tests import slow
 from tests.agent.secure.operated import DAY, OperatedTestCase, SteadyLoad, secured
 from txconsul.connect.certificate_parsing import read_certificate
 from txconsul.connect.root_lifetimes import ROOTS_MAX
@@ -18,6 +19,7 @@ class RotationTests(OperatedTestCase):
 
         self.wait(is_done, 70)
 
+    @slow
     def test_no_request_fails(self):
         """Not in rotations, at the end of an earlier root, or in a distrust. An earlier invitation still works."""
         cluster = self.start()
@@ -36,6 +38,7 @@ class RotationTests(OperatedTestCase):
         cluster.advance(1)
         self.assertEqual(load.finish(), [])
 
+    @slow
     def test_by_themselves(self):
         """An earlier root is trusted for as long as its certificates last. A root is replaced at half of its life."""
         cluster = self.start(1, 1)

@@ -6,7 +6,7 @@ import json
 
 from msgspec.structs import replace
 
-from tests import tries
+from tests import slow, tries
 from tests.agent.cluster.secured import ask
 from tests.agent.secure.invited import InvitedTestCase
 from tests.agent.stored.restarting import RestartingTestCase
@@ -55,6 +55,7 @@ class FounderTests(InvitedTestCase):
         self.assertEqual((listeners["http"], listeners["https"]), (["127.0.0.1:8500"], ["10.0.0.1:8501"]))
         self.assertEqual(listeners["grpc_tls"], [])
 
+    @slow
     def test_crashes(self) -> None:
         """After a crash between any two writes of the founding, the next start completes the same cluster."""
         for writes in range(0, 100, STRIDE):
@@ -164,6 +165,7 @@ class InvitedTests(InvitedTestCase):
         client.files["secure/agent.json"] = client.files["secure/agent.json"][:100]
         self.assertIn("is damaged", self.refusal(client))
 
+    @slow
     def test_crashes(self) -> None:
         """An invitation with one use is enough after a crash at any moment, and after a failed write of any file."""
         cluster = self.create().start()

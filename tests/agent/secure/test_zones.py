@@ -6,6 +6,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from tests import slow
 from tests.agent.secure.operated import OperatedTestCase
 from txconsul.agent.pools import tags
 from txconsul.language.hcl import values as hcl
@@ -36,6 +37,7 @@ class ZonesTests(OperatedTestCase):
     def findings(self):
         return self.get(self.client, "/v1/txconsul/diagnosis")["Findings"] or []
 
+    @slow
     def test_example(self):
         """With the manual's settings, standbys take over for a removed voter and for a lost zone."""
         if not PAGE.is_file():
@@ -72,6 +74,7 @@ class ZonesTests(OperatedTestCase):
         lost[0].start()
         self.wait(lambda: self.voters() == "abc", 60)
 
+    @slow
     def test_earlierTag(self):
         """A tag that an earlier release has stored acts only when it is set again."""
         self.start_zones("aaaa", {"autopilot": {}, "node_meta": {"zone": "a"}})

@@ -9,6 +9,7 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.agent.server.delegate import ServerDelegate
 from txconsul.agent.server.port import OwnPort, PortClosed
 from txconsul.metrics.metrics import Metrics
@@ -66,6 +67,7 @@ class GroupTests(SynchronousTestCase):
         self.assertEqual(old.ask("GET", "/v1/kv/b?stale&raw").body, b"2")
         self.assertFalse(old.leads)
 
+    @slow
     def test_movedServer(self) -> None:
         """A server that starts anew with another address is found by gossip."""
         moved, third = self.others()

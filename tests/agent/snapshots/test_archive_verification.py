@@ -9,6 +9,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.agent.snapshots import archive_verification
 from txconsul.agent.snapshots.archive_verification import (
     Restored,
@@ -60,6 +61,7 @@ class ProofTests(SynchronousTestCase):
         self.assertEqual(next(snapshot.freeze(self.store)), b"")
         self.assertEqual(verify_in_process(self.path, Event()), found)
 
+    @slow
     def test_damaged(self) -> None:
         """Each damage is found, and the reason is the same in another process."""
         middle = len(self.archive) // 2

@@ -10,6 +10,7 @@ from zlib import crc32
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.agent.streaming import connections, health_streams, selection, subscription
 from txconsul.agent.streaming.health_streams import IDLE_SECONDS, HealthStreams
 from txconsul.grpc.channel import Channel, StreamingCall
@@ -138,6 +139,7 @@ class ReadTests(StreamsTestCase):
             self.assertEqual(self.outcome(waiting), (["a", "b", "c"], "blocking-query"))
             self.assertEqual(backend(self.get("cached")), "blocking-query")
 
+    @slow
     def test_sameAsServer(self) -> None:
         """After any changes, each kind of query has the result and the index that the server has."""
         self.patch(selection, "CHANGES_MAX", 3)
@@ -197,6 +199,7 @@ class ReadTests(StreamsTestCase):
         self.start()
         self.assertEqual(self.outcome(self.request("peer=other&cached")), ([], "streaming"))
 
+    @slow
     def test_onlyChanges(self) -> None:
         """A snapshot of many messages and windows is decoded once; after that, only what changes."""
         self.start()
@@ -211,6 +214,7 @@ class ReadTests(StreamsTestCase):
         self.assertEqual((len(encoded), len(decoded)), (1, 1))
 
 
+@slow
 class LifetimeTests(StreamsTestCase):
     """When subscriptions start, move and end."""
 

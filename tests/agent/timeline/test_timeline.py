@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from tests import slow
 from tests.agent.cluster.secured import ROOT, acl, ask
 from tests.agent.timeline.timelines import FAST, TimelineTestCase, seconds, titles
 from txconsul.agent.doctor.examiner import Examiner
@@ -19,6 +20,7 @@ class ClusterTests(TimelineTestCase):
         super().setUp()
         self.start(servers=3, clients=2, acl=acl(), performance=FAST)
 
+    @slow
     def test_outage(self):
         """The failure of the leader and of a client, and their return, are recorded while no user looks."""
         before, old = self.get("timeline"), self.cluster.leader()
@@ -62,6 +64,7 @@ class ClusterTests(TimelineTestCase):
         self.assertIn(f"Server {old.name} failed", titles(filtered, "member"))
         self.assertEqual(ask(self.cluster["client1"], "GET", "txconsul/timeline", secret="").status, 403)
 
+    @slow
     def test_without_leader(self):
         """The last server responds. It counts the requests that fail."""
         last = self.cluster.leader()
@@ -76,6 +79,7 @@ class ClusterTests(TimelineTestCase):
         self.assertIn("critical", [event["Severity"] for event in found["Events"] if event["Kind"] == "finding"])
         self.assertTrue(any(found["Series"]["Errors"]))
 
+    @slow
     def test_client_report(self):
         """The problem of a client agent is recorded from its start to its end, with no diagnosis."""
         client = self.cluster["client1"]
@@ -146,6 +150,7 @@ class ServerTests(TimelineTestCase):
         self.patch(self.recorder(), "_wall_ns", lambda: later)
         self.assertEqual(self.get("timeline")["Events"], [])
 
+    @slow
     def test_load(self):
         """The series have the requests of each minute. A healthy cluster is not examined for the timeline."""
         examinations = []

@@ -6,6 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from txconsul.endpoints.kv import history
 from txconsul.testing import MemoryCluster
 
@@ -120,6 +121,7 @@ class BrowsingTests(SynchronousTestCase):
         part = self.json("GET", f"{ROUTE}/deletions?prefix=a/")
         self.assertEqual(([change["Key"] for change in part["Changes"]], part["Omitted"]), (["a/bb"], 1))
 
+    @slow
     def test_keepExpiry(self) -> None:
         """A key and its copy get the newest time of expiry. The key keeps its lock."""
         session = self.json("PUT", "/v1/session/create", {"Node": "server1", "NodeChecks": []})["ID"]

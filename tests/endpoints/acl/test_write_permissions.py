@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import long_search, seeds
+from tests import long_search, seeds, slow
 from tests.endpoints.write_model import Caller, Permission, State, changed, violations
 from tests.endpoints.write_samples import FIELDS, KEYS, NODES, PEER, QUERIES, SERVICES, Samples
 from tests.providers.sample_plugins import Believing
@@ -286,6 +286,7 @@ class RandomWriteTests(SynchronousTestCase):
         self.assertEqual(methods - FIELDS.keys(), excused)
         self.assertEqual([name for name in excused if isinstance(METHODS[name], Write)], [])
 
+    @slow
     def test_permissions(self) -> None:
         """No row changes without permission, and the samples of every method change some."""
         effective: Counter[str] = Counter()

@@ -8,6 +8,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.endpoints.kv.tokens import token
 from tests.endpoints.serving import evaluated
 from tests.state.driving import Driven
@@ -38,6 +39,7 @@ class BrowsingTests(SynchronousTestCase):
             parts.append(self.read(method, record(after=parts[-1].after, **fields), rights))
         return [row for part in parts for row in part.keys]
 
+    @slow
     def test_anyKeys(self) -> None:
         """For any keys, prefix, limit and rights, the parts together have and count what the token may read."""
         self.patch(browsing, "MATCHES_MAX", 3)

@@ -6,6 +6,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.endpoints.kv.tokens import token
 from tests.endpoints.serving import evaluated
 from tests.state.driving import Driven
@@ -30,6 +31,7 @@ class PagesTests(SynchronousTestCase):
         page: KeyPage = evaluated(METHODS["KVS.Page"], self.it.store, request, authorizer)[1]
         return page
 
+    @slow
     def test_anyPages(self) -> None:
         """
         For any keys, prefix, limit and rights: the pages together have exactly the keys that the token may read, each

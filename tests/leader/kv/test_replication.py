@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.endpoints.serving import Served
 from tests.leader.restricting import restrict
 from txconsul.errors import InvalidRequest, NoPathToDatacenter
@@ -270,6 +271,7 @@ class KeyReplicatorTests(SynchronousTestCase):
 class DatacenterTests(SynchronousTestCase):
     """Whole servers of two datacenters."""
 
+    @slow
     def test_cut(self) -> None:
         """Keys are equal soon after a cut of ten minutes, and each datacenter can own some of them."""
         cluster = MemoryCluster(servers=1, datacenters=("dc1", "dc2"))

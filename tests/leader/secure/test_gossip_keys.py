@@ -5,6 +5,7 @@ from __future__ import annotations
 from base64 import b64decode, b64encode
 from types import SimpleNamespace
 
+from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase, ask
 from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.agent.secure.renewal import CredentialsRenewal
@@ -72,6 +73,7 @@ class GossipKeysTestCase(LoggingTestCase):
 
 
 class RotationTests(GossipKeysTestCase):
+    @slow
     def test_command(self):
         """No member fails. An agent that is off is named, and returns; one that is invited meanwhile works."""
         cluster = self.secure(1, 2)
@@ -142,6 +144,7 @@ class RotationTests(GossipKeysTestCase):
 
 
 class DatacenterTests(GossipKeysTestCase):
+    @slow
     def test_datacenters(self):
         """The commands reach both datacenters from the secondary. One that is off is named, and rotates later."""
         cluster = self.secure(1, 0, datacenters=("dc1", "dc2"))

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from twisted.internet.defer import Deferred, DeferredList
 from twisted.internet.protocol import Protocol
 
+from tests import slow
 from tests.leader.secure.applicants import SecuredClusterTestCase, state_of
 from txconsul.connect.agents_authority import fingerprint, public_key_of
 from txconsul.connect.certificate_parsing import read_certificate
@@ -102,6 +103,7 @@ class RedemptionTests(SecuredClusterTestCase):
         named = self.ask("DELETE", "operator/agent/new").json()["OpenInvitations"]
         self.assertEqual([(one["Used"], one["Uses"]) for one in named], [(1, 2), (0, 1)])
 
+    @slow
     def test_guessing(self):
         """The limit is the cluster's, whichever server is asked. Other addresses and recorded keys are not affected."""
         servers = self.start(3).servers
@@ -140,6 +142,7 @@ class RedemptionTests(SecuredClusterTestCase):
             refusals = [result.getErrorMessage() for is_good, result in results if not is_good]
             self.assertEqual([cause in refusal for refusal in refusals], [True] * 5)
 
+    @slow
     def test_raceAcrossLeaders(self):
         """A leader is cut off with a claim in its log. The next one gives the use to another agent."""
         cluster = self.start(3)
@@ -178,6 +181,7 @@ class RedemptionTests(SecuredClusterTestCase):
             cluster.advance(0.1)
         self.assertEqual(accepted, [2])
 
+    @slow
     def test_expiredOrDeleted(self):
         """They fail at each server: one with a slow clock, one whose state lacks the deletion, and a former leader."""
         cluster = self.start(3)
@@ -208,6 +212,7 @@ class RedemptionTests(SecuredClusterTestCase):
         self.assertRefused("has expired", expired.redeem)
         self.assertEqual(len(state_of(cluster.leader()).agents), 3)
 
+    @slow
     def test_crashAtEachStep(self):
         """Once the claim is committed, only its key succeeds at the next leader. It gets one pair of tokens."""
         cluster = self.start(3)

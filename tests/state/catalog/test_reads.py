@@ -7,6 +7,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.state.driving import Driven, key_op, rows
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.nodes import Node, RegisterRequest
@@ -285,6 +286,7 @@ class DeregisteringManyTests(SynchronousTestCase):
             it.register(node, service=service, checks=checks)
         return it
 
+    @slow
     def test_asOneByOne(self) -> None:
         """The result, with all indexes and free addresses, is the same as after removing the services one by one."""
         for seed in range(20):

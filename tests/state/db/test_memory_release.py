@@ -8,6 +8,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.state.driving import Driven
 from txconsul.records.catalog.services import NodeService
 from txconsul.state.db.memory_release import STEP_ROWS
@@ -18,6 +19,7 @@ from txconsul.state.schema.tables import Tables
 class ClearingTests(SynchronousTestCase):
     """The old state after a restore."""
 
+    @slow
     def test_freed(self) -> None:
         """Its tables are freed without the garbage collector; returned data and waiting queries stay valid."""
         it = Driven()

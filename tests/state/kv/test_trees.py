@@ -7,6 +7,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.state.driving import Driven, key_op
 from txconsul.state.db import ordered_table, sorted_rows
 from txconsul.state.db.watches import kv_key, kv_prefix
@@ -46,6 +47,7 @@ class TreeTests(SynchronousTestCase):
         self.assertEqual((found.value, found.create_index), (b"new", gone + 1))
         self.assertEqual(sorted(self.it.store.tables.kv.rows), [b"t/50", b"u"])
 
+    @slow
     def test_anyOrder(self) -> None:
         """After any writes, refused commands and removals, the store is the same as a dict."""
         for seed in range(60):

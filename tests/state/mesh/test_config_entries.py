@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from tests import slow
 from tests.state.mesh.entries import EntriesTestCase
 from txconsul.records.catalog.services import NodeService, ServiceConnect
 
@@ -117,6 +118,7 @@ class FittingTests(EntriesTestCase):
         self.put("service-resolver", "old", Redirect={"Service": "web", "ServiceSubset": "v1"})
         self.refused('service "web" does not have a subset named "v1"', "service-resolver", "web", op="delete")
 
+    @slow
     def test_manySplitters(self) -> None:
         """A long row of splitters gives an error, which is the same on every server."""
         self.put("proxy-defaults", Config={"protocol": "http"})

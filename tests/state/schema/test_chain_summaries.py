@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
-from tests import seeds
+from tests import seeds, slow
 from tests.state.mesh.entries import EntriesTestCase
 from txconsul.codec.config_entry import entry_from
 from txconsul.connect import discovery_chain
@@ -111,6 +111,7 @@ def identities(chain: Chain) -> set[tuple[str, str, str]]:
 class ChainSummariesTests(EntriesTestCase):
     """See L{txconsul.state.schema.chain_summaries}."""
 
+    @slow
     def test_sameResults(self) -> None:
         """Random writes and deletions are accepted and refused as if all chains were compiled each time."""
         results = set()

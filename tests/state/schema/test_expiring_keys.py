@@ -8,6 +8,7 @@ from random import Random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.state.driving import Driven, key_op
 from txconsul.codec.gomsgpack import encode
 from txconsul.records.kv.keys import DirEntry
@@ -79,6 +80,7 @@ class ExpiringKeysTests(SynchronousTestCase):
         self.it.kv("set", b"c", b"1", expires_at=40)
         self.assertEqual(woken, [self.it.index])
 
+    @slow
     def test_anyOrder(self) -> None:
         """After any writes, transactions that fail, and deleted trees, the order is that of the keys in the store."""
         for seed in range(60):

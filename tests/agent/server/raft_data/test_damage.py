@@ -9,6 +9,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.server.raft_data.servers import (
     MANY_SEGMENTS,
     ONE_SEGMENT,
@@ -76,6 +77,7 @@ def damages(own: Path, sources: dict[str, Path]) -> Iterator[tuple[str, Callable
         yield f"snapshot replaced from {source}", partial(replace_snapshots, snapshots(own)[:1], snapshots(other)[:1])
 
 
+@slow
 class DamageTests(SynchronousTestCase):
     def wrong_results(self, size: int, backend: Backend, *, has_snapshots=True, former=False, killed=False) -> set[str]:
         """
