@@ -11,6 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.counting import at_most_lines
 from txconsul.testing.linearizability import (
     IMPOSSIBLE,
@@ -146,6 +147,7 @@ class RegisterTests(SynchronousTestCase):
         text = self.refused(op(1, 2, ("write", 1), True, "a"), op(3, 4, ("read",), 1, "b"))
         self.assertTrue(text.startswith("b: not linearizable"))
 
+    @slow
     def test_definition(self) -> None:
         """The result is the same as by trying all orders."""
         inputs = st.one_of(
@@ -209,6 +211,7 @@ class OtherModelTests(SynchronousTestCase):
 class SizeTests(SynchronousTestCase):
     """Long histories."""
 
+    @slow
     def test_thousand(self) -> None:
         """A thousand operations of ten clients need only a short search, with up to a tenth of unknown outcomes."""
         for unknown in (0.0, 0.1):

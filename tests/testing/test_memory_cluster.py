@@ -11,6 +11,7 @@ from twisted.internet.error import ConnectionLost, ConnectionRefusedError
 from twisted.trial.unittest import SynchronousTestCase
 
 import txconsul.testing
+from tests import slow
 from tests.counting import at_most_lines
 from txconsul.configuration import ConfigurationError
 from txconsul.testing import Conditions, MemoryCluster, Response
@@ -73,6 +74,7 @@ class LoneServerTests(SynchronousTestCase):
         self.server.ask("PUT", "/v1/kv/a", "2")
         self.assertEqual(self.cluster.result(waiting).json()[0]["Value"], "Mg==")
 
+    @slow
     def test_hour(self) -> None:
         """An hour takes a moment, and a session without renewal ends."""
         session = self.server.ask("PUT", "/v1/session/create", {"TTL": "10s"}).json()["ID"]
@@ -174,6 +176,7 @@ class GroupTests(SynchronousTestCase):
         self.cluster.advance(10)
         self.assertEqual((old.leads, old.ask("GET", "/v1/kv/a?raw").text), (False, "1"))
 
+    @slow
     def test_added(self) -> None:
         """An additional server becomes a voter after some time, an additional client finds the others."""
         server, client = self.cluster.add(), self.cluster.add(server=False)
@@ -183,6 +186,7 @@ class GroupTests(SynchronousTestCase):
         self.assertEqual({one["Node"]: one["Voter"] for one in group}[server.name], True)
         self.assertEqual((len(group), server.name, client.name), (4, "server4", "client1"))
 
+    @slow
     def test_parted(self) -> None:
         """A leader that is cut off accepts no writes, but the others do; after that, all have the same data."""
         old = self.cluster.leader()
@@ -213,6 +217,7 @@ class DatacenterTests(SynchronousTestCase):
         self.assertIs(cluster.leader("dc2"), there)
 
 
+@slow
 class CostTests(SynchronousTestCase):
     """The resources of a cluster."""
 

@@ -11,7 +11,7 @@ from random import Random
 from msgspec import structs
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import tries
+from tests import slow, tries
 from tests.endpoints.command_samples import IDS, INGRESS
 from tests.endpoints.following import Server
 from tests.endpoints.read_samples import requests
@@ -113,6 +113,7 @@ class ReadCheckTests(SynchronousTestCase):
         self.assertEqual(complaint, "Catalog.ListNodes does not declare that it depends on authorizer.accessor")
         self.assertEqual(self.undeclared("Catalog.ListNodes", request, function=own_accessor, view_index=None), "")
 
+    @slow
     def test_notForUsers(self):
         """The clusters in the tests of users do not even load it, and so neither do their agents."""
         script = "import sys, txconsul.testing.memory_cluster; sys.exit('txconsul.state.recording' in sys.modules)"

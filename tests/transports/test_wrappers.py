@@ -8,6 +8,7 @@ from twisted.internet.protocol import Factory
 from twisted.protocols.policies import ProtocolWrapper
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
+from tests import slow
 from tests.transports.wrappers import Minimal, Wrapping
 from txconsul.agent.pools import tags
 from txconsul.rpc.snapshot.client import NO_HALF_CLOSE
@@ -33,6 +34,7 @@ class ClusterTests(SynchronousTestCase):
         cluster.until(lambda: cluster["client1"].ask("PUT", "/v1/kv/a", VALUE).status == 200)
         return cluster
 
+    @slow
     def test_snapshots(self):
         """Snapshots are saved and restored through a client agent, a follower and another datacenter."""
         cluster = self.start(Minimal, 2, ("dc1", "dc2"))

@@ -9,6 +9,7 @@ from typing import Any
 from twisted.internet.defer import fail, succeed
 from zope.interface import implementer
 
+from tests import slow
 from tests.agent.cluster.job_statuses import statuses
 from tests.net.live_objects import count
 from tests.transports.mesh_gateway.datacenters import GATEWAY_PORT, FederationTestCase
@@ -18,6 +19,7 @@ from txconsul.interfaces import IAddressProvider
 from txconsul.transports.mesh_gateway import dialing, packets
 
 
+@slow
 class ThreeServersTests(FederationTestCase):
     """Two datacenters of three servers and a client agent. No test may send anything directly between them."""
 
@@ -125,6 +127,7 @@ class SingleServerTests(FederationTestCase):
         self.add_gateway("dc2")
         self.until(lambda: self.can_write("dc1", "dc2"), 10)
 
+    @slow
     def test_sameAddress(self) -> None:
         """Servers of different datacenters may have the same address."""
         self.secondary.configuration["advertise_addr_wan"] = self.primary.address
@@ -160,6 +163,7 @@ class SingleServerTests(FederationTestCase):
         self.kill_gateway("dc2-gateway1")
         self.until(lambda: self.can_write("dc2", "dc1"), 5)
 
+    @slow
     def test_staleState(self) -> None:
         """All of the primary's gateways have moved. The provider in C{primary_gateways} finds the new one."""
         cloud = Cloud()
@@ -209,6 +213,7 @@ class SingleServerTests(FederationTestCase):
         self.until(lambda: self.logged("x509: certificate is not valid for server1.server.dc1.consul"), 60)
         self.assertFalse(self.can_write("dc2", "dc1"))
 
+    @slow
     def test_changeFromDirect(self) -> None:
         """The datacenters change to gateways one after the other, and reach each other meanwhile."""
         through_gateways = [dict(server.configuration) for server in self.cluster.servers]
@@ -227,6 +232,7 @@ class SingleServerTests(FederationTestCase):
             self.assertEqual(self.logged("Suspecting") + self.logged("not to packets"), [])
         self.assertEqual(self.crossings, set())
 
+    @slow
     def test_noCycles(self) -> None:
         """Connections that have ended are freed without the cycle collector."""
         kinds = (
@@ -260,6 +266,7 @@ class TopologyTests(FederationTestCase):
         self.until(lambda: self.can_write("dc2", "dc3") and self.can_write("dc3", "dc2"), 5)
         self.assertEqual(self.crossings, set())
 
+    @slow
     def test_gatewayBesideLeader(self) -> None:
         """A call that comes from a gateway on the leader's machine is not taken for one of the leader."""
         self.prepare()

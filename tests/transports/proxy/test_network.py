@@ -14,6 +14,7 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 from zope.interface.verify import verifyObject
 
+from tests import slow
 from tests.agent.certificates.issued import CLIENT, FOREIGN_SERVER, SERVER, VERIFIED, Files
 from tests.net.protocols import Sides
 from tests.transports.proxy.fake_proxy import FakeProxy
@@ -134,6 +135,7 @@ class ClusterTests(Files):
         """The statuses of the members of a pool."""
         return [member["Status"] for member in agent.ask("GET", f"/v1/agent/members{query}").json()]
 
+    @slow
     def test_federation(self) -> None:
         """
         Datacenters that reach only the proxy forward requests, also with C{serf_wan_allowed_cidrs}. The proxy can read
@@ -173,6 +175,7 @@ class ClusterTests(Files):
         self.assertEqual({host for host, _ in self.proxy.destinations}, {cluster["server1"].address})
         cluster.stop()
 
+    @slow
     def test_insideDatacenter(self) -> None:
         """With C{lan} and C{rpc}, no agent needs to reach another. A killed one is detected."""
         cluster = self.make_cluster(3, 1, ("dc1",), lan=SOCKS, rpc=HTTP)

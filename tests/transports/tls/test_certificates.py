@@ -8,6 +8,7 @@ from OpenSSL import crypto
 from twisted.internet.protocol import Protocol
 from twisted.protocols.tls import TLSMemoryBIOFactory
 
+from tests import slow
 from tests.agent.certificates.issued import CA, CLIENT, FOREIGN_SERVER, MESH, PRETENDER, SERVER, VERIFIED
 from tests.net.tls.issued import STRANGER, authority, certificate_pem
 from tests.transports.tls.hosts import PORT, Host, HostsTestCase, issue
@@ -77,6 +78,7 @@ class CertificateTests(HostsTestCase):
         for refused in (CLIENT, PRETENDER, issue(MESH, NAMES, AGENT), issue(CA, NAMES, AGENT)):
             self.assertFalse(self.accepts(tls, refused, link="wan"))
 
+    @slow
     def test_meshServices(self) -> None:
         """Services and gateways are refused with any names, also if their CA chains to the agents' or is the same."""
         chained = authority("Mesh CA", CA, ca=True)

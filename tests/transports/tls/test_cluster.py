@@ -6,6 +6,7 @@ from base64 import b64encode
 from typing import Any
 
 from simulation.agents_tls import openssl_time
+from tests import slow
 from tests.agent.certificates.issued import BEHIND, CLIENT, FOREIGN_SERVER, SERVER, VERIFIED
 from tests.net.tls.issued import STRANGER
 from tests.transports.tls.hosts import LoggingTestCase
@@ -126,6 +127,7 @@ class ClusterTests(LoggingTestCase):
         self.assertEqual(cluster["server1"].ask("PUT", "/v1/kv/a?dc=dc2", "1").text, "true")
         self.assertEqual(self.logged("Suspecting") + self.logged("refused"), [])
 
+    @slow
     def test_autoEncrypt(self) -> None:
         """Agents with files and with C{auto_encrypt} accept each other, also after the mesh's root has changed."""
         cluster = self.create(1, 3)
