@@ -62,6 +62,16 @@ class DecisionTests(SynchronousTestCase):
         self.assertEqual(found, [[], [policy], [policy]])
         self.assertEqual(explain([RuleSource("a", "", None, ("dc2",))], "dc2").warnings, ("a has no effect in dc2",))
 
+    def test_readsAll(self):
+        """A token reads all only with each type of names, all intentions, and each cluster-wide resource but ACLs."""
+        self.assertTrue(PolicyAuthorizer([], default=True).reads_all)
+        for rule in (
+            'key "a" { policy = "deny" }',
+            'service "a" { policy = "read" intentions = "deny" }',
+            'mesh = "deny"',
+        ):
+            self.assertFalse(PolicyAuthorizer([read_rules(rule)], default=True).reads_all, rule)
+
 
 class ParserTests(SynchronousTestCase):
     """The text of rules."""
@@ -111,6 +121,8 @@ class ParserTests(SynchronousTestCase):
             ('zzz "a" { policy = "read" }', ""),
             ('zzz = "read"', ""),
             ('partition_prefix "a" { policy = "read" }', ""),
+            ('service_prefix "" { policy = "write" } partition_prefix "a" { policy = "read" }', ""),
+            ('session_prefix "" { policy = "write" } partition_prefix "a" { policy = "read" }', ""),
         ):
             found = "".join(ignored_restrictions(base + rules, read_rules(base + rules), default=False))
             self.assertIn(reason, found)

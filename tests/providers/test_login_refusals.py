@@ -3,7 +3,7 @@
 import json
 from unittest.mock import Mock
 
-from cryptography.hazmat.primitives.asymmetric import ed25519, x25519
+from cryptography.hazmat.primitives.asymmetric import ed25519, rsa, x25519
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import Clock
@@ -219,3 +219,9 @@ class OIDCTests(_ProviderTestCase):
         self.assertNoResult(waiting)
         running.callback(None)
         self.assertEqual(self.successResultOf(waiting), "b")
+
+    def test_keySize(self):
+        """An RSA key must have one of the allowed sizes."""
+        pem = rsa.generate_private_key(65537, 1024).private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+        assertion = OIDCClientAssertion(private_key=OIDCClientAssertionKey(pem_key=pem.decode()))
+        self.assertRefused("2048 to 4096 bits", read_private_key, assertion)

@@ -1,20 +1,26 @@
 """Each condition under which an agent finds that it has less protection than its data directory has recorded."""
 
+import dataclasses
+import os
+from contextlib import chdir
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 from msgspec.structs import replace
 
-from tests.agent.configuring import ConfigurationTestCase
+from tests.agent.configuring import ConfigurationTestCase, host_info
 from tests.leader.secure.founded import member, server_member
 from tests.net.tls.issued import authority, certificate_pem
 from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.protection.comparison import EarlierStarts, ProtectionComparison
 from txconsul.agent.protection.raft_data import RaftDataRecorder
+from txconsul.agent.protection.secured_raft_data import refuse_secured_raft_data
 from txconsul.agent.protection.settings import protections
-from txconsul.configuration.own_files import PROTECTION_FILE
+from txconsul.configuration.own_files import LISTENERS_FILE, PROTECTION_FILE, SECURED_AGENT_FILE
 from txconsul.configuration.protection_file import ALONE, IN_GROUP, ProtectionRecord
+from txconsul.configuration.secured import is_set_up
+from txconsul.errors import ConfigurationError
 from txconsul.records.operator.client_problems import NEW_AUTHORITY, WEAKER_ACLS, WEAKER_GOSSIP
 from txconsul.records.secure.cluster import encode
 from txconsul.serf.outputs import EventKind, MemberEvent
@@ -111,3 +117,42 @@ class ProtectionTests(ConfigurationTestCase):
         """A server without C{bootstrap} keeps its settings."""
         self.files[PROTECTION_FILE], server = encode(ProtectionRecord(raft=IN_GROUP)), self.load("-server")
         self.assertIs(EarlierStarts(server, self.stores, None).restrict(server), server)
+
+    def test_securedRaftData(self):
+        """Only an open server without a record is refused, if its own Raft data says that it was secured."""
+        directory = Path(self.directory())
+        server = replace(self.load("-server"), data_dir=str(directory), node_id="own")
+        (log := directory / "raft" / "folder" / "log").parent.mkdir(parents=True)
+        log.write_bytes(b'"NodeID":"own","Role":"server" "NodeID":"None","Role":"server"')
+        self.assertRaises(ConfigurationError, refuse_secured_raft_data, server)
+        with chdir(directory):
+            for fields in (
+                {"is_secured": True},
+                {"server": False},
+                {"data_dir": ""},
+                {"node_id": "other"},
+                {"node_id": ""},
+            ):
+                refuse_secured_raft_data(replace(server, **fields))
+        (directory / PROTECTION_FILE).touch()
+        refuse_secured_raft_data(server)
+
+    def test_lostAgentFile(self):
+        """Another file of a secured agent without its own stops the start. So does an empty invitation of a new one."""
+        for files, hcl, cause in (
+            ({LISTENERS_FILE}, "", "is missing"),
+            (set(), 'invitation_file = ""', "is empty"),
+            ({"node-id"}, 'invitation_file = ""', ""),
+            ({SECURED_AGENT_FILE, LISTENERS_FILE}, 'invitation_file = ""', ""),
+        ):
+            contents = {os.path.join("data", name): b"{}" for name in files}
+            host = dataclasses.replace(host_info(), read_file=contents.get)
+            if cause:
+                self.assertIn(cause, self.refused(hcl=hcl, host=host))
+            else:
+                self.assertEqual(self.load(hcl=hcl, host=host).is_secured, SECURED_AGENT_FILE in files)
+        self.assertFalse(is_set_up("", dataclasses.replace(host, read_file=lambda path: b"{}")))
+
+    def test_protectedListeners(self):
+        """A secured agent may serve HTTP to other machines through an endpoint with TLS."""
+        self.load("-server", "-secure", hcl='addresses { http = "ssl:8501" }')

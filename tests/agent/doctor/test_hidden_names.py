@@ -1,22 +1,36 @@
 """What the doctor and the timeline show only to tokens with a permission, and what an agent says of its jobs."""
 
+from functools import partial
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
+from msgspec.structs import replace
+from twisted.internet.defer import fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.endpoints.acl.permitted import permitted, without_each
+from tests.endpoints.acl.permitted import EndpointTestCase, permitted, without_each
+from tests.leader.secure.founded import member
 from txconsul.agent.doctor import problem_groups
+from txconsul.agent.doctor.examiner import Examiner
 from txconsul.agent.doctor.own_problems import OwnProblems
 from txconsul.agent.doctor.problem_groups import ProblemGroups
+from txconsul.agent.doctor.problem_sender import obstacle_of
+from txconsul.agent.doctor.promotion_check import PromotionChecker
+from txconsul.agent.doctor.reporter import Reporter
+from txconsul.agent.doctor.token_check import permissions_of
+from txconsul.agent.doctor.waiting import first_result
 from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.timeline.events import member_events
 from txconsul.agent.timeline.findings import FindingHistory
+from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR
+from txconsul.errors import NotCaughtUp, PermissionDenied
 from txconsul.records.operator.client_problems import FAILING_JOB, FULL_DISK, HANGING_DISK, UNKNOWN_TOKEN, ClientProblem
 from txconsul.records.operator.doctor import Finding
-from txconsul.records.operator.jobs import FAILING, PEERS, JobStatus
+from txconsul.records.operator.jobs import CATALOG, FAILING, PEERS, JobStatus
+from txconsul.records.operator.promotion import PromotionCheckRequest
 from txconsul.records.operator.timeline import MEMBER_FAILED
 from txconsul.steps import finish
+from txconsul.swim.messages import MemberState
 
 
 class JobTests(SynchronousTestCase):
@@ -83,3 +97,108 @@ class NameTests(SynchronousTestCase):
         for servers, nodes in ((False, ["a"]), (True, ["a", "b"])):
             events = finish(member_events(changes, permitted("node:read:a"), servers=servers))
             self.assertEqual([node for event in events for node in event.nodes], nodes)
+
+
+class ReportTests(SynchronousTestCase):
+    """The parts of an agent's report. The agent is C{own}, and leads a secured cluster that has admitted C{known}."""
+
+    def setUp(self):
+        self.reporter = reporter = Reporter.__new__(Reporter)
+        reporter._configuration, reporter._pools = SimpleNamespace(node_name="own"), Mock()
+        reporter._server = Mock(is_admitted=lambda one: one.name == "known")
+
+    def test_jobs(self):
+        """The subject and the error of a job need the permission for its area."""
+        for job, needed in (
+            (JobStatus(area=PEERS, subject="peer"), "peering:read"),
+            (JobStatus(area=PEERS), ""),
+            (JobStatus(name="watch", subject="a"), "agent:read:own"),
+            (JobStatus(name="leaf_certificates", subject="a"), "service_prefix:read:"),
+            (JobStatus(area=CATALOG, subject="a"), "node_prefix:read: service_prefix:read:"),
+            (JobStatus(name="other", subject="a"), ""),
+        ):
+            job = replace(job, last_error="secret")
+            self.assertEqual(self.reporter._readable_job(job, permitted(needed)), job)
+            for _, token in without_each(needed):
+                self.assertNotIn("secret", repr(self.reporter._readable_job(job, token)))
+
+    def test_refusedWrites(self):
+        """A refused write of a service is shown only to a reader of all services."""
+        for about, permissions, is_shown in (
+            ("node=a", "", True),
+            ("service=a", "", False),
+            ("service=a", "service_prefix:read:", True),
+        ):
+            self.reporter._refused = {about: "error"}
+            self.assertEqual(about in self.reporter._refused_writes(permitted(permissions)), is_shown)
+
+    def test_members(self):
+        """Members that are not admitted or do not answer are named if they may be read. Silent servers always are."""
+        names, token = ("own", "known", "a", "b"), permitted("node_prefix:read: node:deny:b")
+        core = self.reporter._pools.lan.core
+        core.members = [*map(member, names)]
+        self.assertEqual([*self.reporter._unadmitted(token)], ["a"])
+        core.swim.unanswered, core.swim.members = (
+            dict.fromkeys("ab", 1),
+            dict.fromkeys("ab", Mock(state=MemberState.ALIVE)),
+        )
+        self.assertEqual(
+            [self.reporter._silent_members(token, servers).keys() & {"a", "b"} for servers in ((), "b")],
+            [{"a"}, {"a", "b"}],
+        )
+
+
+class TokenTests(EndpointTestCase):
+    """Who gets a diagnosis, or the check of a promotion."""
+
+    def test_diagnosis(self):
+        """Operators get the whole diagnosis. The agent's own tokens get a limited one, as all do without servers."""
+        self.served.policy(2, 'operator = "read"')
+        for number, secret in enumerate(("operator", "agent", "recovery"), 2):
+            self.served.token(secret, number, policies=(2,) if secret == "operator" else ())
+        tokens = SimpleNamespace(agent="agent", recovery="recovery")
+        examiner = Examiner(Mock(), Mock(), Mock(), self.server, int, tokens)
+        limited = Mock(findings=[Finding()])
+        examiner._examine, examiner._diagnose_without_token = (
+            AsyncMock(return_value="whole"),
+            AsyncMock(return_value=limited),
+        )
+        for token, expected in (("operator", "whole"), ("agent", limited), ("recovery", limited)):
+            self.assertEqual(self.outcome(examiner.diagnose("", token)), expected)
+        self.assertRefused("'operator:read'", examiner.diagnose, "", "boss")
+        tokens.agent = "operator"
+        self.assertEqual(self.outcome(examiner.diagnose("", "operator")), "whole")
+        self.server.token_resolver = Mock(authorizer=Mock(side_effect=NotCaughtUp()))
+        self.assertEqual(self.outcome(examiner.diagnose("", "boss")), limited)
+
+    def test_unknownToken(self):
+        """A token that no server has checked counts only if C{down_policy} lets it read as an operator."""
+        for accessor, default, counts in (
+            (UNKNOWN_ACCESSOR, False, False),
+            (UNKNOWN_ACCESSOR, True, True),
+            ("a", False, True),
+        ):
+            token = replace(permitted(default=default), accessor=accessor)
+            self.assertEqual(
+                self.outcome(permissions_of("", Mock(authorizer=Mock(return_value=token)), None)) is token, counts
+            )
+
+    def test_promotion(self):
+        """The check needs to read as an operator, and ACLs, wherever the token can be checked."""
+        configuration = SimpleNamespace(datacenter="dc1", primary_datacenter="dc1")
+        checker = PromotionChecker(configuration, Mock(), Mock(), self.server, jobs=list, validate_as_primary=None)
+        checker._servers = list
+        for found, cause in (
+            (permitted("acl:read"), "'operator:read'"),
+            (permitted("operator:read"), "'acl:read'"),
+            (NotCaughtUp(), "primary datacenter of its servers already"),
+        ):
+            self.server.token_resolver = Mock(authorizer=Mock(side_effect=[found]))
+            self.assertRefused(cause, checker.check, PromotionCheckRequest())
+
+    def test_refusals(self):
+        """A refusal of the token or a bug ends the search for a server. Only the former is reported as the token's."""
+        for error, ends in ((PermissionDenied(), True), (ValueError(), True), (NotCaughtUp(), False)):
+            result = first_result([partial(fail, error), partial(succeed, 1)], 1, self.served.clock)
+            self.failureResultOf(result, type(error)) if ends else self.successResultOf(result)
+            self.assertEqual(bool(obstacle_of([error])), isinstance(error, PermissionDenied))

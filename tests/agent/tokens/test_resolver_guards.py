@@ -1,5 +1,6 @@
 """When an agent takes a token from its cache, its disk or another server, and when it must not."""
 
+from functools import partial
 from types import SimpleNamespace
 
 from msgspec.structs import replace
@@ -10,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.door.guarded import Guarded, an_id
 from txconsul.acl.token_uses import SEEN_SECONDS
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS
+from txconsul.agent.tokens import remote_token_resolver
 from txconsul.agent.tokens.proxy_tokens import ProxyTokens
 from txconsul.agent.tokens.remote_token_resolver import (
     RENEWAL_SECONDS,
@@ -30,6 +32,7 @@ from txconsul.language.go.time import pack_time
 from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLRole, ACLToken
 from txconsul.records.acl.requests import ACLTokenResponse
 from txconsul.serf.server_members import CACHED_TOKENS
+from txconsul.sized_cache import Budget
 
 SETTINGS = ACL(
     enabled=True,
@@ -101,7 +104,7 @@ class _ResolverTestCase(SynchronousTestCase):
             lambda: self.wall,
             asked="dc1" if store else "",
             store=store,
-            is_proxy_token=lambda token: False,
+            is_proxy_token="proxy".__eq__,
             shared=shared,
             stored=disk,
             clock=self.clock,
@@ -244,6 +247,28 @@ class CacheTests(_ResolverTestCase):
             waiting = self.begin()
             self.clock.advance(RENEWAL_SECONDS)
             self.successResultOf(waiting) if store else self.assertNoResult(waiting)
+
+    def test_eviction(self):
+        """A full cache keeps the tokens of proxies, and those whose requests have yet to be served."""
+        self.patch(remote_token_resolver, "TOKENS_BYTES_MIN", 0)
+        self.patch(remote_token_resolver, "Budget", partial(Budget, 1))
+        self.make()
+        for token in ("old", "proxy"):
+            self.accessor(token)
+        self.clock.advance(2)
+        for token in ("new", "newest"):
+            self.accessor(token)
+        found = [token for token in ("old", "proxy", "new", "newest") if self.resolver.accessor_of(token)]
+        self.assertEqual(found, ["proxy", "new", "newest"])
+
+    def test_extended(self):
+        """A token that is extended in an outage is requested again after C{token_ttl}, not after a moment."""
+        self.make()
+        self.accessor()
+        self.later(NoKnownServers())
+        self.accessor()
+        self.later(NoKnownServers(), 2)
+        self.assertEqual((self.accessor(), self.asked), ("server", []))
 
 
 class SecondaryTests(_ResolverTestCase):

@@ -8,17 +8,25 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.door.guarded import an_id
+from tests.endpoints.acl.permitted import EndpointTestCase
+from tests.leader.secure.founded import server_member
 from txconsul.agent.stored.items import ClusterMarks, StoredItems
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.agent.tokens.deleted_tokens import DeletedTokens
 from txconsul.agent.tokens.stored_tokens import StoredTokens, TokenPermissions
+from txconsul.agent.tokens.token_usage import TokenUsage
 from txconsul.agent.tokens.token_use_sender import GATHER_SECONDS, RETRY_SECONDS, TokenUseSender
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.errors import NoLeader
+from txconsul.language.go.time import pack_time
 from txconsul.records.acl.objects import ACLToken
 from txconsul.records.acl.requests import ACLTokenResponse
+from txconsul.records.acl.token_use import ServerTokenUse
 from txconsul.records.query import Context
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.outputs import EventKind, MemberEvent
 from txconsul.serf.server_members import TOKEN_USE
 from txconsul.testing.cache_disk import CacheDisk
 
@@ -154,3 +162,49 @@ class SenderTests(SynchronousTestCase):
             del known[:-1]
             clock.advance(RETRY_SECONDS)
             self.assertEqual(asked, attempts)
+
+
+class UsageTests(EndpointTestCase):
+    """The server C{a} asks the others about a local and a global token, which none of them has seen."""
+
+    def setUp(self):
+        super().setUp()
+        self.server.own_name, self.asked, self.suspected = "a", [], ()
+        routing = Mock(forwarder=Mock(ask=self.ask), router=Mock(is_suspected=lambda one: one.name in self.suspected))
+        self.usage = self.server.acl.usage = TokenUsage(self.server, routing, self.leader.wall)
+        self.served.clock.advance(1000)
+        for number, local in ((2, True), (3, False)):
+            self.served.token(str(number), number, local=local, create_time=pack_time(self.leader.wall()))
+
+    def ask(self, server, method, request, secret):
+        self.asked.append(server.name)
+        return ServerTokenUse(ages=(-1.0, -1.0), known_for=1000.0, clients_known_for=1000.0)
+
+    def tell(self, name, kind=EventKind.JOIN, **fields):
+        self.usage.on_event(None, MemberEvent(kind, server_member(name, **{f"ft_{TOKEN_USE}": "1", **fields})))
+
+    def exact(self, secret="boss"):
+        self.asked.clear()
+        response = self.outcome(self.usage.collect([an_id(2), an_id(3), an_id(9)], secret))
+        return [row.exact for row in response.tokens]
+
+    def test_asked(self):
+        """Each other server is asked once. A local token of the caller does not leave its datacenter."""
+        for name, datacenter in (("a", "dc1"), ("b", "dc1"), ("b.dc1", "dc1"), ("c.dc2", "dc2")):
+            self.tell(name, dc=datacenter)
+        for secret, exact, asked in (("", [True, True], ["b", "c.dc2"]), ("2", [True, False], ["b"])):
+            self.assertEqual((self.exact(secret), self.asked), (exact, asked))
+
+    def test_gaps(self):
+        """Nothing is certain while a server is old, has failed or is suspected, or after one has left."""
+        for change in (
+            lambda: self.usage.on_event(None, MemberEvent(EventKind.JOIN, server_member("b"))),
+            lambda: self.tell("b", status=MemberStatus.FAILED),
+            lambda: setattr(self, "suspected", ["b"]),
+            lambda: self.tell("b", EventKind.LEAVE),
+        ):
+            self.setUp()
+            self.tell("b")
+            self.served.clock.advance(5)
+            change()
+            self.assertEqual((self.exact(), self.asked), ([False, False], []))

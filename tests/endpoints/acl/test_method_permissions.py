@@ -5,18 +5,20 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 from msgspec.structs import replace
-from twisted.internet.defer import succeed
+from twisted.internet.defer import Deferred, succeed
 
 from tests.door.guarded import an_id
 from tests.endpoints.acl.permitted import EndpointTestCase, permitted
+from tests.http.controlled import Controlled
 from txconsul.acl.resource_types import NAMED as NAMED_TYPES
 from txconsul.codec.json import from_json
+from txconsul.connect import envoy_validation
 from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.mesh import config_entries
 from txconsul.endpoints.methods import METHODS
-from txconsul.errors import NotYetUpgraded, PermissionDenied
+from txconsul.errors import InvalidRequest, NoLeader, NotYetUpgraded, PermissionDenied
 from txconsul.records.catalog.nodes import Node, RegisterRequest
 from txconsul.records.catalog.prepared_queries import PreparedQuery, PreparedQueryRequest, ServiceQuery
 from txconsul.records.catalog.services import ConnectProxyConfig, NodeService
@@ -25,6 +27,7 @@ from txconsul.records.config_entry.intentions import IntentionPermission
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
+from txconsul.records.event import UserEvent
 from txconsul.records.health import HealthCheck
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest
@@ -37,6 +40,8 @@ from txconsul.records.mesh.intentions import (
     IntentionQueryMatch,
 )
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
+from txconsul.records.peering import Peering, PeeringWriteRequest
+from txconsul.records.query import ITSELF, Context
 from txconsul.records.txn import TxnCheckOp, TxnKVOp, TxnNodeOp, TxnOp, TxnServiceOp, TxnSessionOp
 from txconsul.state.mesh.intentions import FORMAT, FORMAT_OF_ENTRIES
 
@@ -180,6 +185,20 @@ class SecuredTests(_MethodTestCase):
         self.assertEqual(invite.redirect(invite.request(role="server"), self.server).datacenter, "")
         self.assertRefused("is the primary datacenter", forget.redirect, forget.request(name="dc0"), self.server)
 
+    def test_routes(self):
+        """A route needs its name, and C{distrust} has no other value than true."""
+        api = Controlled()
+        for method, target, cause in (
+            ("DELETE", "operator/agent/", "Missing node name"),
+            ("DELETE", "operator/datacenter/", "Missing datacenter name"),
+            ("DELETE", "invitation/", "Missing invitation ID"),
+            ("PUT", "operator/authority/rotate?distrust=false", "takes no value, or true"),
+        ):
+            self.assertIn(cause, api.say(method, f"/v1/{target}")[1])
+            valid = target.removesuffix("=false") if method == "PUT" else f"{target}a"
+            self.assertIn("started with -secure", api.say(method, f"/v1/{valid}")[1])
+        self.assertIn("started with -secure", api.say("PUT", "/v1/operator/authority/rotate")[1])
+
 
 class CertificateTests(_MethodTestCase):
     """The mesh's authority."""
@@ -274,6 +293,7 @@ class CatalogTests(_MethodTestCase):
             ("session:write:n", TxnOp(session=TxnSessionOp(verb="delete", session=session))),
             ("", TxnOp(session=TxnSessionOp(verb="delete", session=Session(id=an_id(3))))),
             ("key_prefix:write:k", TxnOp(kv=TxnKVOp(verb="delete-tree", dir_ent=DirEntry(key=b"k")))),
+            ("key:write:k", TxnOp(kv=TxnKVOp(verb="set", dir_ent=DirEntry(key=b"k")))),
             ("key:write:k", TxnOp(kv=TxnKVOp(verb="check-not-exists", dir_ent=DirEntry(key=b"k")))),
             ("key:read:k", TxnOp(kv=TxnKVOp(verb="check-index", dir_ent=DirEntry(key=b"k")))),
         ):
@@ -375,6 +395,25 @@ class KeyTests(_MethodTestCase):
         self.needs("key:write:c key:read:a", "KVS.ApplyKeepingExpiry", write=write, source=b"a")
         self.leader.expiry.after_renewals = lambda source: 1
         self.assertRaises(NotYetUpgraded, self.call, "KVS.ApplyKeepingExpiry", write=write, source=b"a")
+
+    def test_verbs(self):
+        """Deleting a tree needs all its keys, and a check for absence needs more than reading."""
+        self.assertLacks("key:write:a", "KVS.Apply", "key:write:a", op="delete-tree", dir_ent=DirEntry(key=b"a"))
+        op = TxnOp(kv=TxnKVOp(verb="check-not-exists", dir_ent=DirEntry(key=b"a")))
+        self.assertIn("'key:write'", self.call("Txn.Read", permitted("key:read:a"), ops=(op,))[0].errors[0].what)
+
+    def test_deletions(self):
+        """The deleted keys of a folder are only those with its prefix."""
+        for key in (b"a", b"b"):
+            self.served.write(Command.KVS, KVSRequest(op="delete", dir_ent=DirEntry(key=key)))
+        self.assertEqual(repr(self.call("KVS.History", key=b"a", deletions=True)).count("delete"), 1)
+
+    def test_transactions(self):
+        """A transaction returns only the results that may be read."""
+        for verb in ("get", "get-tree"):
+            ops = [TxnOp(kv=TxnKVOp(verb=verb, dir_ent=DirEntry(key=key))) for key in (b"a", b"b")]
+            results = self.call("Txn.Read", permitted("key:read:a"), ops=tuple(ops))[0].results
+            self.assertEqual([result.kv.key for result in results], [b"a"])
 
 
 class QueryTests(_MethodTestCase):
@@ -478,6 +517,14 @@ class EntryTests(_MethodTestCase):
             self.assertEqual(self.call(method, permitted(permissions), **fields), [], method)
             self.assertTrue(self.call(method, permitted(others), **fields))
 
+    def test_beforeValidation(self):
+        """An entry's own permission is checked first, before the services that it names."""
+        entry = entry_of("service-resolver", Redirect={"Service": "other"})
+        self.assertLacks("service:write:s", "ConfigEntry.Apply", entry=entry)
+        self.assertRefused(
+            "'mesh:write'", self.call, "ConfigEntry.Apply", permitted(), entry=entry_of("mesh", Name="mesh")
+        )
+
 
 class IntentionTests(_MethodTestCase):
     """Intentions from C{a} to C{b}."""
@@ -549,3 +596,94 @@ class IntentionTests(_MethodTestCase):
             self.assertEqual(self.call("Agent.ConnectAuthorize", token, **fields).authorized, allowed)
             if not matches:
                 self.assertEqual(self.call("Intention.Check", token, check=pair).allowed, allowed)
+
+    def test_changedDuringValidation(self):
+        """The permission is checked again after the rules for HTTP were validated in steps."""
+
+        def validate(permissions):
+            yield
+            stored = entry_of("service-intentions", Name="B", Sources=[{"Name": "a", "Action": "allow"}])
+            self.served.write(Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=stored))
+
+        self.patch(envoy_validation, "validate_permissions", validate)
+        intention = replace(self.INTENTION, action="", permissions=(IntentionPermission(action="allow"),))
+        token = permitted("intention:write:b")
+        self.call("Intention.Apply", token, op="upsert", intention=self.INTENTION)
+        self.assertRaises(PermissionDenied, self.call, "Intention.Apply", token, op="upsert", intention=intention)
+
+    def test_topology(self):
+        """The neighbours of a service follow the default policy of intentions, and need their own permissions."""
+        for name in "ab":
+            proxy = ConnectProxyConfig(destination_service_name=name, mode="transparent")
+            self.register(name, service=NodeService(id=name, service=name))
+            self.register(name, service=NodeService(id="p", service=f"{name}-proxy", kind="connect-proxy", proxy=proxy))
+        for permissions, default, policy, count in (
+            ("node_prefix:read: service_prefix:read:", False, "allow", 2),
+            ("", True, "", 2),
+            ("", True, "deny", 0),
+            ("service:read:a", False, "allow", 0),
+        ):
+            token = permitted(permissions, default)
+            found = self.call("Internal.ServiceTopology", token, service_name="a", intention_policy=policy)
+            self.assertEqual(len(found.upstreams or ()), count, (permissions, policy))
+
+
+class AgentTests(_MethodTestCase):
+    """What an agent has itself: members, events and checks, each with the names C{a} and C{b}."""
+
+    def setUp(self):
+        super().setUp()
+        members = [{"Name": name, "Addr": "", "Port": 1, "Status": 1, "Tags": {}} for name in "ab"]
+        self.server.agent = Mock(introspection=Mock(members=lambda *_, **wan: members), services=Mock(), events=Mock())
+        self.server.agent.services.checks.return_value = {name: HealthCheck(node=name) for name in "ab"}
+        self.server.agent.events.recent.return_value = [UserEvent(id=an_id(1), name=name) for name in "ab"]
+
+    def test_filtered(self):
+        """Each list has the rows that may be read."""
+        token = permitted("node:read:a event:read:a")
+        self.assertEqual([member["Name"] for member in self.call("Agent.Members", token).value], ["a"])
+        self.assertEqual(list(self.call("Agent.Checks", token).value), ["a"])
+        self.assertEqual([event.name for event in self.call("Event.List", token)], ["a"])
+
+    def test_fire(self):
+        """An agent sends an event itself only without ACLs, and if no server was reached. A refusal has no details."""
+        self.server.agent.events.new_id.return_value = an_id(1)
+        resolver = self.server.token_resolver
+        for self.server.token_resolver, error, text in (
+            (resolver, NoLeader(), NoLeader.text),
+            (None, InvalidRequest("Permission denied: other"), "Permission denied: other"),
+            (resolver, PermissionDenied("Permission denied: details"), "Permission denied"),
+            (resolver, PermissionDenied("ACL not found"), "ACL not found"),
+        ):
+            self.server.ask = Mock(side_effect=error)
+            self.assertEqual(
+                str(self.assertRaises(type(error), self.call, "Event.Fire", event=UserEvent(name="a"))), text
+            )
+
+
+class PeerTests(_MethodTestCase):
+    """The service C{s} is exported to the peer C{p}."""
+
+    def setUp(self):
+        super().setUp()
+        self.peering = Peering(id=an_id(1), name="p")
+        self.served.write(Command.PEERING_WRITE, PeeringWriteRequest(peering=self.peering))
+        self.register(service=replace(PROXY, service="proxy"))
+        entry = entry_of("exported-services", Name="default", Services=[{"Name": "s", "Consumers": [{"Peer": "p"}]}])
+        self.served.write(Command.CONFIG_ENTRY, ConfigEntryRequest(op="upsert", entry=entry))
+
+    def test_read(self):
+        """A trust bundle is for readers of all services too, and an exported service for its own readers."""
+        self.call("Peering.TrustBundleRead", permitted("service:write:s"), name="p")
+        self.needs("service_prefix:read:", "Peering.TrustBundleRead", name="p")
+        self.assertEqual(
+            len(self.call("Internal.ExportedServicesForPeer", permitted("service:read:s"), peer_name="p")), 1
+        )
+
+    def test_list(self):
+        """The stored peerings are read with the caller's token, or by the agent itself if it has none."""
+        self.server.ask, self.server.peering = Mock(return_value=Deferred()), Mock()
+        method = METHODS["Peering.List"]
+        for token, context in ((permitted("peering:read"), Context(token="secret")), (ALLOW_ALL, ITSELF)):
+            method.function(self.server, method.request(), token)
+            self.assertEqual(self.server.ask.call_args.args[2], context)

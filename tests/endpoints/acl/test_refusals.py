@@ -412,3 +412,13 @@ class LoginTests(_ACLTestCase):
         self.assertRefused("already used", oidc_metadata.mark_as_used, self.server, first)
         self.server.status = self.server.status._replace(is_leader=False)
         self.assertRefused(LeadershipLost.text, oidc_metadata.mark_as_used, self.server, third)
+
+    def test_repeatedCallback(self):
+        """The code of a state that was used is not sent to the provider again."""
+        used = SimpleNamespace(id="a", expires=0)
+        self.outcome(oidc_metadata.mark_as_used(self.server, used))
+        self.server.acl.methods.browser_login = lambda method: succeed(
+            Mock(read_state=lambda *_: used, redeem=self.fail)
+        )
+        request = METHODS["ACL.OIDCCallback"].request()
+        self.assertRefused("already used", self.call, "ACL.OIDCCallback", auth=replace(request.auth, auth_method="m"))

@@ -1,0 +1,58 @@
+"""What a registration at an agent needs besides the names in it."""
+
+from random import Random
+
+from msgspec.structs import replace
+
+from tests.endpoints.acl.permitted import EndpointTestCase
+from txconsul.agent.local.local_state import LocalState
+from txconsul.agent.local.maintenance import maintenance_id
+from txconsul.agent.local.permissions import Permissions
+from txconsul.records.agent import CheckDefinition
+from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceDefinition
+from txconsul.records.health import SERF_HEALTH, HealthCheck
+
+
+class ReservedTests(EndpointTestCase):
+    """The node C{n} has the service C{web}."""
+
+    def setUp(self):
+        self.local = LocalState(0.0, False, Random(1))
+        self.local.add_service(NodeService(id="web", service="web"))
+        self.permissions = Permissions("n", self.local, lambda id: None)
+
+    def test_mesh(self):
+        """A mesh gateway with an unusual name, and Envoy's own JSON, need C{mesh:write}."""
+        proxy = ConnectProxyConfig(destination_service_name="a", config={"envoy_tracing_json": "{}"})
+        gateway = ServiceDefinition(name="a", port=1, kind="mesh-gateway")
+        for one in (gateway, replace(gateway, kind="connect-proxy", proxy=proxy)):
+            self.assertNeeds(
+                "service:write:a mesh:write",
+                lambda token, one=one: self.permissions.register_service(one, False, token, None),
+            )
+
+    def test_checkIDs(self):
+        """The IDs of gossip's check and of others' maintenance need the node."""
+        for id, node in (
+            (SERF_HEALTH, True),
+            (maintenance_id("db"), True),
+            (maintenance_id("web"), False),
+            ("a", False),
+        ):
+            check = CheckDefinition(id=id, service_id="web")
+            self.assertNeeds(
+                "service:write:web" + " node:write:n" * node,
+                lambda token, check=check: self.permissions.register_check(check, token),
+            )
+
+    def test_checksOfService(self):
+        """Removing a service needs its checks: one with the ID of gossip's is the node's in the catalog."""
+        self.local.add_check(HealthCheck(check_id=SERF_HEALTH, service_id="web", service_name="web"), 0.0)
+        self.assertNeeds(
+            "service:write:web node:write:n", lambda token: self.permissions.deregister_service("web", token)
+        )
+
+    def test_missing(self):
+        """A request for something that does not exist needs nothing, so that its error says so."""
+        self.assertNeeds("", lambda token: self.permissions.change_check(SERF_HEALTH, token))
+        self.assertNeeds("", lambda token: self.permissions.set_maintenance("WEB", token))

@@ -1,0 +1,299 @@
+"""Where the door sends a request and with which token, and when it holds, repeats or refuses it."""
+
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+from msgspec.structs import replace
+from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred, succeed
+
+from tests.endpoints.acl.permitted import EndpointTestCase, permitted
+from txconsul.door.agent_context import require_part
+from txconsul.door.authorizer import ALLOW_ALL
+from txconsul.door.call_duration_metrics import MeasuredDoor
+from txconsul.door.dispatcher import Door
+from txconsul.door.door_context import NextHop
+from txconsul.door.method_registry import disable_feature
+from txconsul.door.read_responses import ReadResponse
+from txconsul.door.retries import blocking_seconds, is_read, may_repeat
+from txconsul.endpoints.methods import METHODS
+from txconsul.errors import (
+    CallLost,
+    InvalidRequest,
+    NoKnownServers,
+    NoLeader,
+    NotCaughtUp,
+    NotYetUpgraded,
+    PermissionDenied,
+    RetryElsewhere,
+    RetryLater,
+    SenderLeads,
+    Unavailable,
+)
+from txconsul.language.duration import SECOND
+from txconsul.records.acl.objects import ACLPolicy
+from txconsul.records.query import ITSELF, Context, QueryOptions, Relayed
+
+BOSS = Context(token="boss")
+LEADER, SERVER, DATACENTER = NextHop.LEADER, NextHop.SERVER, NextHop.DATACENTER
+
+
+class RetryTests(EndpointTestCase):
+    """Which requests may be sent again."""
+
+    def test_errors(self):
+        """A request is repeated if it was not carried out, or if it is a read. Another datacenter was tried already."""
+        for error, reads, places in (
+            (NoLeader(), False, [LEADER, SERVER]),
+            (SenderLeads(), True, []),
+            (RetryLater(), True, [LEADER]),
+            (RetryElsewhere(), True, [SERVER]),
+            (CallLost(), True, [LEADER, SERVER]),
+            (CallLost(), False, []),
+            (InvalidRequest(), True, []),
+        ):
+            found = [where for where in (LEADER, SERVER, DATACENTER) if may_repeat(error, where, reads)]
+            self.assertEqual(found, places, (error, reads))
+
+    def test_reads(self):
+        """Only what changes nothing, or may happen twice, counts as a read."""
+        reads = ("KVS.Get", "Session.Renew", "ACL.TokenRead")
+        for name in (*reads, "KVS.Apply", "ACL.TokenDelete", "ACL.BootstrapTokens", "Operator.GossipKeyRotation"):
+            self.assertEqual(is_read(METHODS[name], METHODS[name].request()), name in reads, name)
+
+    def test_blocking(self):
+        """Only a query with an index waits."""
+        seconds = [
+            blocking_seconds(options, 5, 9) for options in (None, QueryOptions(), QueryOptions(min_query_index=1))
+        ]
+        self.assertEqual([*map(bool, seconds)], [False, False, True])
+
+
+class _RoutingTestCase(EndpointTestCase):
+    """
+    @ivar sent: where each forwarded request went, its datacenter, and its token.
+    @ivar errors: how the next ones fail.
+    """
+
+    def setUp(self):
+        super().setUp()
+        self.sent, self.errors, self.server.forwarder, self.door = [], [], self, self.served.door
+
+    def send(self, where, method, request, context):
+        self.sent.append((where, request.datacenter, context.token))
+        return fail(self.errors.pop(0)) if self.errors else succeed(ReadResponse(1, "forwarded"))
+
+    def ask(self, method="KVS.Get", context=BOSS, **fields):
+        fields = {"key": b"a", **fields} if method == "KVS.Get" else fields
+        self.sent.clear()
+        return maybeDeferred(self.door.call, method, METHODS[method].request(**fields), context)
+
+    def set_status(self, **fields):
+        self.server.status = self.server.status._replace(**fields)
+
+
+class TokenTests(_RoutingTestCase):
+    """The token of a request."""
+
+    def test_checked(self):
+        """A token is resolved unless the agent itself asks, or the method needs none."""
+        self.failureResultOf(self.ask(context=Context(token="invented")), PermissionDenied)
+        self.successResultOf(self.ask(context=ITSELF))
+        self.successResultOf(self.ask("Status.Leader", Context(token="invented")))
+
+    def test_default(self):
+        """Without ACLs everything is allowed, but intentions still have the default policy."""
+        self.server.acl_default_allow = False
+        self.assertFalse(self.server.authorizer("boss").may("read", "acl"))
+        self.server.token_resolver = None
+        for self.server.acl_default_allow in (True, False):
+            self.assertEqual(self.server.authorizer("").default, self.server.acl_default_allow)
+
+    def test_renewed(self):
+        """A request that has waited gets the present permissions of its token, if it had one."""
+        self.assertIs(self.server.renewed(ALLOW_ALL), ALLOW_ALL)
+        self.assertRaises(PermissionDenied, self.server.renewed, permitted())
+
+    def test_otherDatacenter(self):
+        """A local token never leaves its datacenter. A secured one has a substitute, but not for methods of ACLs."""
+        self.served.token("local", 2, local=True)
+        secure = SimpleNamespace(global_token_for=lambda token: "global")
+        for self.server.secure, method, token, sent in (
+            (None, "KVS.Get", "local", ""),
+            (None, "KVS.Get", "boss", "boss"),
+            (None, "KVS.Get", "unknown", "unknown"),
+            (secure, "KVS.Get", "local", "global"),
+            (secure, "ACL.PolicyList", "local", ""),
+        ):
+            self.ask(method, Context(token=token), datacenter="dc2")
+            self.assertEqual(self.sent, [(DATACENTER, "dc2", sent)])
+
+    def test_notCaughtUp(self):
+        """A server that cannot know whether a token is local holds its requests to other datacenters."""
+        self.set_status(is_leader=False, caught_up=False)
+        for context, datacenter, is_sent in ((BOSS, "dc2", False), (Context(), "dc2", True), (BOSS, "", True)):
+            self.ask(context=context, datacenter=datacenter)
+            self.assertEqual(bool(self.sent), is_sent)
+
+
+class PlaceTests(_RoutingTestCase):
+    """Which server runs a request."""
+
+    def test_primary(self):
+        """A shared write goes to the primary datacenter, while the servers agree on that. Other writes stay."""
+        self.server.primary, self.server.after_primary = (
+            "dc0",
+            {"ACL.PolicySet": lambda result, request, token: "after"},
+        )
+        self.assertEqual(self.successResultOf(self.ask("ACL.PolicySet", policy=ACLPolicy())), "after")
+        self.assertEqual(self.sent, [(DATACENTER, "dc0", "boss")])
+        self.server.after_primary = {"KVS.Get": self.fail}
+        self.successResultOf(self.ask(datacenter="dc2"))
+        self.server.check_shared_write = Mock(side_effect=InvalidRequest("two primaries"))
+        self.assertRefused("two primaries", self.ask, "ACL.PolicySet")
+        self.successResultOf(self.ask())
+
+    def test_clientAgent(self):
+        """A client agent addresses the primary only for methods whose server needs not see the named datacenter."""
+        self.server.primary, self.server.check_shared_write = "dc0", self.fail
+        self.set_status(is_server=False)
+        for method, datacenter in (("Intention.Apply", "dc0"), ("ACL.PolicySet", "dc1")):
+            self.ask(method, datacenter="dc1")
+            self.assertEqual(self.sent, [(SERVER, datacenter, "boss")])
+
+    def test_maxStale(self):
+        """A response that is too old is read again at the leader, by the first agent and for some groups only."""
+        self.set_status(is_leader=False)
+        self.served.consensus.contact = 2.0
+        for method, context, seconds, is_sent in (
+            ("Catalog.ListNodes", BOSS, 1, True),
+            ("Catalog.ListNodes", BOSS, 3, False),
+            ("Catalog.ListNodes", BOSS, 0, False),
+            ("Catalog.ListNodes", Relayed(), 1, False),
+            ("KVS.Get", BOSS, 1, False),
+        ):
+            options = QueryOptions(allow_stale=True, max_stale_duration=seconds * SECOND)
+            self.successResultOf(self.ask(method, context, options=options))
+            self.assertEqual(bool(self.sent), is_sent, (method, seconds))
+        self.served.policy(1, 'operator = "read"')
+        self.successResultOf(self.ask("Operator.RaftGetConfiguration", options=replace(options, max_stale_duration=1)))
+
+    def test_freshness(self):
+        """A leader reads within its lease or after a verification, but not before it has caught up."""
+        consensus = self.served.consensus
+        consensus.unverified, consensus.contact = Deferred(), 2.0
+        self.assertEqual(self.successResultOf(self.ask()).last_contact, 0)
+        consensus.leased = False
+        for method in ("KVS.Get", "ACL.Authorize"):
+            consensus.unverified = Deferred()
+            self.assertNoResult(waiting := self.ask(method))
+            consensus.unverified.callback(None)
+            self.successResultOf(waiting)
+        consensus.unverified = Deferred()
+        self.successResultOf(self.ask("ACL.ReplicationStatus"))
+        self.set_status(caught_up=False)
+        waiting = self.ask(context=ITSELF, options=QueryOptions(allow_stale=True))
+        self.served.clock.advance(self.server.hold_timeout)
+        self.failureResultOf(waiting, NotCaughtUp)
+
+    def test_followerReads(self):
+        """A follower serves a read of the state after it has the leader's index, and forwards all else."""
+        self.server.read_indexes = Mock()
+        self.door, self.served.consensus.contact = Door(self.server, METHODS), 2.0
+        self.set_status(is_leader=False)
+        for is_current, method, datacenter, places in (
+            (True, "KVS.Get", "", []),
+            (False, "KVS.Get", "", [LEADER]),
+            (True, "KVS.Get", "dc2", [DATACENTER]),
+            (True, "KVS.Apply", "", [LEADER]),
+        ):
+            self.server.read_indexes.wait = lambda consistent, is_current=is_current: succeed(is_current)
+            self.assertEqual(self.successResultOf(self.ask(method, datacenter=datacenter)).last_contact, 0)
+            self.assertEqual([sent[0] for sent in self.sent], places)
+        self.assertEqual(self.successResultOf(self.ask("ACL.Authorize")), [])
+        options = QueryOptions(min_query_index=99, max_query_time=SECOND)
+        blocking = self.ask(options=options)
+        self.served.clock.advance(2)
+        self.assertEqual(self.successResultOf(blocking).last_contact, 0)
+        blocking = self.ask(options=options)
+        self.server.read_indexes.watch.call_args.args[0]()
+        self.assertEqual(self.successResultOf(blocking).value, "forwarded")
+        index = Deferred()
+        self.server.read_indexes.wait = lambda consistent: index
+        waiting = self.ask()
+        self.set_status(is_leader=True)
+        index.callback(False)
+        self.assertEqual((self.successResultOf(waiting).value, self.sent), (None, []))
+
+
+class HoldTests(_RoutingTestCase):
+    """Requests at a follower."""
+
+    def setUp(self):
+        super().setUp()
+        self.set_status(is_leader=False)
+
+    def test_noLeader(self):
+        """A request waits for a leader, unless the agent stops, or its sender can ask a server that is better off."""
+        self.set_status(leader_known=False)
+        for obstacle, is_replica, closing, context, waits in (
+            ("", False, False, Relayed(), True),
+            ("full", False, False, BOSS, True),
+            ("full", False, False, Relayed(), False),
+            ("", True, False, Relayed(), False),
+            ("", False, True, BOSS, False),
+        ):
+            self.served.consensus.obstacle, self.server.closing = obstacle, closing
+            self.set_status(is_replica=is_replica)
+            asked = self.ask(context=context)
+            self.assertNoResult(asked) if waits else self.failureResultOf(asked, NoLeader)
+
+    def test_failures(self):
+        """Only an error that allows it leads to another attempt, and the lack of servers only during the search."""
+        for error, searching, is_repeated in (
+            (NoLeader(), 0, True),
+            (InvalidRequest(), 9, False),
+            (CancelledError(), 0, False),
+            (ValueError(), 0, False),
+            (NoKnownServers(), 9, True),
+            (NoKnownServers(), 0, False),
+        ):
+            self.errors, self.server.searching_until = [error], self.served.clock.seconds() + searching
+            asked = self.ask()
+            self.served.clock.advance(1)
+            self.successResultOf(asked) if is_repeated else self.failureResultOf(asked, type(error))
+
+    def test_closing(self):
+        """No query begins to block while the server stops."""
+        self.set_status(is_leader=True)
+        self.server.closing = True
+        self.successResultOf(self.ask(options=QueryOptions(min_query_index=99)))
+
+
+class PartTests(_RoutingTestCase):
+    """Small refusals around the door."""
+
+    def test_missing(self):
+        """A part, a feature or a release that is missing gives an error."""
+        self.assertRaises(Unavailable, require_part, None, "why")
+        self.door = Door(self.server, disable_feature(METHODS, "peering", InvalidRequest))
+        self.failureResultOf(self.ask("Peering.List"), InvalidRequest)
+        self.successResultOf(self.ask())
+        self.leader.require_servers_with("feature", "Setting")
+        self.leader.servers_without = lambda feature: ["old"]
+        self.leader.require_servers_with("feature", "")
+        self.assertRaises(NotYetUpgraded, self.leader.require_servers_with, "feature", "Setting")
+
+    def test_watch(self):
+        """Only calls with watch keys can be watched."""
+        for method, can in (("KVS.Get", True), ("Status.Leader", False)):
+            self.assertEqual(bool(self.door.watch([(method, METHODS[method].request())], self.fail)), can)
+
+    def test_measured(self):
+        """A call is measured at its end. It has failed unless it was served or cancelled."""
+        for errors, errored in (([], "false"), ([InvalidRequest()], "true"), ([CancelledError()], "false")):
+            self.door, self.errors = MeasuredDoor(self.server, METHODS), errors
+            patch = self.patch(self.server.metrics, "sample", sample := Mock())
+            self.ask(datacenter="dc2").addErrback(lambda _: None)
+            self.assertEqual(sample.call_args.kwargs["errored"], errored)
+            self.successResultOf(self.ask())
+            patch.restore()
