@@ -15,7 +15,7 @@ from txconsul.door.rate_limits import ClientRateLimit, RateLimiter, ServerRateLi
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import TooManyRequests
 from txconsul.metrics.metrics import Metrics
-from txconsul.records.acl.builtin_policies import ANONYMOUS
+from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET
 from txconsul.records.acl.requests import BY_ACCESSOR, BY_SECRET
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.command import Command
@@ -138,6 +138,8 @@ class ExemptionTests(_LimitTestCase):
         """A token that only another server knows is looked up, if the request may wait."""
         self.assertIs(self.is_exempt("ACL.Authorize", Context(token="writer"), True), True)
         self.server.token_resolver.accessor_of = lambda token: None
+        self.served.token(ANONYMOUS_SECRET, 4, policies=(2,))
+        self.assertIs(self.is_exempt("KVS.Get", Context(token="new"), True), False)
         self.assertIs(self.is_exempt("ACL.Authorize", Context(token="new")), False)
         self.assertIsInstance(self.is_exempt("ACL.Authorize", Context(token="new"), True), Deferred)
 
@@ -167,7 +169,8 @@ class GateTests(_LimitTestCase):
         self.server.token_resolver.accessor_of = lambda token: None
         waiting = self.ask(Context(token="new"))
         self.assertRaises(TooManyRequests, self.ask, Context(token="second"))
-        self.served.clock.advance(1)
+        self.patch(rate_limits, "LOOKUP_WAIT_SECONDS", 9)
+        self.served.clock.advance(0)
         self.failureResultOf(waiting, TooManyRequests)
         self.server.closing = True
         self.assertRaises(TooManyRequests, self.ask, Context(token="new"))

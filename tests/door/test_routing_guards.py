@@ -9,6 +9,7 @@ from twisted.internet.defer import CancelledError, Deferred, fail, maybeDeferred
 from tests.endpoints.acl.permitted import EndpointTestCase, permitted
 from txconsul.door.agent_context import require_part
 from txconsul.door.authorizer import ALLOW_ALL
+from txconsul.door.blocking_query import AgentQuery
 from txconsul.door.call_duration_metrics import MeasuredDoor
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import NextHop
@@ -31,7 +32,11 @@ from txconsul.errors import (
 )
 from txconsul.language.duration import SECOND
 from txconsul.records.acl.objects import ACLPolicy
+from txconsul.records.command import Command
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.records.operator.autopilot import SystemMetadataEntry
 from txconsul.records.query import ITSELF, Context, QueryOptions, Relayed
+from txconsul.state.store import Store
 
 BOSS = Context(token="boss")
 LEADER, SERVER, DATACENTER = NextHop.LEADER, NextHop.SERVER, NextHop.DATACENTER
@@ -57,7 +62,14 @@ class RetryTests(EndpointTestCase):
     def test_reads(self):
         """Only what changes nothing, or may happen twice, counts as a read."""
         reads = ("KVS.Get", "Session.Renew", "ACL.TokenRead")
-        for name in (*reads, "KVS.Apply", "ACL.TokenDelete", "ACL.BootstrapTokens", "Operator.GossipKeyRotation"):
+        for name in (
+            *reads,
+            "KVS.Apply",
+            "ACL.TokenDelete",
+            "ACL.BootstrapTokens",
+            "Txn.Apply",
+            "Operator.GossipKeyRotation",
+        ):
             self.assertEqual(is_read(METHODS[name], METHODS[name].request()), name in reads, name)
 
     def test_blocking(self):
@@ -297,3 +309,119 @@ class PartTests(_RoutingTestCase):
             self.assertEqual(sample.call_args.kwargs["errored"], errored)
             self.successResultOf(self.ask())
             patch.restore()
+
+    def test_position(self):
+        """An agent's coordinate is that of its pools, unless coordinates are off."""
+        self.server.agent = SimpleNamespace(pools=SimpleNamespace(position="measured"))
+        for self.server.initial_position, expected in (("initial", "measured"), (None, None)):
+            self.assertEqual(self.server.position, expected)
+
+    def test_lockDelays(self):
+        """A delay lasts although many others are added."""
+        for number in range(2000):
+            self.leader.lock_delays.add(str(number).encode(), 1, 0)
+        self.assertTrue(self.leader.lock_delays.holds(b"0", 0))
+
+    def test_refusal(self):
+        """The state's refusal of a write gets a prefix only if the method has one."""
+        self.served.consensus.refused = InvalidRequest("why")
+        failure = self.failureResultOf(
+            self.ask("SystemMetadata.Apply", ITSELF, op="upsert", entry=SystemMetadataEntry(key="a"))
+        )
+        self.assertEqual(str(failure.value), "why")
+
+
+class WaitingTests(_RoutingTestCase):
+    """
+    A blocking query whose read takes several turns.
+
+    @ivar reads: a Deferred for each read that has begun.
+    """
+
+    def block(self, index=99, **options):
+        self.reads = []
+        self.door.views.read = lambda *arguments: self.reads.append(Deferred()) or self.reads[-1]
+        return self.ask(options=QueryOptions(min_query_index=index, **options))
+
+    def finish_read(self, index=1):
+        self.reads[-1].callback((index, "value", None, False))
+
+    def change(self):
+        self.served.write(Command.KVS, KVSRequest(op="set", dir_ent=DirEntry(key=b"a", flags=len(self.reads))))
+
+    def test_changes(self):
+        """A change during a read repeats it afterwards. Only a newer result ends the wait."""
+        waiting = self.block()
+        self.change()
+        self.assertEqual(len(self.reads), 1)
+        self.finish_read()
+        self.finish_read()
+        self.change()
+        self.finish_read()
+        self.assertNoResult(waiting)
+        self.change()
+        self.finish_read(100)
+        self.assertEqual((self.successResultOf(waiting).index, len(self.reads)), (100, 4))
+
+    def test_notWaiting(self):
+        """A query does not wait without an index, nor if the server stops before or during its read."""
+        for index, closes_before, closes_during in ((0, False, False), (99, True, False), (99, False, True)):
+            self.server.closing, before = closes_before, self.server.blocking
+            waiting = self.block(index)
+            self.assertEqual(self.server.blocking - before, closes_during)
+            self.server.closing = closes_before or closes_during
+            self.finish_read()
+            self.successResultOf(waiting)
+
+    def test_consistent(self):
+        """After a change, only a consistent query verifies the leadership again, unless the server stops."""
+        for is_consistent, closing, unverified, reads in (
+            (False, False, Deferred(), 2),
+            (True, False, Deferred(), 1),
+            (True, False, None, 2),
+            (True, True, Deferred(), 2),
+        ):
+            self.setUp()
+            consensus = self.served.consensus
+            self.block(require_consistent=is_consistent)
+            self.finish_read()
+            consensus.unverified, self.server.closing = unverified, closing
+            self.change()
+            self.assertEqual(len(self.reads), reads, (is_consistent, closing))
+
+    def test_cancelled(self):
+        """A query that was cancelled while it waited for a verification reads nothing more."""
+        waiting = self.block(require_consistent=True)
+        self.finish_read()
+        verified = self.served.consensus.unverified = Deferred()
+        self.change()
+        waiting.cancel()
+        verified.callback(None)
+        self.failureResultOf(waiting, CancelledError)
+        self.assertEqual(len(self.reads), 1)
+
+    def test_follower(self):
+        """A follower asks for a read index instead. It responds after a restore, although the index is not newer."""
+        indexes = self.server.read_indexes = Mock(wait=lambda consistent: succeed(True))
+        self.door, self.served.consensus.verify = Door(self.server, METHODS), self.fail
+        self.set_status(is_leader=False)
+        waiting = self.block(require_consistent=True)
+        self.finish_read()
+        self.change()
+        self.finish_read()
+        self.assertNoResult(waiting)
+        indexes.wait = Mock(return_value=Deferred())
+        self.change()
+        self.store.tables = Store().tables
+        indexes.wait.return_value.callback(True)
+        self.finish_read()
+        self.successResultOf(waiting)
+        indexes.watch.call_args.args[0]()
+
+    def test_ownData(self):
+        """A query for an agent's own data responds once, at the first change that is new."""
+        changes, values = [], iter([1, 2])
+        query = AgentQuery(self.server, 9, lambda call: changes.append(call) or int, values.__next__, (2).__eq__)
+        for _ in range(3):
+            changes[0]()
+        self.assertEqual(self.successResultOf(query.done), 2)

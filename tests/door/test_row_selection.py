@@ -31,7 +31,7 @@ class SelectionTests(EndpointTestCase):
         rows = {
             status: CheckServiceNode(
                 node=Node(meta={"is": status}),
-                service=NodeService(meta={"is": status}, tags=("All", status)),
+                service=NodeService(meta={"is": status}, tags=("All", status, status[1:])),
                 checks=(HealthCheck(check_id="c", status=status),),
             )
             for status in ("passing", "warning", "critical")
@@ -44,6 +44,7 @@ class SelectionTests(EndpointTestCase):
             ({"service_meta": {"is": "warning"}}, "warning"),
             ({"tags": ("all", "!warning")}, "passing"),
             ({"tags": ("!passing",)}, "warning empty"),
+            ({"tags": ("passing",)}, "passing"),
         ):
             self.assertEqual(select(ServiceQuery(**fields), rows.values()), [rows[name] for name in names.split()])
 
@@ -97,6 +98,14 @@ class StepTests(EndpointTestCase):
         token = permitted()
         finish(long_reads.note_unreadable(token, [*[True] * long_reads.STEP_ROWS, False], lambda _, row: row))
         self.assertTrue(token.filtered)
+
+    def test_services(self):
+        """The services of a node are read in steps only if there are many."""
+        for count in (2, long_reads.STEP_ROWS + 1):
+            for number in range(count):
+                service = NodeService(id=str(number), service="s")
+                self.served.write(Command.REGISTER, RegisterRequest(node="n", address="a", service=service))
+            self.assertEqual(bool([*long_reads.by_id(self.store.catalog.services_on("n")[1][1])]), count > 2)
 
 
 class SharingTests(EndpointTestCase):

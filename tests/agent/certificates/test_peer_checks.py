@@ -17,7 +17,7 @@ from tests.agent.certificates.issued import CA, CLIENT, SERVER, VERIFIED, Files,
 from tests.agent.configuring import ConfigurationTestCase
 from tests.agent.secure.authorities import cluster_of
 from tests.leader.secure.founded import NOW, caller, key_of
-from txconsul.agent.certificates import acceptance
+from txconsul.agent.certificates import acceptance, internal_tls
 from txconsul.agent.certificates.acceptance import Acceptance, AcceptanceCheck
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.certificates.mutual_tls import identity_problem
@@ -27,6 +27,7 @@ from txconsul.connect.agents_authority import credentials_for, sign_agent
 from txconsul.connect.certificate_parsing import read_certificate, read_key
 from txconsul.connect.signing import certificate_builder
 from txconsul.errors import CallLost, RemoteError, ServerUnreachable
+from txconsul.net.tls.certificates import TLSUnusable
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.errors import untrusted_reason
 
@@ -135,3 +136,15 @@ class PeerTests(ConfigurationTestCase, Files):
         ):
             running = AcceptanceCheck("dc1", None, None).run(addresses, "", is_needed.__bool__)
             self.assertEqual(self.successResultOf(Deferred.fromCoroutine(running)), result)
+
+    def test_contexts(self):
+        """Connections share their context, so that a handshake does not load the certificates again."""
+        tls = self.tls()
+        for create in (lambda: tls.mutual("servers"), lambda: tls.of_remote_servers(())):
+            first, second = (create().serverConnectionForTLS(None).get_context() for _ in range(2))
+            self.assertIs(first, second)
+
+    def test_curves(self):
+        """Curves that cannot be used stop the start, also those that only a later connection would need."""
+        self.patch(internal_tls, "curves_problem", lambda curves: "why")
+        self.assertRaises(TLSUnusable, self.tls)

@@ -13,6 +13,7 @@ from tests.agent.configuring import ConfigurationTestCase, host_info
 from tests.leader.secure.founded import member, server_member
 from tests.net.tls.issued import authority, certificate_pem
 from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.protection import comparison
 from txconsul.agent.protection.comparison import EarlierStarts, ProtectionComparison
 from txconsul.agent.protection.raft_data import RaftDataRecorder
 from txconsul.agent.protection.secured_raft_data import refuse_secured_raft_data
@@ -120,7 +121,7 @@ class ProtectionTests(ConfigurationTestCase):
 
     def test_securedRaftData(self):
         """Only an open server without a record is refused, if its own Raft data says that it was secured."""
-        directory = Path(self.directory())
+        directory = Path(self.directory()).absolute()
         server = replace(self.load("-server"), data_dir=str(directory), node_id="own")
         (log := directory / "raft" / "folder" / "log").parent.mkdir(parents=True)
         log.write_bytes(b'"NodeID":"own","Role":"server" "NodeID":"None","Role":"server"')
@@ -156,3 +157,8 @@ class ProtectionTests(ConfigurationTestCase):
     def test_protectedListeners(self):
         """A secured agent may serve HTTP to other machines through an endpoint with TLS."""
         self.load("-server", "-secure", hcl='addresses { http = "ssl:8501" }')
+
+    def test_systemAuthorities(self):
+        """A section without CAs of its own has replaced none."""
+        self.patch(comparison, "trusted_authorities", lambda configuration: {"tls.https": ()})
+        self.assertEqual(self.warnings_at_start(""), ())

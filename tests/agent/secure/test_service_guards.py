@@ -472,3 +472,13 @@ class DefaultTokenTests(FoundedTestCase):
         for tokens, count in (({"default": "root", "dns": "down"}, 1), ({"dns": "down"}, 0)):
             self.own.configure(tokens)
             self.assertEqual(len(self.warnings.codes), count)
+
+    def test_notYetKnown(self):
+        """A token is checked again if the servers have not shown it, whether by an empty response or by an outage."""
+        for response in (ReadResponse(1, ACLTokenResponse()), NoLeader()):
+            ask = Mock(side_effect=[[], response, [ACLAuthorizationResponse(allow=True)]])
+            warnings = AgentWarnings()
+            guard = self.start(DefaultTokenGuard(AgentTokens({"default": "a"}), ask, "dc1", warnings, self.clock))
+            self.clock.advance(1)
+            guard.stopService()
+            self.assertEqual(len(warnings.codes), 1)

@@ -108,8 +108,11 @@ class RemovalTests(FoundedTestCase):
         self.change_cluster(authority=replace(self.writer.cluster.authority, removed_keys=(record("old").key, "other")))
         self.put(record("c1"), *(removed_key(record(name), NOW - LAST_CERTIFICATE_SECONDS) for name in ("old", "c1")))
         self.start(self.removal)
-        self.assertEqual([row.name for row in self.state.removed.values()], ["c1"])
         self.assertEqual(self.writer.cluster.authority.removed_keys, ("other",))
+        self.writer.now = lambda: 2 * NOW  # the time of day jumps
+        self.change_cluster(domain="other")
+        self.clock.advance(0)
+        self.assertEqual([row.name for row in self.state.removed.values()], ["c1"])
 
     def test_failedStep(self):
         """There is one step at a time, and one that has failed is repeated after a pause."""
@@ -253,3 +256,7 @@ class TokenTests(FoundedTestCase):
         self.consensus.unverified = None
         verified.callback(None)
         self.assertEqual(self.writer.cluster, self.founding.cluster)
+
+    def test_parsedOnce(self):
+        """The records are parsed at their first use, and not for each request."""
+        self.assertIs(self.state, self.state)

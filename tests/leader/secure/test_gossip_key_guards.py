@@ -2,6 +2,7 @@
 
 from base64 import b64decode
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred
 
@@ -82,3 +83,14 @@ class KeyTests(FoundedTestCase):
         self.delete(self.writer.cluster)
         self.clock.advance(0)
         self.assertEqual((self.keys.listed(wan=False).num_nodes, self.keys.other_datacenters()), (2, ["gossiped"]))
+
+    def test_oneWrite(self):
+        """A change of the state during the write of a phase does not begin a second write."""
+        self.result(self.keys.rotate(local_only=True))
+        self.confirm()
+        self.wait(1)
+        self.writer.exclusively = Mock(return_value=Deferred())
+        self.wait(PHASE_SECONDS_MIN)
+        self.change_cluster(domain="other")
+        self.wait(1)
+        self.writer.exclusively.assert_called_once()
