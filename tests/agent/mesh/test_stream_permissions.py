@@ -9,8 +9,10 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.acl.permitted import permitted
-from txconsul.agent.mesh import xds_stream
+from txconsul.agent.mesh import registered_proxies, xds_server, xds_stream
 from txconsul.agent.mesh.blocking_watch import RETRY, BlockingWatch
+from txconsul.agent.mesh.kinds import mesh_gateway_peering, terminating_gateway
+from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.xds_stream import AUTHORIZE_SECONDS, XDSStream
 from txconsul.door.authorizer import ALLOW_ALL, TokenUnresolved
 from txconsul.door.read_responses import ReadResponse
@@ -114,3 +116,69 @@ class WatchTests(SynchronousTestCase):
             self.assertEqual((watch.value, len(seen)), ("value", 2))
             clock.pump([RETRY.pause(1)] * 2)
             self.assertEqual((watch.value, len(seen)), (None, 3))
+
+
+class QueryTests(SynchronousTestCase):
+    """What the agent reads for a proxy. It may have the certificates from a time when the token was allowed."""
+
+    def test_terminatingGateway(self):
+        """It gets the data of a service only with C{service:write}."""
+        links = [SimpleNamespace(service=SimpleNamespace(name=name)) for name in "ab"]
+        self.patch(terminating_gateway, "gateway_services", lambda queries, name: links)
+        queries = Mock(authorizer=permitted("service:write:a service:read:b"), cached=lambda _, name, link: name)
+        snapshot = finish(terminating_gateway.collect(queries, GATEWAY))
+        self.assertEqual((snapshot.linked, snapshot.refused), (["a"], ["b"]))
+
+    def test_meshGateway(self):
+        """It gets its certificate only with C{mesh:write}."""
+        self.patch(mesh_gateway_peering, "or_envoys_own", lambda queries, issued, name: issued)
+        for permission, expected in (("mesh:write", "leaf"), ("mesh:read", None)):
+            queries = Mock(authorizer=permitted(permission), result=Mock(return_value="leaf"))
+            self.assertEqual(mesh_gateway_peering._certificate(queries), expected)
+
+    def test_required(self):
+        """A refused query has no result. It fails the proxy only if that cannot do without it."""
+        watches = Mock(subscribe=Mock(return_value=Mock(error=PermissionDenied(), value=None)))
+        queries = Queries("proxy", "secret", watches, Mock())
+        self.assertIsNone(queries.result("name", Mock()))
+        self.assertRaises(PermissionDenied, queries.result, "name", Mock(), required=True)
+
+    def disconnected(self, resolve):
+        """Return a function that updates a proxy without a stream, and returns whether that read anything."""
+        state = MagicMock()
+        self.patch(registered_proxies, "registered_proxy", lambda sources, id: GATEWAY)
+        self.patch(registered_proxies, "ProxyState", Mock(return_value=state))
+        self.patch(registered_proxies, "Queries", MagicMock())
+        watches = Mock(sources=Mock(authorizer=resolve))
+        proxy = registered_proxies._ProxyQueries("proxy", lambda: [("secret", False)], watches, Mock())
+        return lambda: finish(proxy._run_queries()) or state.snapshot.called
+
+    def test_disconnected(self):
+        """Nothing is read in advance for a proxy whose token may not write its service."""
+        for permission, is_read in (("service:write:gateway", True), ("service:read:gateway", False)):
+            self.assertEqual(self.disconnected(Mock(return_value=permitted(permission)))(), is_read)
+
+    def test_unresolved(self):
+        """A token is tried again after an outage, but not after a refusal."""
+        for error, is_read in ((NoLeader(), True), (PermissionDenied(), False)):
+            known = Deferred()
+            update = self.disconnected(Mock(side_effect=[TokenUnresolved(known), ALLOW_ALL]))
+            update()
+            known.errback(error)
+            self.assertEqual(update(), is_read)
+
+
+class RequestSizeTests(SynchronousTestCase):
+    """The bytes that a stream may send."""
+
+    def test_large(self):
+        """Only a token that may write a service, or an agent without ACLs, lifts the limit."""
+        for token, is_refused in (
+            (ALLOW_ALL, False),
+            (permitted("service:write:a"), False),
+            (permitted("service:read:a"), True),
+        ):
+            context = Mock(sources=Mock(authorizer=Mock(return_value=token)))
+            envoy = xds_server._Envoy(Mock(metadata={}), context, MagicMock(), Mock())
+            outcome = maybeDeferred(envoy._count, 2**30)
+            self.failureResultOf(outcome, PermissionDenied) if is_refused else self.successResultOf(outcome)

@@ -1,11 +1,14 @@
 """The exact permissions that each kind of row needs to be read or written."""
 
+from types import SimpleNamespace
+
 from msgspec.structs import replace
 
 from tests.door.guarded import an_id
 from tests.endpoints.acl.permitted import EndpointTestCase, permitted, without_each
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.pending_writes import PendingWrites
+from txconsul.endpoints import txn, ui
 from txconsul.endpoints.acl import filters
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.errors import PermissionDenied
@@ -20,7 +23,7 @@ from txconsul.records.health import HealthCheck
 from txconsul.records.kv.keys import DirEntry
 from txconsul.records.kv.sessions import Session
 from txconsul.records.mesh.gateway_service import GatewayService
-from txconsul.records.txn import TxnResult
+from txconsul.records.txn import TxnResponse, TxnResult
 from txconsul.records.ui import ServiceInfo
 
 NODE, SERVICE = Node(node="n"), NodeService(id="id", service="s")
@@ -61,6 +64,36 @@ class ReadTests(EndpointTestCase):
         for row in (CheckServiceNode(node=NODE), CheckServiceNode(service=SERVICE)):
             self.assertFalse(filters.instance(ALLOW_ALL, row))
         self.assertFalse(filters.behind_gateway(ALLOW_ALL, ServiceInfo()))
+
+    def test_members(self):
+        """A member needs its node."""
+        members = [{"Name": name, "Addr": "", "Port": 1, "Status": 1, "Tags": {}} for name in "ab"]
+        self.server = SimpleNamespace(
+            slices=self.server.slices, introspection=SimpleNamespace(members=lambda wan: members)
+        )
+        readable = self.call("Operator.Members", permitted("node:read:b")).members
+        self.assertEqual([member.name for member in readable], ["b"])
+
+    def test_results(self):
+        """The results of a transaction are filtered also if they are not copied, as long ones are not."""
+        results = [TxnResult(kv=DirEntry(key=key)) for key in (b"a", b"b")]
+        for kind in (tuple, list):
+            steps = txn._readable_response(TxnResponse(results=kind(results)), permitted("key:read:b"))
+            readable = self.outcome(steps).results
+            self.assertEqual((len(readable), [*readable], type(readable) is tuple), (1, results[1:], kind is tuple))
+
+    def test_gateways(self):
+        """Gateways that are not needed are read only for a token that must learn that some rows are hidden."""
+        name = GatewayService().gateway
+        rows = {one: [GatewayService(gateway=replace(name, name=one), service=replace(name, name=one))] for one in "ab"}
+        store = SimpleNamespace(tables=SimpleNamespace(gateways=SimpleNamespace(all_names=rows.keys, rows=rows.get)))
+        for token, needed, names, is_filtered in (
+            (ALLOW_ALL, None, "ab", False),
+            (ALLOW_ALL, {"a"}, "a", False),
+            (permitted("service:read:a"), {"a"}, "a", True),
+        ):
+            readable = self.outcome(ui._readable_gateway_services(store, token, needed))
+            self.assertEqual(([row.gateway.name for row in readable], token.filtered), ([*names], is_filtered))
 
 
 class WriteTests(EndpointTestCase):

@@ -1,0 +1,86 @@
+"""A subscriber gets only the instances that its token may read now."""
+
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+from twisted.internet.defer import Deferred
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.endpoints.acl.permitted import permitted
+from tests.rpc.grpc_client import Client, framed
+from txconsul.door.authorizer import ALLOW_ALL
+from txconsul.door.door_context import AgentStatus
+from txconsul.door.read_responses import ReadResponse
+from txconsul.records.catalog.nodes import CheckServiceNode, Node
+from txconsul.records.catalog.services import NodeService
+from txconsul.rpc_api.health_subscriptions import CHECK_SECONDS, HealthSubscriptions
+from txconsul.rpc_api.subscribe_events import MESSAGES
+
+PATH = "/subscribe.StateChangeSubscription/Subscribe"
+HEALTH, MESH = 1, 2
+INSTANCES = tuple(
+    CheckServiceNode(node=Node(node=node), service=NodeService(id=name, service=name))
+    for node, name in (("first", "web"), ("second", "proxy"))
+)
+
+
+class PermissionTests(SynchronousTestCase):
+    """
+    A subscriber of C{web}, whose instances have other nodes and names.
+
+    @ivar token: its authorizer.
+    """
+
+    def subscribe(self, token, topic=HEALTH):
+        def call(method, request, context):
+            return Deferred() if request.options.min_query_index else ReadResponse(index=5, value=INSTANCES)
+
+        self.token, self.clock = token, Clock()
+        server = SimpleNamespace(
+            clock=self.clock,
+            status=AgentStatus("dc1", True, True, True, True),
+            authorizer=lambda secret: self.token,
+            hold_timeout=7.0,
+            closing=False,
+        )
+        methods = HealthSubscriptions(Mock(call=call), server).methods
+        self.client = Client(methods)
+        request = MESSAGES["SubscribeRequest"](Topic=topic, NamedSubject={"Key": "web"})
+        self.stream = self.client.ask(PATH, framed(request.SerializeToString()))
+
+    def news(self, seconds=0):
+        """Return the nodes in the new messages, removed ones after a dash, and the status if the stream has ended."""
+        for step in (seconds, 0, 0):
+            self.clock.advance(step)
+            self.client.exchange()
+        events = [MESSAGES["Event"].FromString(data) for data in self.client.messages(self.stream)]
+        updates = [one.ServiceHealth for event in events for one in event.EventBatch.Events or [event]]
+        nodes = ["-" * one.Op + name for one in updates if (name := one.CheckServiceNode.Node.Node)]
+        return nodes, self.client.ended.get(self.stream, {}).get("grpc-status")
+
+    def test_instances(self):
+        """An instance needs its node and its own name."""
+        for token, nodes in (
+            (ALLOW_ALL, ["first", "second"]),
+            (permitted("node_prefix:read: service_prefix:read:"), ["first", "second"]),
+            (permitted("node_prefix:read: service:read:web"), ["first"]),
+            (permitted("node:read:second service_prefix:read:"), ["second"]),
+            (permitted(), []),
+        ):
+            self.subscribe(token)
+            self.assertEqual(self.news(), (nodes, None))
+
+    def test_mesh(self):
+        """The proxies of a service are refused without that service."""
+        for service, expected in (("web", (["first"], None)), ("proxy", ([], "7"))):
+            self.subscribe(permitted(f"node_prefix:read: service:read:{service}"), MESH)
+            self.assertEqual(self.news(), expected)
+
+    def test_changed(self):
+        """An instance is withdrawn when the token loses its permission."""
+        self.subscribe(permitted("node_prefix:read: service_prefix:read:"))
+        self.news()
+        self.assertEqual(self.news(CHECK_SECONDS), ([], None))
+        self.token = permitted("node:read:second service_prefix:read:")
+        self.assertEqual(self.news(CHECK_SECONDS), (["-first"], None))
