@@ -112,6 +112,10 @@ class TokenTests(_RoutingTestCase):
         self.successResultOf(self.ask(context=ITSELF))
         self.successResultOf(self.ask("Status.Leader", Context(token="invented")))
 
+    def test_readForEndpoints(self):
+        """A read that only other endpoints use gets the state like any other."""
+        self.assertIsInstance(self.successResultOf(self.ask("Operator.UsageHere", ITSELF)), ReadResponse)
+
     def test_default(self):
         """Without ACLs everything is allowed, but intentions still have the default policy."""
         self.server.acl_default_allow = False

@@ -2,6 +2,7 @@
 
 from functools import partial
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, succeed
@@ -23,6 +24,7 @@ from txconsul.agent.tokens.remote_token_resolver import (
 from txconsul.agent.tokens.replicated_token_resolver import ReplicatedTokenResolver
 from txconsul.agent.tokens.shared_tokens import SharedTokens
 from txconsul.agent.tokens.stored_tokens import TokenPermissions
+from txconsul.agent.tokens.token_use_sender import TokenUseSender
 from txconsul.configuration.sections.cluster import ACL
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
 from txconsul.door.read_responses import ReadResponse
@@ -31,7 +33,7 @@ from txconsul.errors import ACLDisabled, NoKnownServers, NoPathToDatacenter, Per
 from txconsul.language.go.time import pack_time
 from txconsul.records.acl.objects import ACLLink, ACLPolicy, ACLRole, ACLToken
 from txconsul.records.acl.requests import ACLTokenResponse
-from txconsul.serf.server_members import CACHED_TOKENS
+from txconsul.serf.server_members import CACHED_TOKENS, TOKEN_USE
 from txconsul.sized_cache import Budget
 
 SETTINGS = ACL(
@@ -334,6 +336,24 @@ class SecondaryTests(_ResolverTestCase):
         self.later(None)
         self.failureResultOf(self.begin(), ACLNotFound)
 
+    def test_expireAll(self):
+        """After an outage a token of the primary is requested again, although its policies are replicated."""
+        self.server()
+        self.state.policy(2, 'acl = "read"')
+        self.accessor()
+        self.later(None, 1)
+        self.resolver.expire_all()
+        self.failureResultOf(self.begin(), ACLNotFound)
+
+    def test_noOriginal(self):
+        """A token that nobody knew during an outage is requested again after a change of the state."""
+        self.server()
+        self.response, self.others.found = NoKnownServers(), None
+        self.assertEqual(self.accessor(), UNKNOWN_ACCESSOR)
+        self.later(TOKEN, 0)
+        self.state.policy(2, 'acl = "read"')
+        self.assertEqual(self.accessor(), "server")
+
     def test_linksNotReplicated(self):
         """After a change of the state, a token is requested again if the state lacks one of its roles or policies."""
         for token in (TOKEN, replace(TOKEN, policies=None, roles=(ACLLink(id=an_id(3)),))):
@@ -511,3 +531,12 @@ class PartTests(SynchronousTestCase):
         tokens.add("c", "late")
         registered.add("b")
         self.assertFalse(tokens.has("other"))
+
+    def test_useReports(self):
+        """After a failure, the uses of tokens go to the next server, unless the agent stops."""
+        for running, expected in ((True, True), (False, False)):
+            routing = Mock(router=Mock(locals=lambda: [Mock(flags={TOKEN_USE})] * 2))
+            routing.forwarder.ask.side_effect = [NoKnownServers(), succeed(None)]
+            sender = TokenUseSender(Mock(lan=Mock(clock=Clock())), routing, str)
+            sender.running = running
+            self.assertIs(self.successResultOf(Deferred.fromCoroutine(sender._send(("accessor",)))), expected)

@@ -1,0 +1,46 @@
+"""Anti-entropy tells a missing permission from other errors."""
+
+from unittest.mock import Mock
+
+from twisted.internet.defer import Deferred, fail, maybeDeferred
+from twisted.python.failure import Failure
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.agent.local import antientropy
+from txconsul.agent.local.antientropy import AntiEntropy
+from txconsul.errors import InvalidRequest, NoLeader, PermissionDenied
+from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.catalog.services import NodeService
+
+
+class DenialTests(SynchronousTestCase):
+    """Single steps of a synchronization, whose requests fail."""
+
+    def test_repair(self):
+        """Only a denial is handled as one. Other errors fail the synchronization, so that it is repeated."""
+        self.patch(antientropy, "repairs", lambda *arguments: [[Mock()]])
+        for error in (InvalidRequest(), NoLeader()):
+            syncer = Mock(_send_repair=Mock(return_value=fail(error)), _failures_of=Mock(return_value=()))
+            self.failureResultOf(Deferred.fromCoroutine(AntiEntropy._sync(syncer, False)), type(error))
+            syncer._handle_denial.assert_not_called()
+
+    def test_withdrawal(self):
+        """A denied withdrawal is logged. One that fails otherwise is repeated too."""
+        for error, is_raised in ((PermissionDenied(), False), (NoLeader(), True)):
+            syncer = Mock(_send=Mock(return_value=fail(error)))
+            done = Deferred.fromCoroutine(AntiEntropy._withdraw(syncer, {"web": PermissionDenied()}))
+            self.failureResultOf(done, NoLeader) if is_raised else self.successResultOf(done)
+            self.assertEqual(syncer._log.error.called, not is_raised)
+
+    def test_customizations(self):
+        """A proxy is registered without its customizations only if the token lacks C{mesh:write}."""
+        request = RegisterRequest(node="node", service=NodeService(id="proxy", service="proxy"))
+        for error, is_sent in (
+            (PermissionDenied("lacks permission 'mesh:write'"), True),
+            (PermissionDenied("lacks permission 'service:write'"), False),
+            (InvalidRequest("invalid name 'mesh:write'"), False),
+        ):
+            syncer = Mock()
+            done = maybeDeferred(AntiEntropy._register_without_customizations, syncer, Failure(error), request, "")
+            self.successResultOf(done) if is_sent else self.failureResultOf(done, type(error))
+            self.assertEqual(syncer._send.called, is_sent)
