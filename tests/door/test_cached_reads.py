@@ -212,6 +212,35 @@ class SharingTests(SynchronousTestCase):
         views = {id(self.read("Health.ServiceNodes", health(), authorizer)[2]) for authorizer in tokens}
         self.assertEqual((len(views), len(self.views)), (2, 2))
 
+    def test_notCached(self) -> None:
+        """Rows that are cached one by one get a view only for a limited token. A request with metadata gets none."""
+        self.served.call("Catalog.Register", register("n1", "web"))
+        limited, plain = token(rule("node", "n1")), DCSpecificRequest()
+        for request, authorizer, count in (
+            (replace(plain, node_meta_filters={"a": "b"}), limited, 0),
+            (plain, ALLOW_ALL, 0),
+            (plain, limited, 1),
+        ):
+            self.read("UI.Nodes", request, authorizer)
+            self.assertEqual(len(self.views), count)
+
+    def test_longNotCached(self) -> None:
+        """A long read without a view tells about hidden rows too."""
+        for number in range(250):
+            self.served.call("Catalog.Register", replace(register(f"n{number}"), node_meta={"a": "b"}))
+        self.views._slices = TimeSlicer(self.served.clock, 0)
+        request = DCSpecificRequest(node_meta_filters={"a": "b"})
+        _, rows, view, hidden = self.read("Catalog.ListNodes", request, token(rule("node", "n1")))
+        self.assertEqual((len(rows), view, hidden), (1, None, True))
+
+    def test_otherViewsStay(self) -> None:
+        """A write drops only the views that it changes."""
+        for service in ("web", "db"):
+            self.served.call("Catalog.Register", register(service, service))
+            self.read("Health.ServiceNodes", health(service), ALLOW_ALL)
+        self.served.call("Catalog.Register", register("db", "db", "critical"))
+        self.assertEqual(len(self.views), 1)
+
     def test_readOnce(self) -> None:
         """The first read of a token that may not see all rows makes only its own view, which others do not get."""
         for node in ("n1", "n2"):

@@ -7,6 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
+from txconsul.endpoints.methods import METHODS
 from txconsul.metrics.names import METRICS
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
@@ -68,6 +69,12 @@ class DoorTests(SynchronousTestCase):
         self.served.call("Status.Peers", DCSpecificRequest())
         samples = self.rows("Samples")
         self.assertEqual(samples["session.renew"]["Count"], 1)
+
+    def test_notCounted(self) -> None:
+        """A call that stays in the agent is no RPC, and a write of the catalog is none of ACLs."""
+        self.served.call("Operator.UsageHere", METHODS["Operator.UsageHere"].request())
+        self.assertEqual(self.rows("Counters")["client.rpc"]["Count"], 1)
+        self.assertNotIn("acl.apply", self.rows("Samples"))
 
     def test_blocking(self) -> None:
         """Reads that wait are known by number, however their waiting ends."""

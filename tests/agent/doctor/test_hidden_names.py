@@ -2,15 +2,16 @@
 
 from functools import partial
 from types import SimpleNamespace
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 from msgspec.structs import replace
-from twisted.internet.defer import fail, succeed
+from twisted.internet.defer import Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.acl.permitted import EndpointTestCase, permitted, without_each
 from tests.leader.secure.founded import member
 from txconsul.agent.doctor import problem_groups
+from txconsul.agent.doctor import reporter as reporter_module
 from txconsul.agent.doctor.examiner import Examiner
 from txconsul.agent.doctor.own_problems import OwnProblems
 from txconsul.agent.doctor.problem_groups import ProblemGroups
@@ -24,6 +25,7 @@ from txconsul.agent.timeline.events import member_events
 from txconsul.agent.timeline.findings import FindingHistory
 from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR
 from txconsul.errors import NotCaughtUp, PermissionDenied
+from txconsul.language.go.time import pack_time
 from txconsul.records.operator.client_problems import FAILING_JOB, FULL_DISK, HANGING_DISK, UNKNOWN_TOKEN, ClientProblem
 from txconsul.records.operator.doctor import Finding
 from txconsul.records.operator.jobs import CATALOG, FAILING, PEERS, JobStatus
@@ -106,6 +108,23 @@ class ReportTests(SynchronousTestCase):
         self.reporter = reporter = Reporter.__new__(Reporter)
         reporter._configuration, reporter._pools = SimpleNamespace(node_name="own"), Mock()
         reporter._server = Mock(is_admitted=lambda one: one.name == "known")
+
+    def test_failedClients(self):
+        """A failed client is named only to a token that may read its node. All are counted."""
+        self.patch(reporter_module, "find_obstacle", AsyncMock())
+        reporter = MagicMock(clients=None, _with_raft=lambda report: report, with_stored_data=lambda report: report)
+        for owner, names in (
+            (reporter, "_ping_again _flapping _not_run"),
+            (reporter._disk_usage, "measure"),
+            (reporter._datacenters, "links"),
+            (reporter.outcomes, "run"),
+            (reporter.ports, "closed_ports"),
+        ):
+            for name in names.split():
+                setattr(owner, name, AsyncMock(return_value=MagicMock()))
+        reporter.history.failed_clients = dict.fromkeys("ab", pack_time(0))
+        report = self.successResultOf(Deferred.fromCoroutine(Reporter.report(reporter, permitted("node:read:b"))))
+        self.assertEqual(([one.node for one in report.failed_clients], report.failed_client_count), (["b"], 2))
 
     def test_jobs(self):
         """The subject and the error of a job need the permission for its area."""

@@ -6,12 +6,14 @@ from unittest.mock import MagicMock, Mock
 
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
 from twisted.internet.task import Clock
+from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.acl.permitted import permitted
 from txconsul.agent.mesh import registered_proxies, xds_server, xds_stream
 from txconsul.agent.mesh.blocking_watch import RETRY, BlockingWatch
 from txconsul.agent.mesh.kinds import mesh_gateway_peering, terminating_gateway
+from txconsul.agent.mesh.leaf_certificates import LeafCertificates
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.xds_stream import AUTHORIZE_SECONDS, XDSStream
 from txconsul.door.authorizer import ALLOW_ALL, TokenUnresolved
@@ -182,3 +184,14 @@ class RequestSizeTests(SynchronousTestCase):
             envoy = xds_server._Envoy(Mock(metadata={}), context, MagicMock(), Mock())
             outcome = maybeDeferred(envoy._count, 2**30)
             self.failureResultOf(outcome, PermissionDenied) if is_refused else self.successResultOf(outcome)
+
+
+class StoredCertificateTests(SynchronousTestCase):
+    """A certificate that the agent has on its disk."""
+
+    def test_refused(self):
+        """It is deleted when the servers refuse its renewal, but not when they are down."""
+        for error, is_deleted in ((PermissionDenied(), True), (NoLeader(), False)):
+            leaves = MagicMock()
+            LeafCertificates._signing_failed(leaves, Failure(error), Mock(), MagicMock(issued=None))
+            self.assertEqual(leaves._stored.delete.called, is_deleted)

@@ -40,7 +40,7 @@ from txconsul.records.mesh.intentions import (
     IntentionQueryMatch,
 )
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
-from txconsul.records.peering import Peering, PeeringWriteRequest
+from txconsul.records.peering import Peering, PeeringTerminateByIDRequest, PeeringWriteRequest
 from txconsul.records.query import ITSELF, Context
 from txconsul.records.txn import TxnCheckOp, TxnKVOp, TxnNodeOp, TxnOp, TxnServiceOp, TxnSessionOp
 from txconsul.state.mesh.intentions import FORMAT, FORMAT_OF_ENTRIES
@@ -679,6 +679,12 @@ class PeerTests(_MethodTestCase):
         self.assertEqual(
             len(self.call("Internal.ExportedServicesForPeer", permitted("service:read:s"), peer_name="p")), 1
         )
+
+    def test_terminated(self):
+        """Nothing is exported to a peer that has ended the peering."""
+        self.assertEqual([*self.call("Internal.ExportedPeeredServices")], ["p"])
+        self.served.write(Command.PEERING_TERMINATE_BY_ID, PeeringTerminateByIDRequest(id=self.peering.id))
+        self.assertEqual(self.call("Internal.ExportedPeeredServices"), {})
 
     def test_list(self):
         """The stored peerings are read with the caller's token, or by the agent itself if it has none."""

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.certificates.issued import CA, MESH, SERVER, shown
 from tests.net.tls.issued import certificate_pem, key_pem
 from txconsul.net.tls import client as client_module
-from txconsul.net.tls.certificates import ANONYMOUS, TLSUnusable, identity, pair
+from txconsul.net.tls.certificates import ANONYMOUS, TLSUnusable, _openssl_message, identity, pair
 from txconsul.net.tls.client import ClientTLS
 from txconsul.net.tls.contexts import select_protocol, server_options
 from txconsul.net.tls.errors import untrusted_reason
@@ -71,6 +71,16 @@ class HandshakeTests(SynchronousTestCase):
         self.assertIn(
             "no usable PEM private key", str(self.assertRaises(TLSUnusable, pair, certificate_pem(CA[0]), b""))
         )
+
+    def test_messages(self):
+        """Each form of an error gives a reason."""
+        for error, message in (
+            (SSL.Error([("library", "", "first"), (), ("library", "", "second")]), "first; second"),
+            (SSL.Error("text"), "text"),
+            (SSL.Error(), "no reason given"),
+            (ValueError(["text"]), "['text']"),
+        ):
+            self.assertEqual(_openssl_message(error), message)
 
     def test_addresses(self):
         """Both kinds of IP addresses are no host names."""
