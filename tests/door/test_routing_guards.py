@@ -13,7 +13,7 @@ from txconsul.door.blocking_query import AgentQuery
 from txconsul.door.call_duration_metrics import MeasuredDoor
 from txconsul.door.dispatcher import Door
 from txconsul.door.door_context import NextHop
-from txconsul.door.method_registry import disable_feature
+from txconsul.door.method_registry import disable_feature, server
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.retries import blocking_seconds, is_read, may_repeat
 from txconsul.endpoints.methods import METHODS
@@ -429,3 +429,15 @@ class WaitingTests(_RoutingTestCase):
         for _ in range(3):
             changes[0]()
         self.assertEqual(self.successResultOf(query.done), 2)
+
+
+class DeclarationTests(EndpointTestCase):
+    """The names of methods."""
+
+    def test_twice(self):
+        """A second method cannot take the name of the first, and so replace its checks."""
+        declare = server("Test.Twice", KVSRequest)
+        self.addCleanup(METHODS.pop, "Test.Twice", None)
+        declare(lambda *arguments: 1)
+        self.assertRaises(ValueError, declare, lambda *arguments: 2)
+        self.assertEqual(METHODS["Test.Twice"].function(), 1)

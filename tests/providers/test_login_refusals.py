@@ -19,6 +19,7 @@ from txconsul.providers.fetcher import ErrorResponse, Fetcher
 from txconsul.providers.jwt_method import JWTMethod
 from txconsul.providers.kubernetes import KubernetesMethod
 from txconsul.providers.oidc import exchange_queue
+from txconsul.providers.oidc.method import _with_query
 from txconsul.providers.oidc.provider import OpenIDProvider, ProviderURLs
 from txconsul.providers.oidc.settings import (
     OIDCClientAssertion,
@@ -225,3 +226,11 @@ class OIDCTests(_ProviderTestCase):
         pem = rsa.generate_private_key(65537, 1024).private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
         assertion = OIDCClientAssertion(private_key=OIDCClientAssertionKey(pem_key=pem.decode()))
         self.assertRefused("2048 to 4096 bits", read_private_key, assertion)
+
+
+class URLTests(SynchronousTestCase):
+    """The URL to which a browser is sent."""
+
+    def test_emptyParameters(self):
+        """Parameters without a value are left out."""
+        self.assertEqual(_with_query("https://idp.test/?a=1", {"b": "", "c": "2"}), "https://idp.test/?a=1&c=2")

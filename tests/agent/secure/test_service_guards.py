@@ -22,7 +22,7 @@ from tests.leader.secure.founded import (
     server_member,
 )
 from txconsul.agent.doctor.warnings import AgentWarnings
-from txconsul.agent.secure import server_calls, setup_service, start, wan_members
+from txconsul.agent.secure import exchange, secured_agent, server_calls, setup_service, start, wan_members
 from txconsul.agent.secure.agent_file import AgentFile, CannotSetUp
 from txconsul.agent.secure.default_tokens import DefaultTokenGuard
 from txconsul.agent.secure.renewal import CHECK_SECONDS, REFUSED_SECONDS, VERSION_TAG, CredentialsRenewal
@@ -482,3 +482,18 @@ class DefaultTokenTests(FoundedTestCase):
             self.clock.advance(1)
             guard.stopService()
             self.assertEqual(len(warnings.codes), 1)
+
+
+class MissingPartTests(FoundedTestCase):
+    """Steps that find less than they need."""
+
+    def test_forgottenDatacenter(self):
+        """A datacenter that was forgotten before its turn is not called."""
+        self.patch(exchange, "known_datacenter", lambda cluster, name: None)
+        job = Mock()
+        self.successResultOf(Deferred.fromCoroutine(exchange.DatacenterExchange._exchange(job, Mock())))
+        self.assertEqual(job.mock_calls, [])
+
+    def test_noCredentials(self):
+        """A server without credentials cannot sign, although it has a copy of the cluster's record."""
+        self.assertFalse(secured_agent._can_sign(SimpleNamespace(server_copy=Mock(), credentials=None)))

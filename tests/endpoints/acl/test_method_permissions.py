@@ -16,6 +16,7 @@ from txconsul.connect import envoy_validation
 from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.read_responses import ReadResponse
+from txconsul.endpoints.catalog import query_execution
 from txconsul.endpoints.mesh import config_entries
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import InvalidRequest, NoLeader, NotYetUpgraded, PermissionDenied
@@ -454,6 +455,20 @@ class QueryTests(_MethodTestCase):
             Command.PREPARED_QUERY, PreparedQueryRequest(op="update", query=replace(self.plain, token=""))
         )
         self.assertEqual(self.call("PreparedQuery.Get", reader, query_id=self.plain.id)[0].token, "")
+
+    def test_failover(self):
+        """A target runs here only if it is this datacenter, and the query has skipped that at first."""
+        self.patch(query_execution, "_execute_here", lambda *arguments: "here")
+        self.patch(query_execution, "_call_datacenter", AsyncMock(return_value="called"))
+        own = self.server.status.datacenter
+        for skips, datacenter, expected in ((True, own, "here"), (True, "other", "called"), (False, own, "called")):
+            service = ServiceQuery()
+            service = replace(service, failover=replace(service.failover, skip_local_datacenter=skips))
+            target = SimpleNamespace(peer="", datacenter=datacenter)
+            executing = query_execution._execute_at(
+                self.server, None, PreparedQuery(service=service), ALLOW_ALL, target
+            )
+            self.assertEqual(self.outcome(executing), expected)
 
 
 class EntryTests(_MethodTestCase):
