@@ -140,6 +140,14 @@ class SharingTests(EndpointTestCase):
                 self.assertEqual([self.read(check, permitted(enough)) for _ in range(2)], [["row"]] * 2)
                 self.assertEqual(self.runs - before, 0 if is_cached else 1)
 
+    def test_readWithoutToken(self):
+        """What the agent has read with all permissions has no record of needs, so no token shares it."""
+        for default in (False, True):
+            self.setUp()
+            self.runs, token = 0, permitted("node_prefix:read: service_prefix:read: key:deny:k", default)
+            results = [self.read(lambda one: one.may("read", "key", "k"), one) for one in (ALLOW_ALL, token)]
+            self.assertEqual(results, [["row"], []])
+
     def test_filters(self):
         """A result with a filter is shared only among tokens that read the whole catalog."""
         for permissions, runs in (("", 2), ("node_prefix:read: service_prefix:read:", 1)):

@@ -82,6 +82,11 @@ class SessionTests(SynchronousTestCase):
         """Later connections resume the session, and the server still knows the client's certificate."""
         self.assertEqual(self.resumes(4), [False, True, True, True])
 
+    def test_notAsked(self) -> None:
+        """A server resumes no session unless it is made to, since that would skip its check of the client."""
+        self.options.options = server_options(identity(SERVER, INTERMEDIATE), verify_incoming=True)
+        self.assertEqual(self.resumes(2), [False, False])
+
     def test_reload(self) -> None:
         """New options of either side end the sessions."""
         self.resumes()
