@@ -15,7 +15,8 @@ from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.mesh import blocking_watch
 from txconsul.agent.stored import files, items, lazy_writes, write_queue
 from txconsul.agent.stored.files import CacheDirectory
-from txconsul.agent.stored.items import ClusterMarks, StoredItems
+from txconsul.agent.stored.item_records import ClusterMarks
+from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.stored.write_queue import StoredFileQueue
 from txconsul.backoff import Backoff
 from txconsul.following import ServersBack

@@ -293,7 +293,11 @@ class GossipProtocol(DatagramProtocol):
     def _send_ping(
         self, ping: Ping, address: Address, name: str, seconds: float
     ) -> Deferred[tuple[str, StreamMessage | None]]:
-        """@return: the error, and the response."""
+        """
+        Send a ping over a stream, and wait for its response.
+
+        @return: the error, and the response.
+        """
         self._ping_number -= 1
         pinged = self._pings[self._ping_number] = Deferred()
         self.request(swim.StreamRequest(self._ping_number, address, ping, self.clock.seconds() + seconds, name))

@@ -103,6 +103,8 @@ class StableStore:
         self, path: str, *, files: Files | None = None, counts: LogCounts | None = None, repair: Repair = repair_now
     ) -> None:
         """
+        Make the store of a file, which L{load} reads.
+
         @param path: of the file; its directory must exist.
         @param repair: gets the writes of L{load}, which must be done before the first L{store}.
         """

@@ -12,7 +12,8 @@ from twisted.internet.task import Clock
 from tests.agent.cluster.secured import LoggingTestCase
 from txconsul.agent.stored import items
 from txconsul.agent.stored.files import MAGIC, CacheDirectory, FileContent, encode_file, file_name
-from txconsul.agent.stored.items import ClusterMarks, StoredItems
+from txconsul.agent.stored.item_records import ClusterMarks
+from txconsul.agent.stored.items import StoredItems
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.file_system import Files
 from txconsul.testing.cache_disk import CacheDisk

@@ -11,7 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.door.guarded import an_id
 from tests.endpoints.acl.permitted import EndpointTestCase
 from tests.leader.secure.founded import server_member
-from txconsul.agent.stored.items import ClusterMarks, StoredItems
+from txconsul.agent.stored.item_records import ClusterMarks
+from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.agent.tokens.deleted_tokens import DeletedTokens
 from txconsul.agent.tokens.stored_tokens import StoredTokens, TokenPermissions

@@ -77,6 +77,8 @@ class CatalogSync(ReportingMultiService):
         rng: Random,
     ) -> None:
         """
+        Make the anti-entropy of the agent's node, and the sender of its coordinates.
+
         @param registration: see L{registration_of}.
         @param door: takes the agent's own requests.
         @param register: passes a changed registration to the agent's server, if it has one.

@@ -42,7 +42,11 @@ class ProxyState:
     """The data of one proxy."""
 
     def __init__(self, queries: Queries, envoy_version: str, admin: str) -> None:
-        """@param admin: the address of Envoy's admin interface. Like the version, it is empty if Envoy names none."""
+        """
+        Begin without data for a proxy.
+
+        @param admin: the address of Envoy's admin interface. Like the version, it is empty if Envoy names none.
+        """
         self._queries = queries
         self._envoy_version = envoy_version
         self._admin = admin

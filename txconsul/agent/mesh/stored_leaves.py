@@ -8,7 +8,8 @@ import msgspec
 from twisted.internet.defer import Deferred, DeferredList
 
 from txconsul.agent.mesh.leaf_requests import Subject
-from txconsul.agent.stored.items import StoredItem, StoredItems, secret_hash
+from txconsul.agent.stored.item_records import StoredItem
+from txconsul.agent.stored.items import StoredItems, secret_hash
 from txconsul.agent.stored.owners import ItemOwners
 from txconsul.agent.stored.unconfirmed import UnconfirmedItems
 from txconsul.agent.tokens.stored_tokens import StoredTokens
@@ -39,7 +40,11 @@ class StoredLeaves:
     def __init__(
         self, stored: StoredItems, owners: ItemOwners, unconfirmed: UnconfirmedItems, tokens: StoredTokens | None
     ) -> None:
-        """@param tokens: None if the agent stores none."""
+        """
+        Follow the agent's contacts and refused tokens, which confirm and delete certificates.
+
+        @param tokens: None if the agent stores none.
+        """
         self.when_loaded = stored.when_loaded
         self.listen, self.call_listeners = owners.listen, owners.call_listeners
         self.add_link, self.service_names = owners.add_link, owners.service_names

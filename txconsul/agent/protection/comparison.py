@@ -68,7 +68,11 @@ class ProtectionComparison:
         pools: Pools,
         consensus: Consensus | None,
     ) -> None:
-        """@param consensus: of a server."""
+        """
+        Prepare the comparison, and on a server begin to follow its Raft group.
+
+        @param consensus: of a server.
+        """
         self._file, self._warnings = earlier.file, warnings
         self._configuration, self._secured, self._pools = configuration, earlier.secured, pools
         self._authorities = trusted_authorities(configuration)

@@ -27,7 +27,11 @@ class RaftDataRecorder(Observer):
     def __init__(
         self, file: ProtectionFile, warnings: AgentWarnings, consensus: Consensus, lan: GossipPool, *, is_lost: bool
     ) -> None:
-        """@param is_lost: the server has had data, and starts without it."""
+        """
+        Begin to observe the server's Raft.
+
+        @param is_lost: the server has had data, and starts without it.
+        """
         self._file = file
         self._warnings = warnings
         self._consensus = consensus

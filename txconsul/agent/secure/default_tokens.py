@@ -51,7 +51,11 @@ class DefaultTokenGuard(Service):
     def __init__(
         self, own: AgentTokens, ask: Ask, datacenter: str, warnings: AgentWarnings, clock: IReactorTime
     ) -> None:
-        """@param ask: calls the agent's door."""
+        """
+        Make the guard for an agent's tokens. It asks nothing before its start.
+
+        @param ask: calls the agent's door.
+        """
         self._own, self._ask, self._datacenter = own, ask, datacenter
         self._warnings, self._clock = warnings, clock
         self._checking: Deferred[None] | None = None

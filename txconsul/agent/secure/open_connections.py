@@ -30,7 +30,11 @@ class OpenConnections(Service):
     def __init__(
         self, secured: SecuredAgent, tls: SecuredTLS, clock: IReactorTime, is_recorded: Callable[[str], bool]
     ) -> None:
-        """@param is_recorded: whether a key is that of an agent of this datacenter. Only servers know that."""
+        """
+        Make the service that closes connections which are no longer trusted.
+
+        @param is_recorded: whether a key is that of an agent of this datacenter. Only servers know that.
+        """
         self._secured, self._tls = secured, tls
         self._is_recorded = is_recorded
         self._alarm = Alarm(clock, self._close_refused)

@@ -41,6 +41,8 @@ class SnapshotArchives:
         restored: Callable[[], object],
     ) -> None:
         """
+        Make the access to a server's archives.
+
         @param rewriter: returns what changes each snapshot before it is restored, or None for no change.
         @param restored: called when the state was replaced.
         """

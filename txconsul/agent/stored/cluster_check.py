@@ -9,7 +9,8 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
-from txconsul.agent.stored.items import ClusterMarks, StoredItems
+from txconsul.agent.stored.item_records import ClusterMarks
+from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.timers import cancel, in_background
 from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method

@@ -37,7 +37,7 @@ class FileContent(msgspec.Struct, frozen=True):
     @ivar contact: the agent's last contact with a server when it wrote the file, in seconds since 1970.
     @ivar is_compressed: whether C{data} is, with zlib. That is so only in the file.
     @ivar confirmed: the item's last confirmation when the file was written. Release 0.3.0 wrote none.
-    @ivar version: see L{txconsul.agent.stored.items.StoredItem}.
+    @ivar version: see L{txconsul.agent.stored.item_records.StoredItem}.
     @ivar node_id: of the agent that wrote the file. Release 0.3.0 wrote none.
     """
 

@@ -10,7 +10,7 @@ names versions of items, so it gives no time to a file that was deleted or repla
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from hashlib import sha256
 from math import inf
 
@@ -22,6 +22,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.stored.files import CacheDirectory, DirectoryContent, FileContent, file_name
+from txconsul.agent.stored.item_records import ClusterMarks, ContactNote, StoredItem, loaded_item, version_of
 from txconsul.agent.stored.lazy_writes import LazyWrites
 from txconsul.agent.stored.write_queue import StoredFileQueue
 from txconsul.driver import Alarm
@@ -48,55 +49,6 @@ _CONTACT_FILE = file_name(_CONTACT, "")
 def secret_hash(secret: str) -> str:
     """What stands for the secret of a token in stored items."""
     return sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()
-
-
-class ClusterMarks(msgspec.Struct, frozen=True):
-    """
-    What a client agent can learn about its cluster without a token.
-
-    @ivar roots: the IDs of the root certificates of the mesh.
-    @ivar servers: the node IDs of the servers.
-    """
-
-    roots: tuple[str, ...] = ()
-    servers: tuple[str, ...] = ()
-
-    def is_same_cluster(self, other: ClusterMarks) -> bool:
-        """Compare the roots, which survive a restore on new servers; without a mesh, the servers."""
-        if self.roots and other.roots:
-            return not set(self.roots).isdisjoint(other.roots)
-        return not set(self.servers).isdisjoint(other.servers)
-
-
-class _ContactNote(msgspec.Struct, frozen=True):
-    """
-    @ivar confirmed: the last confirmations, by L{StoredItem.version}. Release 0.3.0 wrote none.
-    @ivar outdated: for that release: L{StoredItem.outdated_since}, by the names of files.
-    """
-
-    cluster: ClusterMarks | None = None
-    outdated: dict[str, float] = {}
-    confirmed: dict[bytes, float] | None = None
-
-
-@dataclass(slots=True, eq=False)
-class StoredItem:
-    """
-    One item.
-
-    @ivar owners: the IDs of the services that need it; empty if the agent does.
-    @ivar put_at: when it came from a server, by the reactor's clock; minus infinity if it was loaded.
-    @ivar outdated_since: the time of day of its last confirmation; None while each contact confirms it.
-    @ivar version: differs from that of every other item, and changes with the data.
-    """
-
-    kind: str
-    key: str
-    data: bytes
-    owners: frozenset[str]
-    put_at: float = -inf
-    outdated_since: float | None = None
-    version: bytes = b""
 
 
 class StoredItems(Service):
@@ -347,7 +299,7 @@ class StoredItems(Service):
 
     def _new_version(self, name: str) -> bytes:
         self._versions_made += 1
-        return _version_of(name, self._now_utc(), self._versions_made)
+        return version_of(name, self._now_utc(), self._versions_made)
 
     def _write_now(self, name: str, is_changed: bool) -> Deferred[None]:
         if not self.loaded:
@@ -385,7 +337,7 @@ class StoredItems(Service):
         if name == _CONTACT_FILE and self._cluster is not None:
             outdated = {name: item.outdated_since for name, item in self._items.items() if item.outdated_since}
             confirmed = {item.version: self._confirmed_at(item) for item in self._items.values()}
-            data = msgspec.msgpack.encode(_ContactNote(self._cluster, outdated, confirmed))
+            data = msgspec.msgpack.encode(ContactNote(self._cluster, outdated, confirmed))
             return FileContent(_CONTACT, "", data, (), self._datacenter, self._contact_utc, node_id=self._node_id)
         item = self._items.get(name)
         if item is None:
@@ -550,16 +502,16 @@ class StoredItems(Service):
             self._cluster = note.cluster
             for name, file in files.items():
                 if name != _CONTACT_FILE and name not in self._changed_before_load:
-                    self._set(name, _loaded_item(name, file, note, noted_at))
+                    self._set(name, loaded_item(name, file, note, noted_at))
 
-    def _read_note(self, file: FileContent | None) -> tuple[_ContactNote, float]:
+    def _read_note(self, file: FileContent | None) -> tuple[ContactNote, float]:
         """Return the note of the last contact, and the time of that."""
         try:
             if file is not None:
-                return msgspec.msgpack.decode(file.data, type=_ContactNote), file.contact
+                return msgspec.msgpack.decode(file.data, type=ContactNote), file.contact
         except msgspec.DecodeError as error:
             self._warn_damaged(_CONTACT_FILE, error)
-        return _ContactNote(), -inf
+        return ContactNote(), -inf
 
     def _warn_damaged(self, name: str, error: object) -> None:
         self._throttled.warn(
@@ -585,18 +537,3 @@ class StoredItems(Service):
         for alarm in (self._age_alarm, self._owner_alarm):
             alarm.cancel()
         return succeed(None) if self._queue is None else self._queue.close(STOP_SECONDS)
-
-
-def _version_of(name: str, time: float, number: int = 0) -> bytes:
-    return sha256(f"{name} {time} {number}".encode()).digest()[:8]
-
-
-def _loaded_item(name: str, file: FileContent, note: _ContactNote, noted_at: float) -> StoredItem:
-    """Return the item of a file. Its last confirmation is in the file or in the note, whichever is later."""
-    version = file.version or _version_of(name, file.contact)
-    if note.confirmed is not None:
-        noted = note.confirmed.get(version, -inf)
-    else:
-        noted = note.outdated.get(name, noted_at)
-    confirmed = max(noted, file.contact if file.confirmed is None else file.confirmed)
-    return StoredItem(file.kind, file.key, file.data, frozenset(file.owners), outdated_since=confirmed, version=version)

@@ -48,6 +48,8 @@ class ItemOwners(Service):
         clock: IReactorTime,
     ) -> None:
         """
+        Begin with no noted tokens. The index is made at its first use.
+
         @param agent_tokens: returns L{agent_tokens}.
         @param is_proxy_token: whether a token is the last one of a registered proxy.
         """

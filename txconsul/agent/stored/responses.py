@@ -20,7 +20,8 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
 from txconsul.agent.stored import response_format
-from txconsul.agent.stored.items import StoredItem, StoredItems, secret_hash
+from txconsul.agent.stored.item_records import StoredItem
+from txconsul.agent.stored.items import StoredItems, secret_hash
 from txconsul.agent.stored.owners import ItemOwners
 from txconsul.agent.stored.response_format import index_of, item_key, value_of
 from txconsul.agent.stored.response_owners import ResponseKey, ResponseOwners

@@ -41,7 +41,11 @@ class DeletedTokens(Service):
         ask: Ask,
         datacenter: str,
     ) -> None:
-        """@param renew: requests a token, and deletes the stored one if it is refused."""
+        """
+        Wrap a forwarder, and check the stored tokens after each contact with a server.
+
+        @param renew: requests a token, and deletes the stored one if it is refused.
+        """
         self._forwarder = forwarder
         self._stored = stored
         self._renew = renew

@@ -16,7 +16,8 @@ import msgspec
 from twisted.internet.defer import Deferred, DeferredList
 from twisted.internet.interfaces import IReactorTime
 
-from txconsul.agent.stored.items import StoredItem, StoredItems, secret_hash
+from txconsul.agent.stored.item_records import StoredItem
+from txconsul.agent.stored.items import StoredItems, secret_hash
 from txconsul.agent.stored.owners import TOKENS_MAX, ItemOwners
 from txconsul.agent.stored.unconfirmed import TRY_SECONDS, UnconfirmedItems
 from txconsul.steps import Steps

@@ -88,7 +88,11 @@ class Group:
     """
 
     def __init__(self, root: Path, size: int, backend: Backend, *, ids_of: str = "") -> None:
-        """@param root: its name is in each word, and decides the IDs unless C{ids_of} is the name of another one."""
+        """
+        Make a group of servers with their data below a folder.
+
+        @param root: its name is in each word, and decides the IDs unless C{ids_of} is the name of another one.
+        """
         self.root, self.backend = root, backend
         self.ids = [str(UUID(int=Random(f"{ids_of or root.name} {n}").getrandbits(128))) for n in range(size)]
         self.paths = [root / str(n) for n in range(size)]

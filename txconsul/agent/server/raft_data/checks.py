@@ -39,7 +39,11 @@ class RaftData:
         snapshots: ISnapshotStore,
         last_entry: Callable[[str], str],
     ) -> None:
-        """@param last_entry: for the ID of a snapshot, returns the checksum of its last entry, or an empty string."""
+        """
+        Read term, vote and the list of snapshots from the stores.
+
+        @param last_entry: for the ID of a snapshot, returns the checksum of its last entry, or an empty string.
+        """
         self._directory = directory
         self._log = log
         self._term, self._vote = stable.load()

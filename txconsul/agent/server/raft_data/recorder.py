@@ -35,7 +35,11 @@ class ProgressRecorder(PeriodicService, Observer):
         clock: IReactorTime,
         worker: Worker,
     ) -> None:
-        """@param worker: runs what blocks. It is not closed."""
+        """
+        Begin to observe the server's Raft. Nothing is written before the start.
+
+        @param worker: runs what blocks. It is not closed.
+        """
         super().__init__(clock, WRITE_SECONDS, "Updating raft-progress has stopped")
         self._directory = data_directory
         self._consensus = consensus

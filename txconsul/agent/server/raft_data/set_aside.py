@@ -60,7 +60,11 @@ def _copy_folder(source: Path, target: Path, snapshot: Path) -> None:
 
 
 def _copy_file(source: Path, target: Path, *, is_final: bool) -> None:
-    """@param is_final: the file is never changed, so a second name for it saves time and space."""
+    """
+    Copy a file durably, or link it.
+
+    @param is_final: the file is never changed, so a second name for it saves time and space.
+    """
     if is_final:
         try:
             os.link(source, target)
