@@ -6,7 +6,7 @@ import os
 import signal
 from pathlib import Path
 
-from tests.real.process import Process, ProcessTestCase
+from tests.real.process import Process, ProcessTestCase, until
 from txconsul.testing.preloaded import VARIABLE
 
 
@@ -27,9 +27,10 @@ class PreloadedTests(ProcessTestCase):
     """Real commands, with a real background process."""
 
     def start(self) -> tuple[Process, int]:
-        """A command whose agent leads, and the agent's process number."""
-        number = self.directory / "agent.pid"
-        number.unlink(missing_ok=True)
+        """Start a command at a new address. Return it once its agent leads, with the agent's process number."""
+        self.bind_host = self.own_address()[0]
+        self.socket_path = str(self.directory / f"{self.bind_host}.sock")
+        number = self.directory / f"{self.bind_host}.pid"
         file = self.configuration(data_dir="", pid_file=str(number))
         # umask makes it a process of its own, not one that the tests fork
         process = self.run_agent("-dev", "-config-file", file, env={VARIABLE: "1"}, umask=0o27)
@@ -44,15 +45,15 @@ class PreloadedTests(ProcessTestCase):
         first, agent = self.start()
         background = parent(parent(agent))
         self.assertNotEqual(agent, first.popen.pid)
-        files = [os.readlink(file) for file in Path(f"/proc/{background}/fd").iterdir()]
+        files = until(lambda: [os.readlink(file) for file in Path(f"/proc/{background}/fd").iterdir()], str)
         self.assertNotIn("anon_inode:[eventpoll]", files, "agents would get each other's events")
         self.assertIn("Umask:\t0027", Path(f"/proc/{agent}/status").read_text())
         self.put("a", "1")
-        self.stopped(first)
-        self.assertIn("Stopped", first.output)
-        second, agent = self.start()
+        second, agent = self.start()  # while the first runs: without an agent, the background process soon ends
         self.assertEqual(parent(parent(agent)), background)
         self.assertIsNone(self.value("a"))
+        self.stopped(first)
+        self.assertIn("Stopped", first.output)
         os.kill(second.popen.pid, signal.SIGKILL)
         self.comes(lambda: runs(agent), False)
         self.comes(lambda: runs(background), False)
