@@ -64,15 +64,18 @@ needs() {
 
 # Run a stage. It fails if any of its commands fails, but the later commands still run.
 run_stage() {
-  local stage=$1 began=$SECONDS
-  (
-    set -E
-    trap 'touch "$work/$stage.failed"' ERR
-    "stage_$stage"
-  )
+  local stage=$1 TIMEFORMAT='%0R %0U %0S'
+  {
+    time (
+      exec 2>&1
+      set -E
+      trap 'touch "$work/$stage.failed"' ERR
+      "stage_$stage"
+    )
+  } 2>"$work/$stage.time"
   local status=$?
   [ ! -e "$work/$stage.failed" ] || status=1
-  echo "$status $((SECONDS - began))" >"$work/$stage.ended"
+  echo "$status $(tail -n 1 "$work/$stage.time")" >"$work/$stage.ended"
 }
 
 # Run stages, so many at a time. The output of each is printed when it has ended.
