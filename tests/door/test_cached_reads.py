@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterator
 from io import BytesIO
 from itertools import permutations
@@ -22,7 +23,7 @@ from txconsul.door.method_registry import Read
 from txconsul.door.read_responses import View
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.methods import METHODS
-from txconsul.errors import PermissionDenied
+from txconsul.errors import InvalidRequest, PermissionDenied
 from txconsul.records.catalog.coordinates import Coordinate, Position
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
 from txconsul.records.catalog.requests import ChecksInStateRequest, DCSpecificRequest, ServiceSpecificRequest
@@ -31,6 +32,7 @@ from txconsul.records.filter import BadExpression
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import Context, QueryOptions, QuerySource
 from txconsul.sized_cache import ENTRY_BYTES, Budget
+from txconsul.state.db.watches import WOKEN_AT_ONCE
 from txconsul.state.machine import StateMachine
 
 NEAR = QuerySource(datacenter="dc1", node="n2")
@@ -241,6 +243,16 @@ class SharingTests(SynchronousTestCase):
         self.served.call("Catalog.Register", register("db", "db", "critical"))
         self.assertEqual(len(self.views), 1)
 
+    def test_otherViewsStayAmongMany(self) -> None:
+        """They also stay if the write drops its views in several steps."""
+        other = self.read("Health.ServiceNodes", health("db"), ALLOW_ALL)[2]
+        for number in range(3 * WOKEN_AT_ONCE):
+            self.read("Health.ServiceNodes", replace(health(), service_tags=(str(number),)), ALLOW_ALL)
+        self.served.store.tables.note(("service", "web"))
+        self.served.store.applied()
+        self.assertEqual(len(self.views), 1)
+        self.assertIs(self.read("Health.ServiceNodes", health("db"), ALLOW_ALL)[2], other)
+
     def test_readOnce(self) -> None:
         """The first read of a token that may not see all rows makes only its own view, which others do not get."""
         for node in ("n1", "n2"):
@@ -318,6 +330,24 @@ class SharingTests(SynchronousTestCase):
         request = replace(health(filter="not valid ("), connect=True)
         self.assertRaises(PermissionDenied, self.read, "Health.ServiceNodes", request, token(rule("service", "db")))
         self.assertRaises(BadExpression, self.read, "Health.ServiceNodes", request, token(rule("service", "web")))
+
+    def test_lateErrorNeedsPermission(self) -> None:
+        """If a shared read fails in a later slice, each token that has waited for it gets its own error."""
+
+        def fail_late(store: object, request: object, authorizer: Authorizer) -> Iterator[None]:
+            yield
+            authorizer.require("read", "node", "n1")
+            raise InvalidRequest("n1 is invalid")
+
+        self.served.call("Catalog.Register", register("n1"))
+        self.views._slices = TimeSlicer(self.served.clock, 0)
+        endpoint = dataclasses.replace(METHODS["Catalog.ListNodes"], function=fail_late)
+        allowed, denied = (
+            self.views.read(endpoint, DCSpecificRequest(), token(rule("node", name))) for name in ("n1", "n2")
+        )
+        self.served.clock.advance(0)
+        self.failureResultOf(allowed, InvalidRequest)
+        self.failureResultOf(denied, PermissionDenied)
 
 
 class BoundsTests(SynchronousTestCase):

@@ -4,17 +4,22 @@ from __future__ import annotations
 
 from typing import Any
 
+from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.door.guarded import Guarded
 from tests.endpoints.serving import Served
 from txconsul.endpoints.methods import METHODS
 from txconsul.metrics.names import METRICS
+from txconsul.records.acl.objects import ACLAuthMethod, ACLAuthMethodBatchSetRequest
+from txconsul.records.acl.requests import ACLLogoutRequest
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.requests import DCSpecificRequest, ServiceSpecificRequest
 from txconsul.records.catalog.services import NodeService
+from txconsul.records.command import Command
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.kv.sessions import SessionSpecificRequest
-from txconsul.records.query import QueryOptions
+from txconsul.records.query import Context, QueryOptions
 
 
 class DoorTests(SynchronousTestCase):
@@ -69,6 +74,22 @@ class DoorTests(SynchronousTestCase):
         self.served.call("Status.Peers", DCSpecificRequest())
         samples = self.rows("Samples")
         self.assertEqual(samples["session.renew"]["Count"], 1)
+
+    def test_waitingMethod(self) -> None:
+        """A method that waits is timed until its result is there."""
+        served = self.served = Guarded()
+        served.write(
+            Command.ACL_AUTH_METHOD_SET,
+            ACLAuthMethodBatchSetRequest(auth_methods=(ACLAuthMethod(name="m", type="jwt"),)),
+        )
+        served.token("secret", 2, auth_method="m", local=True)
+        committed: Deferred[None] = Deferred()
+        self.patch(served.consensus, "propose", lambda data, record: committed)
+        done = served.door.call("ACL.Logout", ACLLogoutRequest(token="secret"), Context(token="secret"))
+        served.clock.advance(0.25)
+        committed.callback(None)
+        self.successResultOf(done)
+        self.assertEqual(self.rows("Samples")["acl.logout"]["Sum"], 250)
 
     def test_notCounted(self) -> None:
         """A call that stays in the agent is no RPC, and a write of the catalog is none of ACLs."""

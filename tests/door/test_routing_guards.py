@@ -278,6 +278,13 @@ class HoldTests(_RoutingTestCase):
             self.served.clock.advance(1)
             self.successResultOf(asked) if is_repeated else self.failureResultOf(asked, type(error))
 
+    def test_noServersLeft(self):
+        """After the search, the lack of servers also ends a request that was already being repeated."""
+        self.errors = [NoLeader(), NoKnownServers()]
+        asked = self.ask()
+        self.served.clock.pump([1, 1])
+        self.failureResultOf(asked, NoKnownServers)
+
     def test_closing(self):
         """No query begins to block while the server stops."""
         self.set_status(is_leader=True)
@@ -421,6 +428,20 @@ class WaitingTests(_RoutingTestCase):
         self.finish_read()
         self.successResultOf(waiting)
         indexes.watch.call_args.args[0]()
+
+    def test_lateRead(self):
+        """A read that ends after its query has responded makes a follower ask for no further read index."""
+        indexes = self.server.read_indexes = Mock(wait=Mock(side_effect=lambda consistent: succeed(True)))
+        self.door = Door(self.server, METHODS)
+        self.set_status(is_leader=False)
+        waiting = self.block(max_query_time=SECOND)
+        self.served.clock.advance(2)
+        self.finish_read()
+        self.successResultOf(waiting)
+        indexes.wait.reset_mock()
+        self.reads.pop()
+        self.finish_read()
+        indexes.wait.assert_not_called()
 
     def test_ownData(self):
         """A query for an agent's own data responds once, at the first change that is new."""

@@ -1,4 +1,4 @@
-"""Writes whose caller cancels."""
+"""Writes that are prepared in steps, and writes whose caller cancels."""
 
 from __future__ import annotations
 
@@ -6,12 +6,30 @@ from twisted.internet.defer import CancelledError, Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
+from txconsul.driver import TimeSlicer
 from txconsul.errors import NoLeader
 from txconsul.records.catalog.nodes import RegisterRequest
+from txconsul.records.config_entry.requests import ConfigEntryRequest
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest
 
 PUT = KVSRequest(op="set", dir_ent=DirEntry(key=b"a", value=b"1"))
+
+
+class StepsTests(SynchronousTestCase):
+    """Writes that are prepared in steps."""
+
+    def test_committed(self) -> None:
+        """A write is committed at once if one slice is enough, and otherwise after its last step."""
+        for slice_seconds, proposed_at_once in ((1.0, 1), (0.0, 0)):
+            served = Served()
+            served.context.slices = TimeSlicer(served.clock, slice_seconds)
+            done = served.call("ConfigEntry.Apply", ConfigEntryRequest(entry=ServiceConfigEntry(name="web")))
+            self.assertEqual(len(served.consensus.proposed), proposed_at_once)
+            served.clock.advance(0)
+            self.assertIs(self.successResultOf(done), True)
+            self.assertIsNotNone(served.store.config_entries.get(ServiceConfigEntry.KIND, "web"))
 
 
 class CancelTests(SynchronousTestCase):

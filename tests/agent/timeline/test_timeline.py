@@ -13,6 +13,7 @@ from txconsul.agent.timeline.events import MemberTransition
 from txconsul.endpoints.operator import timeline as endpoints
 from txconsul.language.duration import SECOND
 from txconsul.records.health import HealthCheck
+from txconsul.records.operator.doctor import Finding
 
 
 class ClusterTests(TimelineTestCase):
@@ -149,6 +150,15 @@ class ServerTests(TimelineTestCase):
         later = self.recorder()._wall_ns() + 86_401 * SECOND
         self.patch(self.recorder(), "_wall_ns", lambda: later)
         self.assertEqual(self.get("timeline")["Events"], [])
+
+    def test_old_findings(self):
+        """A finding is shown while it lasts, and for a day after its end."""
+        self.start()
+        now, hour = self.recorder()._wall_ns(), 3600 * SECOND
+        old, recent, lasting = (Finding(problem=name, title=name) for name in ("old", "recent", "lasting"))
+        for hours_ago, findings in ((26, [old, recent, lasting]), (25, [recent, lasting]), (23, [lasting])):
+            self.recorder()._findings.update(findings, (), now - hours_ago * hour)
+        self.assertEqual(sorted(titles(self.get("timeline"), "finding")), ["Ended: recent", "lasting", "recent"])
 
     @slow
     def test_load(self):

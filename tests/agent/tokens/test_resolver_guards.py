@@ -1,12 +1,12 @@
 """When an agent takes a token from its cache, its disk or another server, and when it must not."""
 
-from functools import partial
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import Clock
+from twisted.logger import LogLevel, capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.door.guarded import Guarded, an_id
@@ -92,7 +92,7 @@ class _ResolverTestCase(SynchronousTestCase):
     @ivar source: the datacenter that responds.
     """
 
-    def make(self, *, store=None, disk=None, shared=None, source="dc2", **settings):
+    def make(self, *, store=None, disk=None, shared=None, source="dc2", budget=None, **settings):
         self.clock, self.response, self.source, self.asked, self.wall = Clock(), TOKEN, source, [], 0
         self.clock.advance(100)
         if disk is not None:
@@ -106,6 +106,7 @@ class _ResolverTestCase(SynchronousTestCase):
             lambda: self.wall,
             asked="dc1" if store else "",
             store=store,
+            budget=budget,
             is_proxy_token="proxy".__eq__,
             shared=shared,
             stored=disk,
@@ -253,8 +254,7 @@ class CacheTests(_ResolverTestCase):
     def test_eviction(self):
         """A full cache keeps the tokens of proxies, and those whose requests have yet to be served."""
         self.patch(remote_token_resolver, "TOKENS_BYTES_MIN", 0)
-        self.patch(remote_token_resolver, "Budget", partial(Budget, 1))
-        self.make()
+        self.make(budget=Budget(1))
         for token in ("old", "proxy"):
             self.accessor(token)
         self.clock.advance(2)
@@ -262,6 +262,17 @@ class CacheTests(_ResolverTestCase):
             self.accessor(token)
         found = [token for token in ("old", "proxy", "new", "newest") if self.resolver.accessor_of(token)]
         self.assertEqual(found, ["proxy", "new", "newest"])
+
+    def test_size(self):
+        """A token that no server could check has an authorizer of its own, so it takes more of the budget."""
+        budget, sizes = Budget(), []
+        self.make(budget=budget)
+        self.accessor("first")  # this caches the policy, too
+        for token, self.response in (("valid", TOKEN), ("other", NoKnownServers())):
+            before = budget.size
+            self.accessor(token)
+            sizes.append(budget.size - before)
+        self.assertGreater(sizes[1], 2 * sizes[0])
 
     def test_extended(self):
         """A token that is extended in an outage is requested again after C{token_ttl}, not after a moment."""
@@ -294,6 +305,15 @@ class SecondaryTests(_ResolverTestCase):
             self.make(store=Guarded().store if is_server else None, shared=_OtherServers(found), down_policy=policy)
             self.response = error
             self.assertEqual(self.accessor(), accessor, (is_server, error, policy))
+
+    def test_copyIsNoError(self):
+        """An error is logged only if no other server has the token either."""
+        for found, errors in ((SHARED, 0), (None, 1)):
+            self.server()
+            self.response, self.others.found = NoKnownServers(), found
+            with capturedLogs() as events:
+                self.accessor()
+            self.assertEqual([event["log_level"] for event in events].count(LogLevel.error), errors)
 
     def test_notTakenFromOthers(self):
         """A copy does not replace a token that is cached here, or one that the primary refuses."""
@@ -461,6 +481,14 @@ class DiskTests(_ResolverTestCase):
         self.failureResultOf(self.begin(), ACLNotFound)
         self.disk["secret"], self.response = STORED, ACLDisabled()
         self.assertIs(self.successResultOf(self.begin()), ALLOW_ALL)
+
+    def test_lateFailureAfterStart(self):
+        """If a request fails when the time for attempts is over, the stored permissions count at once."""
+        self.disk.seconds_to_try, self.response = 1, Deferred()
+        waiting = self.begin()
+        self.disk.seconds_to_try = 0
+        self.response.errback(NoKnownServers())
+        self.assertEqual((self.successResultOf(waiting).accessor, self.asked), ("disk", ["TokenRead"]))
 
     def test_refusedAction(self):
         """After a server has refused an action, the stored permissions are replaced, or else deleted."""

@@ -1,7 +1,7 @@
 """Each reason for which a server refuses to write or show a token, a policy, a role, an auth method or a rule."""
 
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 from msgspec.structs import replace
 from twisted.internet.defer import succeed
@@ -11,7 +11,7 @@ from tests.endpoints.acl.permitted import EndpointTestCase, permitted
 from tests.providers.sample_plugins import Believing, account
 from txconsul.acl.token_uses import TokenUses
 from txconsul.door.authorizer import ALLOW_ALL
-from txconsul.endpoints.acl import login, oidc_metadata, redirects
+from txconsul.endpoints.acl import login, objects, oidc_metadata, redirects
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import ACLDisabled, LeadershipLost, NotYetUpgraded, NotYetWritten, PermissionDenied, Unavailable
 from txconsul.language.duration import MINUTE
@@ -305,6 +305,14 @@ class ObjectTests(_ACLTestCase):
         self.assertEqual({policy.rules for policy in listed}, {""})
         self.assertIsNone(self.call("ACL.AuthMethodRead", permitted("acl:read")))
         self.assertEqual([*map(METHODS["ACL.PolicyRead"].absent, (None, read))], [True, False])
+
+    def test_batchReads(self):
+        """Only policies and roles can be read in batches. Binding rules and auth methods have no such method."""
+        with patch.dict(METHODS, clear=True):
+            for kind in (objects.POLICY, objects.ROLE, objects.BINDING_RULE, objects.AUTH_METHOD):
+                objects._declare(kind)
+            names = [name for name in METHODS if name.endswith("BatchRead")]
+        self.assertEqual(names, ["ACL.PolicyBatchRead", "ACL.RoleBatchRead"])
 
     def test_templates(self):
         """Templates need C{acl:read}, and a name that exists."""
