@@ -62,17 +62,17 @@ needs() {
   done
 }
 
-# Run a stage. It fails if any of its commands fails, but the later commands still run.
+# Run the commands of a stage. If one fails, the stage has failed, but the later commands still run.
+run_commands() (
+  set -E
+  trap 'touch "$work/$stage.failed"' ERR
+  "stage_$stage"
+)
+
+# Run a stage, and store its status and times.
 run_stage() {
   local stage=$1 TIMEFORMAT='%0R %0U %0S'
-  {
-    time (
-      exec 2>&1
-      set -E
-      trap 'touch "$work/$stage.failed"' ERR
-      "stage_$stage"
-    )
-  } 2>"$work/$stage.time"
+  { time run_commands 2>&1; } 2>"$work/$stage.time"
   local status=$?
   [ ! -e "$work/$stage.failed" ] || status=1
   echo "$status $(tail -n 1 "$work/$stage.time")" >"$work/$stage.ended"
