@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from unittest import mock
 
 from hypothesis import given
@@ -33,6 +34,12 @@ class ReadingTests(SynchronousTestCase):
         )
         text = 'service "web" { policy = "write" intentions = "read" }'
         self.assertEqual(read_rules(text).rules, {"service": (ACLRule("web", "write", "read"),)})
+
+    def test_longGap(self) -> None:
+        """A long gap that no usual rule follows takes milliseconds. With quadratic time, it takes many seconds."""
+        began = time.process_time()
+        self.assertEqual(read_rules(" " * 200_000 + 'ACL = "read"').cluster, {"acl": "read"})
+        self.assertLess(time.process_time() - began, 2)
 
     def test_json(self) -> None:
         """The same in JSON, with names in one object or in a list."""

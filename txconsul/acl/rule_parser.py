@@ -67,9 +67,7 @@ _Item = tuple[str, ...]
 def _hcl_items(text: str) -> Iterator[_Item]:
     """@raise ValueError: a part has another notation."""
     at = 0
-    for item in _ITEM.finditer(text):
-        if item.start() != at:
-            break
+    while item := _ITEM.match(text, at):  # a search would read a long gap again from each of its characters
         at = item.end()
         yield item.groups("")
     if at != len(text) or _NEVER.search(text):
