@@ -58,6 +58,11 @@ class SpiffeTests(SynchronousTestCase):
         ):
             self.assertRaises(BadSpiffeID, parse_spiffe_id, text)
 
+    def test_otherScheme(self) -> None:
+        """The error for another scheme names that as the cause."""
+        error = self.assertRaises(BadSpiffeID, parse_spiffe_id, "http://a.consul/ns/default/dc/dc1/svc/web")
+        self.assertIn("must have 'spiffe' scheme", str(error))
+
     @given(NAMES, NAMES)
     def test_anyName(self, datacenter: str, name: str) -> None:
         """A name with any characters, including slashes, is parsed to the same text."""

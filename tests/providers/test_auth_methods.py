@@ -235,3 +235,8 @@ class ClaimTests(SynchronousTestCase):
             except InvalidRequest:
                 continue
             self.assertLessEqual(found.keys(), {"x", "y"})
+
+    def test_nested(self) -> None:
+        """A claim that cannot be converted to text is refused, and not left out."""
+        for read, value in ((map_claims, ["b"]), (map_claims, {"b": "c"}), (map_list_claims, ["b", ["c"]])):
+            self.assertRaises(InvalidRequest, read, {"a": value}, {"a": "x"})

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.mutations.guards.conditions import DELETED, Mutant
 from tests.mutations.guards.results import Results
-from tests.mutations.guards.running import FAILED, Test, load_tests, run
+from tests.mutations.guards.running import FAILED, TIMED_OUT, Test, load_tests, run
 from tests.suites import modules_in
 
 #: The tests in these folders are long searches.
@@ -62,6 +62,15 @@ class Search:
     def _seconds(self, test: Test) -> float:
         return self._results.traces[test.key].run.seconds
 
+    def _outcome(self, mutant: Mutant, test: Test) -> str:
+        """Run a test with a mutant. A time-out is confirmed, since the stored time may be too short for this run."""
+
+        def outcome(usual_seconds: float) -> str:
+            return run(test, mutant, 0.7 + 3 * usual_seconds).outcome
+
+        first = outcome(self._seconds(test))
+        return outcome(run(test, None, _LONGEST_SECONDS).seconds) if first == TIMED_OUT else first
+
     def _try(self, mutant: Mutant, seconds: float) -> None:
         def rank(test: Test) -> float:
             """Prefer a test that is cheap and near, and one in which the condition has both values."""
@@ -76,5 +85,5 @@ class Search:
             if seconds <= 0 or not self._results.alive([mutant]):
                 return
             if test.key not in self._results.outcomes[mutant.key]:
-                self._results.add_outcome(mutant, test, run(test, mutant, 0.7 + 3 * self._seconds(test)).outcome)
+                self._results.add_outcome(mutant, test, self._outcome(mutant, test))
             seconds -= self._seconds(test)
