@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 import select
 import signal
+from threading import Event, Thread, get_ident
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.waiting import DEADLINE_SECONDS
 from txconsul.cli.interrupts import Interrupted, interruptible
 
 
@@ -33,3 +35,25 @@ class InterruptingTests(SynchronousTestCase):
         """Run the destructor, and wait."""
         Ending()
         select.select([], [], [], 10.0)
+
+    def test_atAnotherThread(self) -> None:
+        """A signal that the kernel gives to another thread also interrupts a call in which the main thread waits."""
+        waiting, interrupted, has_given_up = Event(), Event(), Event()
+
+        def take_signal() -> None:
+            waiting.wait()
+            signal.pthread_kill(get_ident(), signal.SIGTERM)
+            if not interrupted.wait(DEADLINE_SECONDS):
+                has_given_up.set()
+
+        def wait() -> None:
+            waiting.set()
+            has_given_up.wait()
+
+        thread = Thread(target=take_signal)
+        thread.start()
+        with interruptible():
+            self.assertRaises(Interrupted, wait)
+        interrupted.set()
+        thread.join()
+        self.assertFalse(has_given_up.is_set())

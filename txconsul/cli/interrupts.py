@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import _thread
 import signal
+import socket
 import sys
 import threading
 import time
@@ -28,7 +29,7 @@ END_SECONDS = 5.0
 KILL_SECONDS = 1.0
 #: Seconds between two checks for what cannot be waited for.
 POLL_SECONDS = 0.05
-#: Seconds until the next try, if a signal came where an exception would be lost.
+#: Seconds until a signal is repeated that has not interrupted the main thread.
 _AGAIN_SECONDS = 0.01
 
 
@@ -50,15 +51,10 @@ class Interruptions:
     def __init__(self) -> None:
         self._received: int | None = None
         self._deferred = False
-        self._again: threading.Timer | None = None
 
     def receive(self, number: int, frame: FrameType | None) -> None:
         """Raise L{Interrupted} for the first signal, unless it is deferred. Later signals are ignored."""
-        if self._received is None:
-            if _is_destructor(frame):  # Python ignores exceptions there
-                self._again = threading.Timer(_AGAIN_SECONDS, _signal_main_thread, (number,))
-                self._again.start()
-                return
+        if self._received is None and not _is_destructor(frame):  # Python ignores exceptions there
             self._received = number
             if not self._deferred:
                 raise Interrupted(number)
@@ -67,11 +63,34 @@ class Interruptions:
         """Interrupt the command from another thread."""
         _signal_main_thread(signal.SIGTERM)
 
-    def cancel_repeat(self) -> None:
-        """Do not repeat a signal that came during a destructor."""
-        if self._again is not None:
-            self._again.cancel()
-            self._again.join()
+    @contextmanager
+    def repeating(self) -> Iterator[None]:
+        """
+        Inside the block, send each signal to the main thread again until L{receive} has taken one.
+
+        Python runs a handler only between two steps of the main thread. A call that waits is not interrupted by a
+        signal that came just before it, or that the kernel gave to another thread.
+        """
+        reader, writer = socket.socketpair()
+        ended = threading.Event()
+
+        def repeat() -> None:
+            while number := reader.recv(1):  # Python writes the number of each signal
+                if number[0] in _SIGNALS and not ended.wait(_AGAIN_SECONDS) and self._received is None:
+                    _signal_main_thread(number[0])
+
+        with reader, writer:
+            writer.setblocking(False)
+            before = signal.set_wakeup_fd(writer.fileno(), warn_on_full_buffer=False)
+            thread = threading.Thread(target=repeat, daemon=True)
+            thread.start()
+            try:
+                yield
+            finally:
+                ended.set()
+                signal.set_wakeup_fd(before)
+                writer.shutdown(socket.SHUT_WR)
+                thread.join()
 
     @contextmanager
     def defer(self) -> Iterator[None]:
@@ -117,13 +136,15 @@ def interruptible() -> Iterator[Interruptions]:
     """Raise L{Interrupted} inside the block when the first signal comes. The block must catch it."""
     interruptions = Interruptions()
     before = []
-    for number in _SIGNALS:
-        if number not in _MAY_BE_IGNORED or signal.getsignal(number) is not signal.SIG_IGN:
-            before.append((number, signal.signal(number, interruptions.receive)))
     try:
-        yield interruptions
+        with interruptions.repeating():
+            try:
+                for number in _SIGNALS:
+                    if number not in _MAY_BE_IGNORED or signal.getsignal(number) is not signal.SIG_IGN:
+                        before.append((number, signal.signal(number, interruptions.receive)))
+                yield interruptions
+            finally:
+                interruptions.ignore()
     finally:
-        interruptions.ignore()
-        interruptions.cancel_repeat()
         for number, handler in before:
             signal.signal(number, handler)
