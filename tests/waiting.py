@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from twisted.internet import reactor
@@ -22,6 +22,14 @@ try:
     _SCHEDULING = os.open("/proc/self/schedstat", os.O_RDONLY)
 except OSError:  # this kernel does not count them
     _SCHEDULING = None
+
+
+def pauses() -> Iterator[float]:
+    """Yield the seconds between two looks at another process. They grow, so that a long wait costs little CPU time."""
+    pause = 0.04
+    while True:
+        yield pause
+        pause = min(pause * 1.25, 0.7)
 
 
 @inlineCallbacks

@@ -5,19 +5,28 @@ about a second of CPU time on its imports.
 
 from __future__ import annotations
 
+import atexit
 import contextlib
-import json
+import ctypes
+import marshal
 import os
+import pkgutil
+import select
+import shutil
 import signal
 import socket
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 from collections.abc import Mapping, Sequence
 from functools import cache
+from importlib import import_module
 from pathlib import Path
 from typing import NoReturn
+
+from tests.real import fork_client
 
 
 class ForkedProgram:
@@ -28,15 +37,19 @@ class ForkedProgram:
     @ivar stdout: what it writes, standard error included.
     """
 
-    def __init__(self, arguments: Sequence[str], *, cwd: str, env: Mapping[str, str]) -> None:
-        """@param arguments: the program's name first."""
+    def __init__(self, arguments: Sequence[str], *, cwd: str, env: Mapping[str, str], network: str = "") -> None:
+        """
+        @param arguments: the program's name first.
+        @param network: the path of its network namespace, if that is another one.
+        """
         self.returncode: int | None = None
-        self._status, status = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         reading, writing = os.pipe()
         self.stdout = open(reading, "rb")  # noqa: SIM115
-        socket.send_fds(_server(), [json.dumps((arguments, cwd, dict(env))).encode()], [status.fileno(), writing])
-        os.close(writing)
-        status.close()
+        nothing, *namespaces = (os.open(path, os.O_RDONLY) for path in (os.devnull, network) if path)
+        files = [nothing, writing, writing, *namespaces]
+        self._status = fork_client.request_fork(_server(), list(map(str, arguments)), cwd, dict(env), files)
+        for file in set(files):
+            os.close(file)
         self.pid = int(self._status.recv(16))
 
     def wait(self, timeout: float | None = None) -> int:
@@ -68,81 +81,115 @@ class ForkedProgram:
         self.send_signal(signal.SIGKILL)
 
 
+def stand_in(program: str) -> tuple[str, ...]:
+    """Return the words with which a shell runs C{txconsul} or C{twist} as a fork."""
+    return sys.executable, "-IS", fork_client.__file__, _server(), program
+
+
 @cache
-def _server() -> socket.socket:
-    """The socket of the process that forks programs. It ends with this process."""
-    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    with theirs:
+def _server() -> str:
+    """Start the process that forks programs, and return the path of its socket. It ends with this process."""
+    directory = tempfile.mkdtemp(prefix="txc-")
+    atexit.register(shutil.rmtree, directory, ignore_errors=True)
+    address = os.path.join(directory, "fork.sock")
+    reading, _ = os.pipe()  # the other end stays open until this process ends
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
+        listener.bind(address)
+        listener.listen()
         subprocess.Popen(
-            (sys.executable, "-m", __name__, str(theirs.fileno())),
-            stdin=subprocess.DEVNULL,
-            pass_fds=[theirs.fileno()],
+            (sys.executable, "-m", __name__, str(listener.fileno())),
+            stdin=reading,
+            pass_fds=[listener.fileno()],
             env={**os.environ, "PYTHONPATH": str(Path(__file__).parents[2]), "PYTHONUNBUFFERED": "1"},
         )
-    return ours
+    os.close(reading)
+    return address
 
 
-def _serve(requests: socket.socket) -> None:
-    """Fork a program for each request, until the socket is closed."""
+def _serve(listener: socket.socket) -> None:
+    """Fork a program for each connection, until the standard input ends."""
     import twisted.application.twist._twist  # noqa: F401
 
     from txconsul.testing import preloaded
 
+    for name in ("txconsul.cli.commands", "txconsul.xds"):
+        for module in pkgutil.walk_packages(import_module(name).__path__, f"{name}."):
+            import_module(module.name)
     preloaded.load()
 
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     signal.signal(signal.SIGINT, signal.SIG_DFL)
-    while True:
-        request, (*files,), _, _ = socket.recv_fds(requests, 1 << 20, 2)
-        if not request:
-            return
-        if not os.fork():
-            requests.close()
-            _watch(*json.loads(request), *files)
-        for file in files:
-            os.close(file)
+    while sys.stdin not in select.select([sys.stdin, listener], [], [])[0]:
+        with listener.accept()[0] as connection:
+            if not os.fork():
+                listener.close()
+                _watch(connection)
 
 
-def _watch(arguments: list[str], cwd: str, env: dict[str, str], status: int, output: int) -> NoReturn:
-    """Fork a program, and write its process id, and its exit status after its end."""
+def _watch(connection: socket.socket) -> NoReturn:
+    """Fork a program, and send its process ID, and its exit status after its end."""
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    request, files, _, _ = socket.recv_fds(connection, 1 << 18, 5)
+    if not request:
+        os._exit(0)
     pid = os.fork()
     if not pid:
-        os.close(status)
-        _run(arguments, cwd, env, output)
-    for file in (1, 2, output):  # a reader gets to the end once the agent has ended
+        connection.close()
+        _run(*marshal.loads(request), files)
+    for file in (1, 2, *files):  # a reader gets to the end once the agent has ended
         os.close(file)
-    os.write(status, b"%d" % pid)
-    threading.Thread(target=_kill_orphan, args=(pid, status), daemon=True).start()
-    with contextlib.suppress(BrokenPipeError):
-        os.write(status, b"%d" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+    threading.Thread(target=_kill_orphan, args=(pid, connection), daemon=True).start()
+    with contextlib.suppress(ConnectionError):
+        connection.send(b"%d" % pid)
+    status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+    with contextlib.suppress(ConnectionError):
+        connection.send(b"%d" % status)
     os._exit(0)
 
 
-def _kill_orphan(pid: int, status: int) -> None:
-    """Kill a program when the other end of the socket for its status is closed."""
+def _kill_orphan(pid: int, connection: socket.socket) -> None:
+    """Kill a program when the other end of its connection is closed."""
     with contextlib.suppress(OSError):
-        os.read(status, 1)
+        connection.recv(1)
     with contextlib.suppress(ProcessLookupError):
         os.kill(pid, signal.SIGKILL)
 
 
-def _run(arguments: list[str], cwd: str, env: dict[str, str], output: int) -> NoReturn:
+def _enter(namespace: int) -> None:
+    """Enter the namespace of a descriptor. That needs root, unless this process is in it already."""
+    is_ours = any(os.path.samefile(f"/proc/self/fd/{namespace}", path) for path in Path("/proc/self/ns").iterdir())
+    if not is_ours and ctypes.CDLL(None, use_errno=True).setns(namespace, 0):
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+
+
+def _run(arguments: list[str], cwd: str, env: dict[str, str], files: list[int]) -> NoReturn:
     """Be the program."""
     from twisted.application.twist._twist import Twist
 
     from txconsul.cli.main import run
 
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    os.dup2(output, 1)
-    os.dup2(output, 2)
-    os.close(output)
+    for number, file in enumerate(files):
+        if number < 3:
+            os.dup2(file, number)
+        else:
+            _enter(file)
+        os.close(file)
     os.chdir(cwd)
     os.environ.clear()
     os.environ.update(env)
     time.tzset()
     sys.argv = arguments
-    sys.exit(Twist.main(arguments) if arguments[0] == "twist" else run())
+    try:
+        status = Twist.main(arguments) if arguments[0] == "twist" else run()
+    except SystemExit as error:
+        if isinstance(error.code, str):
+            raise
+        status = error.code
+    # Python's own end would also free each module, which costs more than most commands.
+    threading._shutdown()
+    atexit._run_exitfuncs()
+    os._exit(status or 0)
 
 
 if __name__ == "__main__":

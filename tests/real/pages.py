@@ -19,7 +19,9 @@ from collections.abc import Callable
 from pathlib import Path
 from unittest import SkipTest
 
+from tests.real.forking import stand_in
 from tests.real.process import AGENT, DEADLINE_SECONDS, TWIST, Process, ProcessTestCase, environment
+from tests.waiting import pauses
 
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 #: An address as a name in the domain.
@@ -36,8 +38,6 @@ _SHOWS = re.compile(r"\$ cat (\S+)$")
 _LATER = re.compile(r"sleep \d+; ")
 _EXPORTS = re.compile(r"export (\w+)=(\S+)$")
 _OURS = (_STARTS, _KILLS, _RUNS, _SHOWS)
-#: A command that may fail for a while is tried again after so many seconds.
-TRY_AGAIN_SECONDS = 0.2
 
 
 def blocks(text: str) -> list[list[str]]:
@@ -131,6 +131,7 @@ class PageTestCase(ProcessTestCase):
         ours = {"python": (sys.executable,), "twist": TWIST, "txconsul": AGENT[:-1]}
         started = ours.get(program, (program,))
         if file:
+            started = stand_in(program) if program == "txconsul" else started
             started = ("sh", "-c", f'exec "$@" > {shlex.quote(file.strip())}', "sh", *started)
         env = {"CONSUL_HTTP_ADDR": f"{self.host}:{self.port}"}
         self.running.append((command, self.run_program(*started, *arguments, env=env)))
@@ -149,7 +150,7 @@ class PageTestCase(ProcessTestCase):
         python = shlex.quote(sys.executable)
         command = self.here(command)
         command = re.sub(r"(^|[;&|] )curl ", r"\1curl -sS -w '\\n' ", command)
-        command = re.sub(r"(^|[;&|] |\$\(|\n +)txconsul ", rf"\1{python} -m txconsul ", command)
+        command = re.sub(r"(^|[;&|] |\$\(|\n +)txconsul ", rf"\1{shlex.join(stand_in('txconsul'))} ", command)
         command = re.sub(r"(^|[;&|] )python ", rf"\1{python} ", command)
         done = subprocess.run(
             ["sh", "-c", command],
@@ -163,9 +164,9 @@ class PageTestCase(ProcessTestCase):
 
     def ask_until(self, command: str, fits: Callable[[list[str]], bool]) -> list[str]:
         """Repeat a command until its output is right, or the time is over."""
-        until = time.monotonic() + DEADLINE_SECONDS
-        while not fits(got := self.shell(command)) and time.monotonic() < until:
-            select.select([], [], [], TRY_AGAIN_SECONDS)
+        end, waits = time.monotonic() + DEADLINE_SECONDS, pauses()
+        while not fits(got := self.shell(command)) and time.monotonic() < end:
+            select.select([], [], [], next(waits))
         return got
 
     def check(self, command: str, wanted: list[str], ids: dict[str, str]) -> None:

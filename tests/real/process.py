@@ -28,13 +28,16 @@ from typing import Any, NamedTuple, TypeVar
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.real.forking import ForkedProgram
-from tests.waiting import ASK_AGAIN_SECONDS, DEADLINE_SECONDS, may_block
+from tests.waiting import DEADLINE_SECONDS, may_block, pauses
 from txconsul.system import IS_LINUX
 
 #: The log line of a server that accepts requests.
 ESTABLISHED = "Leadership is established"
 #: What a listener logs.
 LISTENING = "Listening for HTTP on"
+
+#: Settings with which no member is taken for failed because it gets no CPU for ten seconds. A dead one is after 15.
+PATIENT_GOSSIP = {"gossip_lan": {"suspicion_mult": 15}}
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 COMMAND = (sys.executable, "-m", "txconsul")
@@ -109,13 +112,14 @@ def until(look: Callable[[], T], complaint: Callable[[], str], seconds: float = 
     """
     may_block()
     end = time.monotonic() + seconds
-    while True:
+    for pause in pauses():
         with contextlib.suppress(OSError, ValueError, http.client.HTTPException):
             if found := look():
                 return found
         if time.monotonic() > end:
-            raise AssertionError(f"after {seconds:g} s: {complaint()}")
-        select.select([], [], [], ASK_AGAIN_SECONDS)
+            break
+        select.select([], [], [], pause)
+    raise AssertionError(f"after {seconds:g} s: {complaint()}")
 
 
 def fetch(
@@ -198,8 +202,13 @@ class Process:
     @ivar lines: the output so far, standard output and error together.
     """
 
-    def __init__(self, arguments: Sequence[str], *, cwd: str, env: Mapping[str, str], **more: Any) -> None:
-        """@param more: for L{subprocess.Popen}."""
+    def __init__(
+        self, arguments: Sequence[str], *, cwd: str, env: Mapping[str, str], network: str = "", **more: Any
+    ) -> None:
+        """
+        @param network: the path of a network namespace, for a forked program.
+        @param more: for L{subprocess.Popen}.
+        """
         self.lines: list[str] = []
         self._ended = False
         self._news = threading.Condition()
@@ -207,8 +216,9 @@ class Process:
         with _usual_signals():
             if tuple(arguments[:3]) in (COMMAND, TWIST) and not more and IS_LINUX:
                 program = "twist" if arguments[1] == "-c" else "txconsul"
-                self.popen = ForkedProgram((program, *arguments[3:]), cwd=cwd, env=env)
+                self.popen = ForkedProgram((program, *arguments[3:]), cwd=cwd, env=env, network=network)
             else:
+                assert not network, "only a forked program enters a namespace"
                 self.popen = subprocess.Popen(
                     arguments,
                     cwd=cwd,

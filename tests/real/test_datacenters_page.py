@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 
 from tests.real.pages import PageTestCase
@@ -18,9 +19,7 @@ class DatacentersPageTests(PageTestCase):
         files = re.fullmatch(r"kill (?:-KILL )?\$\(cat (.*)\)", command)
         pids = [int((self.directory / name).read_text()) for name in files[1].split()] if files else []
         lines = super().shell(command)
-        for _, process in self.running:
-            if process.popen.pid in pids:
-                process.wait()
+        self.comes(lambda: [pid for pid in pids if os.path.exists(f"/proc/{pid}")], [])
         return lines
 
     def get(self, host, path):

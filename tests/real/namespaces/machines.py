@@ -14,14 +14,13 @@ import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from tests.real.forking import stand_in
 from tests.real.namespaces.network import Namespace, Site
 from tests.real.pages import blocks, match_output
-from tests.real.process import COMMAND, LISTENING, TWIST, Process, environment, until
+from tests.real.process import LISTENING, Process, environment, until
 from tests.waiting import DEADLINE_SECONDS
 
 _PROMPT = re.compile(r"(\w+)\$ (.*?)(?: +# .*)?")
-#: A command that is repeated waits this long first, since each attempt starts a program.
-_PAUSE_SECONDS = 2
 
 
 def commands(text: str) -> Iterator[tuple[str, str, list[str]]]:
@@ -73,7 +72,7 @@ class Machine:
             return "\n".join([f"{self.name}$ {command}", *results[-1][1], f"exit status {results[-1][0]}"])
 
         if later := re.match(r"sleep \d+; ", command):
-            until(lambda: attempt(f"sleep {_PAUSE_SECONDS}; {command[later.end() :]}"), complaint)
+            until(lambda: attempt(command[later.end() :]), complaint)
         else:
             assert attempt(command), complaint()
 
@@ -98,7 +97,8 @@ class Machines(dict[str, Machine]):
         self._switch = Namespace(site)
         self._switch.run("ip link add name bridge up type bridge")
         (site.directory / "bin").mkdir()
-        for name, words in {"txconsul": COMMAND, "twist": TWIST, "python": (sys.executable,), **programs}.items():
+        ours = {name: stand_in(name) for name in ("txconsul", "twist")}
+        for name, words in {**ours, "python": (sys.executable,), **programs}.items():
             path = site.directory / "bin" / name
             path.write_text(f'#!/bin/sh\nexec {shlex.join(words)} "$@"\n')
             path.chmod(0o755)

@@ -55,9 +55,9 @@ class Site(ExitStack):
         super().__init__()
         self.directory = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="txc-")))
 
-    def start(self, *arguments: str) -> Process:
-        """Start a program in the directory."""
-        process = Process(arguments, cwd=str(self.directory), env=environment())
+    def start(self, *arguments: str, network: str = "") -> Process:
+        """Start a program in the directory. @param network: see L{Process}."""
+        process = Process(arguments, cwd=str(self.directory), env=environment(), network=network)
         self.callback(process.kill)
         return process
 
@@ -97,6 +97,8 @@ class Namespace:
 
     def start(self, *arguments: str) -> Process:
         """Start a program inside."""
+        if arguments[: len(COMMAND)] == COMMAND:
+            return self.site.start(*arguments, network=self.path)
         return self.site.start(*self._enter, *_ENDS_WITH_PARENT, *arguments)
 
     def add_neighbour(self, interface: str, address: str) -> Namespace:
