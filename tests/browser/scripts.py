@@ -28,11 +28,16 @@ def responding(path: str, value: object) -> str:
 #: Where script/npm-packages puts axe-core.
 AXE = ROOT / ".ci" / "npm" / "node_modules" / "axe-core" / "axe.min.js"
 
-#: What axe-core calls serious or critical: the rule, the element, and how to mend it.
+#: What axe-core calls serious or critical: the rule, the element, and how to mend it. Rules that report only
+#: lesser faults are not run.
 FAULTS = """
 const done = arguments[arguments.length - 1];
-axe.run({resultTypes: ["violations"]}).then(({violations}) => done(violations
+const lesser = axe._audit.rules.filter((rule) => ["minor", "moderate"].includes(rule.impact));
+const rules = Object.fromEntries(lesser.map((rule) => [rule.id, {enabled: false}]));
+axe.run({resultTypes: ["violations"], rules}).then(({violations}) => done(violations
   .filter((one) => ["serious", "critical"].includes(one.impact))
   .flatMap((one) => one.nodes.map((node) => `${one.id}: ${node.html}\\n${node.failureSummary}`))), done);
 """
+#: Goes to a path below /ui/ without loading the UI again, as the browser's Back button does.
+GO = "history.pushState(null, '', `/ui/${arguments[0]}`); dispatchEvent(new PopStateEvent('popstate'))"
 COLOURS = "document.documentElement.dataset.theme = arguments[0]"

@@ -6,7 +6,7 @@ from typing import Any
 from unittest import SkipTest
 
 from tests.browser.browser import MANAGER, BrowserTestCase
-from tests.browser.scripts import AXE, COLOURS, FAULTS
+from tests.browser.scripts import AXE, COLOURS, FAULTS, GO
 
 #: The ID of nothing.
 UNKNOWN = "00000000-0000-0000-0000-00000000abcd"
@@ -111,12 +111,12 @@ class PageTests(BrowserTestCase):
         """axe-core finds nothing serious, in light colours, and in dark ones in a narrow window."""
         if not AXE.is_file():
             raise SkipTest("the npm package axe-core is not installed: script/npm-packages")
-        axe = AXE.read_text("utf-8")
+        self.open("dc1/nothing")
+        self.browser.execute_script(AXE.read_text("utf-8"))  # only once: to load it costs more than to run it
         for path, text in self.for_axe.items():
-            self.resize(1280)
-            self.open(path)
-            self.sees(text)
-            self.browser.execute_script(axe)
+            for step, shown in (("dc1/nothing", "There is no such page"), (path, text)):  # no text of the last page
+                self.browser.execute_script(GO, step)
+                self.sees(shown)
             for colours, width in (("light", 1280), ("dark", 390)):
                 self.resize(width)
                 self.browser.execute_script(COLOURS, colours)
