@@ -46,6 +46,10 @@ _PROGRAM = re.compile(
     r"\bwhich\(|\bfind_spec\(|\b(?:ProcessTestCase|run_isolated)\b"
     r"|\btests\.(?:browser|clients|mesh)\b.* import "
 )
+#: Functions that fail when their time is over, with the position of that argument.
+_WAITS = {"until": 2, "comes": 2, "wait": 0, "wait_for": 1, "wait_until_it_serves": 1, "result": 0}
+_WAITS |= {"run": 9, "urlopen": 2, "create_connection": 1}
+_SHORT_NUMBER = re.compile(r"(?:, |\(|=)\d\d?(?:\.\d+)?[,)]")
 _UNSEEDED = re.compile(
     r"\bRandom\(\)|\bSystemRandom\b|^ *import random\b|^ *from random import (?!Random$)", re.MULTILINE
 )
@@ -117,6 +121,22 @@ def measurements(source: str) -> Iterator[int]:
             yield node.lineno
 
 
+def short_limits(source: str) -> Iterator[int]:
+    """Yield the lines that wait for another process with a limit of less than a minute."""
+    if not _SHORT_NUMBER.search(source):
+        return
+    for node in ast.walk(ast.parse(source)):
+        if not isinstance(node, ast.Call):
+            continue
+        name = ast.unparse(node.func).rpartition(".")[2]
+        if name in _WAITS:
+            limits = [one.value for one in node.keywords if one.arg in ("seconds", "timeout")]
+            limits += node.args[_WAITS[name] :][:1]
+            numbers = [one.value for one in limits if isinstance(one, ast.Constant)]
+            if any(isinstance(number, int | float) and 1 <= number < 60 for number in numbers):
+                yield node.lineno
+
+
 def found(rule: Callable[[str], Iterator[int]], *folders: str) -> list[tuple[str, int]]:
     """Return the files and lines that break a rule."""
     return [(path, line) for folder in folders for path, source in _sources(folder).items() for line in rule(source)]
@@ -146,6 +166,11 @@ class SuiteTests(SynchronousTestCase):
         dated = found_in_memory(real_dates)
         self.assertEqual([one for one in dated if one[0] not in DATED], [], "use a simulated clock, or openssl_time")
         self.assertEqual(sorted(path for path, _ in dated), sorted(DATED))
+
+    def test_limits(self) -> None:
+        """No test gives another process only seconds, in which it may get no CPU."""
+        short = found(short_limits, "tests/real", "tests/browser", "tests/clients", "tests/mesh")
+        self.assertEqual(short, [], "use DEADLINE_SECONDS")
 
     def test_programs(self) -> None:
         """README's command runs the same tests whichever programs are installed."""
@@ -184,6 +209,8 @@ class RuleTests(SynchronousTestCase):
             (other_programs, "if shutil.which('dig') or find_spec('moto'):", 2),
             (other_programs, "from tests.clients.discovering import needs", 1),
             (other_programs, "from tests.real.process import own_address", 0),
+            (short_limits, "until(a, b, seconds=10), self.comes(a, 1, 5), process.wait(2), run(a, timeout=30)", 4),
+            (short_limits, "self.comes(a, 5), process.wait_for(a, times=2), stop.wait(0.01), a.wait(DEADLINE)", 0),
             (unseeded, "a = Random()", 1),
             (unseeded, "from random import Random, choice", 1),
             (unseeded, "from random import Random\na = Random(1)", 0),

@@ -7,22 +7,23 @@ import json
 import os
 import shutil
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache
 from typing import TYPE_CHECKING, Any, TypeVar
 from unittest import SkipTest
 
-from tests.real.process import DEADLINE_SECONDS, LISTENING, ProcessTestCase
+from tests.real.process import DEADLINE_SECONDS, LISTENING, PATIENT_GOSSIP, ProcessTestCase, until
 
 try:
     from selenium import webdriver
     from selenium.common.exceptions import (
         ElementClickInterceptedException,
         ElementNotInteractableException,
+        NoSuchElementException,
         StaleElementReferenceException,
     )
     from selenium.webdriver.common.by import By
     from selenium.webdriver.common.keys import Keys
-    from selenium.webdriver.support.ui import WebDriverWait
 except ImportError:
     webdriver = None  # type: ignore[assignment]
 
@@ -48,6 +49,7 @@ FLAGS = (
     "--disable-features=IsolateOrigins,site-per-process,SpareRendererForSitePerProcess",
     "--disable-site-isolation-trials",
     "--renderer-process-limit=1",
+    "--force-prefers-reduced-motion",
 )
 #: The size of a window.
 WINDOW = (1280, 900)
@@ -77,6 +79,7 @@ def running_browser(chromium: str, driver: str) -> Any:
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
     browser = webdriver.Chrome(options, webdriver.ChromeService(driver))
     atexit.register(browser.quit)
+    browser.set_script_timeout(DEADLINE_SECONDS)
     return browser
 
 
@@ -141,7 +144,12 @@ class WindowTestCase(ProcessTestCase):
         @param wanted: what is missing if it finds nothing in time.
         """
         moving = [ElementClickInterceptedException, ElementNotInteractableException, StaleElementReferenceException]
-        return WebDriverWait(self.browser, DEADLINE_SECONDS, 0.05, moving).until(look, f"{wanted} is not on the page")
+
+        def attempt() -> Any:
+            with suppress(NoSuchElementException, *moving):
+                return look(self.browser)
+
+        return until(attempt, lambda: f"{wanted} is not on the page")
 
     def text(self) -> str:
         """All visible text."""
@@ -231,7 +239,7 @@ class BrowserTestCase(WindowTestCase):
     def setUp(self) -> None:
         """Start both agents, and wait until the client agent is in the catalog."""
         super().setUp()
-        server, client = dict(self.more), dict(self.more_of_client)
+        server, client = {**PATIENT_GOSSIP, **self.more}, {**PATIENT_GOSSIP, **self.more_of_client}
         if "acl" in server:
             acl = server["acl"]
             server["acl"] = {**acl, "tokens": {"agent": MANAGER, **acl["tokens"]}}

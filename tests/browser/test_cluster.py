@@ -7,7 +7,7 @@ import tarfile
 
 from tests.browser.browser import MANAGER, BrowserTestCase, task
 from tests.browser.scripts import refusing
-from tests.real.process import until
+from tests.real.process import PATIENT_GOSSIP, until
 
 ACL = {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": MANAGER}}
 DISK = {"Name": "disk", "Status": "critical"}
@@ -145,7 +145,7 @@ class ClusterTests(BrowserTestCase):
         host = self.own_address()[0]
         third = {"node_name": "three", "data_dir": str(self.directory / "three"), "bind_addr": host}
         path = self.directory / "three.json"
-        path.write_text(json.dumps({**third, "client_addr": host, "retry_join": [self.bind_host]}))
+        path.write_text(json.dumps({**third, **PATIENT_GOSSIP, "client_addr": host, "retry_join": [self.bind_host]}))
         process = self.run_agent("-config-file", str(path))
         self.open("dc1/members")
         self.log_in(self.token('node_prefix "" { policy = "read" }'))

@@ -13,7 +13,7 @@ import jwt
 from tests.browser.browser import MANAGER, WindowTestCase
 from tests.net.tls.issued import CA, SERVER, certificate_pem, key_pem
 from tests.providers.mock_openid import rsa_key
-from tests.real.cluster import HTTP_PORT, Cluster
+from tests.real.cluster import HTTP_PORT, PATIENT, Cluster
 from tests.real.pages import blocks
 from tests.real.process import COMMAND, ROOT, fetch, until
 
@@ -44,7 +44,7 @@ class OIDCTests(WindowTestCase):
     def start(self, servers, client=(), **config):
         """Start the agents and the provider, and create the auth method. @param client: its registration."""
         settings = {"acl": ACL, "ui_config": {"enabled": True}, "log_level": "debug", "ports": {"dns": -1}}
-        self.cluster = Cluster(self.directory, servers, 1, **settings)
+        self.cluster = Cluster(self.directory, servers, 1, **PATIENT, **settings)
         self.addCleanup(self.cluster.stop)
         self.cluster.start()
         self.agent = self.cluster.agents[-1]
@@ -97,8 +97,7 @@ class OIDCTests(WindowTestCase):
         login, url = self.begin_command()
         self.open("dc1/acls/tokens")
         self.begin()
-        old = self.cluster.leader()
-        old.kill()
+        self.cluster.wait_for_leader().kill()
         until(lambda: self.cluster.leader() and self.status_of(MANAGER) == 200, lambda: "no new leader")
         self.sign_in("ada")
         self.sees("Logged in as", "token created via OIDC login", "Initial Management Token")

@@ -71,7 +71,7 @@ class DiscoveryTestCase(ProcessTestCase):
     def dig(self, *arguments: str, at: tuple[str, int] | None = None) -> list[str]:
         """The lines that dig writes of the answer, in order of their text."""
         host, port = at or self.dns
-        command = ["dig", f"@{host}", "-p", str(port), "+tries=3", "+time=5", *arguments]
+        command = ["dig", f"@{host}", "-p", str(port), "+tries=3", "+time=30", *arguments]
         done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_SECONDS)
         if done.returncode:
             raise OSError(done.stdout + done.stderr)

@@ -23,13 +23,13 @@ const parts = {
   },
 
   async session() {
-    const { ID: id } = await consul.session.create({ name: "npm", ttl: "15s", lockdelay: "0s" });
+    const { ID: id } = await consul.session.create({ name: "npm", ttl: "600s", lockdelay: "0s" });
     assert.equal((await consul.session.get(id)).Name, "npm");
     assert.equal(await consul.kv.set({ key: "npm/lock", value: "me", acquire: id }), true);
     assert.equal((await consul.kv.get("npm/lock")).Session, id);
     assert.ok((await consul.session.list()).some((one) => one.ID === id));
     assert.ok((await consul.session.node("one")).some((one) => one.ID === id));
-    assert.equal((await consul.session.renew(id))[0].TTL, "15s");
+    assert.equal((await consul.session.renew(id))[0].TTL, "600s");
     await consul.session.destroy(id);
     assert.equal((await consul.kv.get("npm/lock")).Session, undefined);
   },

@@ -13,6 +13,7 @@ from cryptography import x509
 
 from tests.agent.grpc_services import messages
 from tests.agent.grpc_services.messages import Method
+from tests.real.cluster import PATIENT
 from tests.real.encrypted import EncryptedTestCase, RealAgent
 from tests.real.process import DEADLINE_SECONDS, fetch, until
 
@@ -64,7 +65,7 @@ class GRPCTests(EncryptedTestCase):
         keys = {
             "ports": {"dns": -1, "serf_wan": -1, "grpc_tls": 8503},
             "connect": {"enabled": True},
-            "performance": {"raft_multiplier": 3},
+            "performance": {**PATIENT["performance"], "raft_multiplier": 3},
             "acl": {"enabled": True, "default_policy": "deny", "tokens": {"initial_management": ROOT, "agent": ROOT}},
         }
         self.servers = [self.agent(f"server{number}", servers=3, **keys) for number in range(3)]

@@ -10,7 +10,7 @@ from random import Random
 from typing import Any
 
 from tests.clients.discovering import DiscoveryTestCase, needs
-from tests.real.cluster import HTTP_PORT, Cluster
+from tests.real.cluster import HTTP_PORT, PATIENT, Cluster
 from tests.real.process import Process, ProcessTestCase
 
 #: In the state twice, as input and output. A key has at most 512 KiB, so OpenTofu divides this state into two.
@@ -138,7 +138,7 @@ class LockTests(ProcessTestCase):
     def setUp(self) -> None:
         needs("tofu")
         super().setUp()
-        self.cluster = Cluster(self.directory, performance={"raft_multiplier": 1})
+        self.cluster = Cluster(self.directory, **PATIENT)
         self.addCleanup(self.cluster.stop)
         self.cluster.start()
         self.cluster.wait()
@@ -146,8 +146,7 @@ class LockTests(ProcessTestCase):
 
     def test_lock(self) -> None:
         """Two changes exclude each other, also after the leader failed. The lock of a killed one can be removed."""
-        leader = self.cluster.leader()
-        assert leader is not None
+        leader = self.cluster.wait_for_leader()
         follower = next(server for server in self.cluster.servers if server is not leader)
         self.project.keep_state(f"{follower.host}:{HTTP_PORT}")
         self.project.run("init")

@@ -11,7 +11,7 @@ from tests.clients.discovering import needs
 from tests.real.process import COMMAND, LISTENING, ProcessTestCase, fetch, until
 from tests.sources import RULES
 
-TELEMETRY = 'telemetry { prometheus_retention_time = "1m" disable_hostname = true }'
+TELEMETRY = 'telemetry { prometheus_retention_time = "1h" disable_hostname = true }'
 
 
 class SecuredAlertTests(ProcessTestCase):

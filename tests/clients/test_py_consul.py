@@ -150,11 +150,11 @@ class SessionTests(ClientTestCase):
     def test_options(self) -> None:
         """Time to live, behaviour, lock delay and checks are accepted."""
         session = self.client.session
-        id = session.create(ttl=10, behavior="delete", lock_delay=0, node="one", checks=["serfHealth"])
+        id = session.create(ttl=600, behavior="delete", lock_delay=0, node="one", checks=["serfHealth"])
         _, info = session.info(id)
-        self.assertEqual((info["TTL"], info["Behavior"], info["LockDelay"]), ("10s", "delete", 0))
+        self.assertEqual((info["TTL"], info["Behavior"], info["LockDelay"]), ("600s", "delete", 0))
         renewed = session.renew(id)
-        self.assertEqual((renewed["ID"], renewed["TTL"]), (id, "10s"))
+        self.assertEqual((renewed["ID"], renewed["TTL"]), (id, "600s"))
         session.destroy(id)
         with self.assertRaises(consul.NotFound):
             session.renew(id)

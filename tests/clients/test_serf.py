@@ -33,7 +33,7 @@ from txconsul.serf.outputs import EventKind, MemberEvent, QueryAnswer, QueryRece
 from txconsul.serf.settings import Settings
 from txconsul.serf.snapshot import Snapshot
 from txconsul.swim.keyring import Keyring
-from txconsul.swim.timing import LAN
+from txconsul.swim.timing import LAN, WAN, GossipTiming
 
 OLD, NEW = bytes(range(32)), bytes(range(1, 33))
 #: How long a pool of both is watched, in which nothing may happen.
@@ -89,10 +89,12 @@ class SerfTests(TestCase):
         return address
 
     @inlineCallbacks
-    def ours(self, name: str, join: str | None, key: bytes | None = None, **options: Any) -> Any:
+    def ours(
+        self, name: str, join: str | None, key: bytes | None = None, timing: GossipTiming = LAN, **options: Any
+    ) -> Any:
         """A node of ours that joins, unless it is to find its pool by itself."""
         ring = None if key is None else Keyring([key])
-        settings = Settings(timing=LAN)
+        settings = Settings(timing=timing)
         pool = GossipPool(
             DirectNetwork(reactor),
             name,
@@ -238,13 +240,16 @@ class SerfTests(TestCase):
 
     @inlineCallbacks
     def test_mixed(self) -> Any:
-        """Ten agents of each program agree for a while. Then one of each is killed, and all others detect it."""
-        first = yield self.peer("s0")
+        """
+        Ten agents of each program agree for a while. Then one of each is killed, and all others detect it. With the
+        timing of a LAN, a member that gets no CPU for six seconds would be taken for failed.
+        """
+        first = yield self.peer("s0", "-profile=wan")
         addresses = [first]
         for number in range(1, _MIXED):
-            addresses.append((yield self.peer(f"s{number}", f"-join={first}:7946")))
+            addresses.append((yield self.peer(f"s{number}", "-profile=wan", f"-join={first}:7946")))
         for number in range(_MIXED):
-            yield self.ours(f"tx{number}", addresses[number])
+            yield self.ours(f"tx{number}", addresses[number], timing=WAN)
         all_alive = {f"{kind}{number}": "alive" for kind in ("s", "tx") for number in range(_MIXED)}
         clock: Any = reactor
 
@@ -261,6 +266,7 @@ class SerfTests(TestCase):
         self.logs[0].popen.kill()
         yield self.pools[0].stopService()
         seen = {**all_alive, "s0": "failed", "tx0": "failed"}
+        yield self.until(lambda: statuses(self.pools[1]) == seen)
         yield self.until(lambda: self.all_see(seen, addresses[1:], self.pools[1:]))
         self.no_errors()
 

@@ -7,7 +7,7 @@ import signal
 from typing import Any
 
 from tests.clients.discovering import needs
-from tests.real.cluster import Cluster, ClusterAgent
+from tests.real.cluster import PATIENT, Cluster, ClusterAgent
 from tests.real.process import Answer, Process, ProcessTestCase, fetch, own_address, until
 
 CONFIGURATION = """
@@ -66,7 +66,7 @@ class VaultStorageTests(ProcessTestCase):
     def setUp(self) -> None:
         needs("vault")
         super().setUp()
-        self.cluster = Cluster(self.directory, clients=1, performance={"raft_multiplier": 1})
+        self.cluster = Cluster(self.directory, clients=1, **PATIENT)
         self.addCleanup(self.cluster.stop)
         self.cluster.start()
         self.cluster.wait()
@@ -103,7 +103,7 @@ class VaultStorageTests(ProcessTestCase):
         first.gives(204, "POST", "sys/mounts/kept", type="kv")
         first.gives(204, "POST", "kept/large", value=LARGE)
 
-        until(self.cluster.leader, lambda: "there is no leader").kill()
+        self.cluster.wait_for_leader().kill()
         first.gives(204, "POST", "kept/later", value="1")
 
         first.process.signal(signal.SIGSTOP)

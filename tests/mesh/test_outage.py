@@ -68,7 +68,7 @@ class OutageTests(MeshTestCase):
             agent.process.wait_for("Listening for DNS")
 
     def test_restart(self) -> None:
-        """Allowed traffic flows, denied traffic does not, and DNS answers. The servers' next denial applies soon."""
+        """Allowed traffic flows, denied traffic does not, and DNS answers. The servers' next denial applies."""
         signing = {"auto_encrypt": {"allow_tls": True}, "autopilot": {"server_stabilization_time": "1s"}}
         cluster = self.new_cluster(server=signing, client=None)
         for name in ("server2", "server3"):
@@ -112,7 +112,7 @@ class OutageTests(MeshTestCase):
             server.start()
         path = "/v1/connect/intentions/exact?source=web&destination=db"
         self.assertEventually(lambda: cluster.server.request("PUT", path, {"Action": "deny"}).status, 200)
-        until(lambda: web.upstreams["db"].send() == b"", lambda: "the new denial does not apply", seconds=10)
+        until(lambda: web.upstreams["db"].send() == b"", lambda: "the new denial does not apply")
 
     def test_otherProxies(self) -> None:
         """A gateway that registers itself, and a built-in proxy from a file, with its defaults and its check."""

@@ -73,6 +73,10 @@ class VaultTests(MeshTestCase):
         (self.directory / "vault.json").write_text(settings.replace("TOKEN", run(create_token[0])))
         cluster = self.new_cluster()
         cluster.allow("web", "db")
+        # No request may fail because an Envoy gets no CPU for some seconds.
+        limits = dict.fromkeys(("local_connect_timeout_ms", "handshake_timeout_ms"), 60_000)
+        cluster.write(Kind="proxy-defaults", Name="global", Config=limits)
+        cluster.write(Kind="service-resolver", Name="db", ConnectTimeout="60s")
         db, web = cluster.service("db", "http"), cluster.service("web", upstreams=["db"])
         self.assertEventually(lambda: web.upstreams["db"].get("/").status, 200)
         with flowing(web.upstreams["db"]) as outcomes:

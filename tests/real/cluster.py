@@ -12,10 +12,24 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tests.real.process import AGENT, DEADLINE_SECONDS, Answer, Process, environment, fetch, own_address, until
+from tests.real.process import (
+    AGENT,
+    DEADLINE_SECONDS,
+    PATIENT_GOSSIP,
+    Answer,
+    Process,
+    environment,
+    fetch,
+    own_address,
+    until,
+)
 
 #: Of the HTTP API, everywhere.
 HTTP_PORT = 8500
+
+#: For tests that need elections, but no failures of their own making. If a server gets no CPU for some seconds, the
+#: others elect a new leader, and requests wait for it.
+PATIENT = {**PATIENT_GOSSIP, "performance": {"raft_multiplier": 1, "rpc_hold_timeout": "40s"}}
 
 _LEADS = re.compile(r"leading in term (\d+)")
 
@@ -153,6 +167,10 @@ class Cluster:
                         newest, leader = int(found[1]), agent
                     break
         return leader
+
+    def wait_for_leader(self) -> ClusterAgent:
+        """Return L{leader} once there is one. A line of a log can arrive later than a response."""
+        return until(self.leader, lambda: "there is no leader")
 
     def write_logs(self) -> None:
         """Write the output of each agent to a file with its name."""

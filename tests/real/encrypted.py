@@ -7,7 +7,8 @@ import json
 from collections.abc import Sequence
 from typing import Any
 
-from tests.real.process import AGENT, DEADLINE_SECONDS, Process, ProcessTestCase
+from tests.real.cluster import PATIENT
+from tests.real.process import AGENT, DEADLINE_SECONDS, PATIENT_GOSSIP, Process, ProcessTestCase
 
 #: Everybody must have a certificate, and servers that of a server.
 VERIFIED = {"verify_incoming": True, "verify_outgoing": True, "verify_server_hostname": True}
@@ -99,7 +100,7 @@ class EncryptedTestCase(ProcessTestCase):
             "retry_join": [one.host for one in self.agents],
             "retry_interval": "1s",
             "ports": {"dns": -1, "serf_wan": -1, "grpc": -1, "grpc_tls": -1},
-            "performance": {"raft_multiplier": 1},
+            **(PATIENT if servers else PATIENT_GOSSIP),
             "connect": {"enabled": False},
             "tls": {"defaults": {**self.files("server" if servers else "client"), **VERIFIED}},
             **({"server": True, "bootstrap_expect": servers} if servers else {}),

@@ -7,7 +7,7 @@ import socket
 import sys
 
 from tests import tries
-from tests.real.cluster import HTTP_PORT, Cluster
+from tests.real.cluster import HTTP_PORT, PATIENT, Cluster
 from tests.real.process import Process, ProcessTestCase
 
 #: The duration of faults. The recovery afterwards takes long on a busy machine.
@@ -47,13 +47,12 @@ class PausedLeaderTests(ProcessTestCase):
         After the others have written, the old leader does not answer reads from its outdated state, although it finds
         requests on open connections before it checks the time.
         """
-        cluster = Cluster(self.directory, performance={"raft_multiplier": 1})
+        cluster = Cluster(self.directory, **PATIENT)
         self.addCleanup(cluster.stop)
         cluster.start()
         cluster.wait()
-        leader = cluster.leader()
-        assert leader is not None
-        self.assertEqual(leader.ask("PUT", "/v1/kv/colour", "old").body.strip(), b"true")
+        self.comes(lambda: cluster.servers[0].ask("PUT", "/v1/kv/colour", "old").body.strip(), b"true")
+        leader = cluster.wait_for_leader()
         links = [socket.create_connection((leader.host, HTTP_PORT), DEADLINE_SECONDS) for _ in range(ASKED)]
         for link in links:
             self.addCleanup(link.close)

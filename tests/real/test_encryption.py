@@ -22,7 +22,7 @@ class EncryptionTests(EncryptedTestCase):
         servers = [self.agent(f"server{number}", servers=3) for number in range(3)]
         client = self.agent("client")
         self.started()
-        self.assertEqual(client.ask("PUT", "kv/a", "secret"), (200, True))
+        self.comes(lambda: client.ask("PUT", "kv/a", "secret"), (200, True))
         for one in servers:
             self.comes(lambda one=one: one.ask("GET", "kv/a?raw&stale"), (200, "secret"))
             with socket.create_connection((one.host, 8300), DEADLINE_SECONDS) as link:

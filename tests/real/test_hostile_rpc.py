@@ -61,7 +61,7 @@ class HostileTests(ProcessTestCase):
     def setUp(self) -> None:
         """A server with one key."""
         super().setUp()
-        self.process = self.started(limits={"rpc_max_conns_per_client": 40})
+        self.process = self.started(limits={"rpc_max_conns_per_client": 40, "rpc_handshake_timeout": "10m"})
         self.put("honest", "1")
 
     def link(self) -> socket.socket:
@@ -214,6 +214,8 @@ class HostileTests(ProcessTestCase):
 
     def test_manyConnections(self) -> None:
         """A client that uses all connections of its address blocks only itself, and only for a while."""
+        self.stopped(self.process)
+        self.process = self.started(limits={"rpc_max_conns_per_client": 40})
         with ExitStack() as stack:
             links = [stack.enter_context(self.link()) for _ in range(60)]
             self.assertEqual(self.value("honest"), b"1")

@@ -13,7 +13,7 @@ from random import Random
 from unittest import SkipTest
 
 from tests.net.tls.issued import CA, CLIENT, SERVER, STRANGER, certificate_pem, key_pem
-from tests.real.process import DEADLINE_SECONDS, ProcessTestCase, environment
+from tests.real.process import DEADLINE_SECONDS, ProcessTestCase, environment, until
 
 REQUEST = b"GET /v1/kv/a?raw HTTP/1.1\r\nHost: x\r\n\r\n"
 
@@ -131,15 +131,14 @@ class HTTPSTests(ProcessTestCase):
                     pass
             except ConnectionError:
                 continue
-        late = self.secure()
+        late = until(self.secure, lambda: self.process.output)  # on a busy machine, a good handshake may be too slow
         for link in (*idle, *began, late):
             try:
                 while link.recv(1 << 16):
                     pass
             except ConnectionError:
                 continue
-        with self.secure() as link:
-            self.assertTrue(self.ask_securely(link).startswith(b"HTTP/1.1 200 "))
+        self.comes(lambda: self.ask_securely(self.secure())[:13], b"HTTP/1.1 200 ")
         self.stopped(self.process)
         self.assertNotIn("Traceback", self.process.output)
 

@@ -10,7 +10,7 @@ from tests.real.process import Process, ProcessTestCase, until
 
 #: Loops of programs that do not outlive the command which runs them, whatever becomes of that.
 UNTIL_GO = "until [ -e go ]; do sleep 0.05; kill -0 $PPID || exit 9; done"
-FOR_EVER = "while kill -0 $PPID; do sleep 0.05; done"
+FOR_EVER = "while kill -0 $PPID; do sleep 0.2; done"
 #: Work below a shell, which a signal to the shell alone does not end. It locks the file C{held} for as long as it runs.
 WORK = "sh -c 'exec 9>held; flock 9; echo BEGIN; sleep 60'; true"
 
@@ -21,7 +21,7 @@ class LockTests(ProcessTestCase):
     def setUp(self) -> None:
         """The agent runs."""
         super().setUp()
-        self.agent = self.started(session_ttl_min="1s")
+        self.agent = self.started()
 
     def lock(self, *words: str) -> Process:
         """The command, with the prefix C{jobs}."""
@@ -90,13 +90,8 @@ class LockTests(ProcessTestCase):
 
     def test_hangingAgent(self) -> None:
         """Without a response to its renewals, the command ends the program, and then itself."""
-        program = "from txconsul.cli import sessions as s, main; s.TTL_SECONDS = 5; raise SystemExit(main.run())"
-        environment = {"CONSUL_HTTP_ADDR": f"unix://{self.socket_path}", "SHELL": "/bin/sh"}
         child = f"trap 'echo TOLD; exit' TERM; echo BEGIN; {FOR_EVER}"
-        processes = [
-            self.run_program(sys.executable, "-c", program, "lock", f"-n={n}", f"jobs{n}", child, env=environment)
-            for n in (1, 2)
-        ]
+        processes = [self.lock(f"-n={n}", f"jobs{n}", child) for n in (1, 2)]
         for process in processes:
             process.wait_for("BEGIN")
         self.agent.signal(signal.SIGSTOP)

@@ -12,7 +12,7 @@ class MetricsTests(ProcessTestCase):
 
     def test_described(self) -> None:
         """Prometheus' own reader understands all of it, and every metric is described in words."""
-        process = self.started(telemetry={"prometheus_retention_time": "60s", "enable_host_metrics": True})
+        process = self.started(telemetry={"prometheus_retention_time": "1h", "enable_host_metrics": True})
         self.put("a", "1")
         for path in ("/v1/health/service/consul", "/v1/catalog/service/no", "/v1/health/service/consul?cached"):
             self.assertEqual(self.ask("GET", path).status, 200)

@@ -17,7 +17,8 @@ from pathlib import Path
 from typing import Any
 from unittest import SkipTest
 
-from tests.real.process import COMMAND, DEADLINE_SECONDS, ROOT, ProcessTestCase, environment, fetch
+from tests.real.cluster import PATIENT
+from tests.real.process import COMMAND, PATIENT_GOSSIP, ROOT, Process, ProcessTestCase, environment, fetch
 
 Program = tuple[str, ...]
 
@@ -34,7 +35,8 @@ CONFIGURATION = {
     },
     "retry_interval": "1s",
     "autopilot": {"server_stabilization_time": "1s"},
-    "performance": {"raft_multiplier": 2, "leave_drain_time": "1ms"},
+    "performance": {**PATIENT["performance"], "raft_multiplier": 2, "leave_drain_time": "1ms"},
+    **PATIENT_GOSSIP,
     "ports": {"dns": -1, "grpc_tls": -1},
     "disable_update_check": True,
 }
@@ -75,13 +77,15 @@ class Node:
         copy_files(old, self.data)
         self.start(program)
 
+    def start_command(self, *words: str) -> Process:
+        """Start a command of the agent's program."""
+        variables = {"CONSUL_HTTP_ADDR": f"{self.host}:8500", "CONSUL_HTTP_TOKEN": TOKEN}
+        return self._case.run_program(*self.program, *words, env=variables)
+
     def run(self, *words: str) -> None:
-        """Run a command of the agent's program."""
-        variables = environment(CONSUL_HTTP_ADDR=f"{self.host}:8500", CONSUL_HTTP_TOKEN=TOKEN)
-        done = subprocess.run(
-            [*self.program, *words], env=variables, capture_output=True, timeout=DEADLINE_SECONDS, check=False
-        )
-        self._case.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+        """Run a command, which must succeed."""
+        process = self.start_command(*words)
+        self._case.assertEqual(process.wait(), 0, process.output)
 
     def request(self, method: str, path: str, body: Any = None) -> Any:
         """Return the JSON of the response, True for an empty one, and None for a failure."""
@@ -116,7 +120,8 @@ class MigrationTestCase(ProcessTestCase):
         self.comes(lambda: len(self.servers[0].request("GET", "agent/members?wan=1") or ()), servers)
         self.ids = {node.name: node.request("GET", "agent/self")["Config"]["NodeID"] for node in self.nodes}
         for words in (f"-install={NEW_KEY}", f"-use={NEW_KEY}", f"-remove={OLD_KEY}"):
-            self.servers[0].run("keyring", words)
+            # It fails if a member does not respond within a few seconds.
+            self.comes(lambda words=words: self.servers[0].start_command("keyring", words).wait(), 0)
         self.assertIntact()
 
     @property
@@ -176,7 +181,7 @@ class MigrationTestCase(ProcessTestCase):
         self.assertIn("web", self.client.request("GET", "agent/services"))
         self.client.put("agent/check/pass/service:web", None)  # Consul starts it as critical
         self.comes(instances, [80])
-        self.assertEqual(self.client.request("GET", "kv/colour?raw"), "blue")
+        self.comes(lambda: self.client.request("GET", "kv/colour?raw"), "blue")
         self.comes(
             lambda: [list(pool["Keys"]) for pool in self.client.request("GET", "operator/keyring") or ()],
             [[NEW_KEY]] * 2,

@@ -13,9 +13,8 @@ import socket
 import sys
 import time
 from pathlib import Path
-from typing import Any
 
-from tests.real.process import DEADLINE_SECONDS, ESTABLISHED, ProcessTestCase
+from tests.real.process import DEADLINE_SECONDS, ESTABLISHED, ProcessTestCase, until
 
 #: An agent whose wall clock is set back an hour when a file appears, for all who ask C{time.time}.
 SET_BACK = """
@@ -340,16 +339,13 @@ class ClockTests(ProcessTestCase):
 
     def test_sessions(self) -> None:
         """A session's time to live passes all the same, and its lock is released."""
-        created = self.ask("PUT", "/v1/session/create", json.dumps({"TTL": "1s", "LockDelay": "0s"}))
-        session = created.json()["ID"]
-        self.assertEqual(self.ask("PUT", f"/v1/kv/lock?acquire={session}", b"x").body.strip(), b"true")
+
+        def acquire() -> str:
+            """Return the session with the lock; none if it has expired before the second request."""
+            session = self.ask("PUT", "/v1/session/create", json.dumps({"TTL": "1s", "LockDelay": "0s"})).json()["ID"]
+            return session if self.ask("PUT", f"/v1/kv/lock?acquire={session}", b"x").body.strip() == b"true" else ""
+
+        session = until(acquire, lambda: self.process.output)
         self.flag.touch()
-        index, until = 1, time.monotonic() + DEADLINE_SECONDS
-        rows: list[dict[str, Any]] = []
-        while time.monotonic() < until:
-            answer = self.ask("GET", f"/v1/kv/lock?index={index}&wait=5s")
-            rows, index = answer.json(), answer.index
-            if "Session" not in rows[0]:
-                break
-        self.assertNotIn("Session", rows[0])
+        self.comes(lambda: "Session" in self.ask("GET", "/v1/kv/lock").json()[0], False)
         self.assertEqual(self.ask("GET", f"/v1/session/info/{session}").json(), [])

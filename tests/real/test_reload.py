@@ -22,7 +22,8 @@ class ReloadTests(ProcessTestCase):
         self.assertEqual(answer.status, 200, answer.body)
 
     def sampled(self) -> set[str]:
-        """The names of the agent's samples."""
+        """Register a node, and return the names of the agent's samples. These cover only ten seconds."""
+        self.ask("PUT", "/v1/catalog/register", '{"Node": "other", "Address": "192.0.2.1"}')
         return {one["Name"] for one in self.ask("GET", "/v1/agent/metrics").json()["Samples"]}
 
     def test_dns(self) -> None:
@@ -31,8 +32,7 @@ class ReloadTests(ProcessTestCase):
         places = {"addresses": {"http": f"unix://{self.socket_path}", "dns": host}, "ports": {"dns": port}}
         process = self.started(**places)
         process.wait_for("Listening for DNS")
-        # answered when the node is registered
-        self.ask("GET", "/v1/catalog/node/one?index=1&wait=20s")
+        self.comes(lambda: len(self.ask("GET", "/v1/catalog/nodes").json()), 1)
         found = []
         for ttl in ("0s", "7s"):
             self.reload(**places, dns_config={"node_ttl": ttl}, domain="other.")
@@ -59,15 +59,8 @@ class ReloadTests(ProcessTestCase):
         shown = self.ask("GET", "/v1/agent/self").json()
         self.assertEqual(shown["Meta"]["rack"], "2")
         self.assertEqual(shown["DebugConfig"]["Logging"]["LogLevel"], "debug")
-        # The response has one interval of ten seconds, which may have ended before the registration.
         self.comes(lambda: self.sampled() & {"consul.catalog.register", "consul.api.http"}, {"consul.catalog.register"})
-        index = 0
-        while True:
-            answer = self.ask("GET", f"/v1/catalog/node/one?index={index}&wait=20s")
-            if answer.json()["Node"]["Meta"]["rack"] == "2":
-                break
-            self.assertGreater(answer.index, index)
-            index = answer.index
+        self.comes(lambda: len(self.ask("GET", "/v1/catalog/nodes?node-meta=rack:2").json()), 1)
         self.stopped(process)
 
     def test_refused(self) -> None:

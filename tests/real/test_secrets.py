@@ -6,6 +6,7 @@ import json
 import tarfile
 
 from tests.cli.invoking import invoke
+from tests.real.cluster import PATIENT
 from tests.real.process import COMMAND, LISTENING, ProcessTestCase, fetch, until
 from tests.real.secured import Secrets, process_arguments
 from txconsul.cli import transport
@@ -46,6 +47,7 @@ class SecretsTests(ProcessTestCase):
         configuration = {
             "audit": {"enabled": True, "sink": {"file": sink}},
             "telemetry": {"prometheus_retention_time": "1h"},
+            **PATIENT,
         }
         (self.directory / f"{name}.json").write_text(json.dumps(configuration))
         own = [f"-config-file={name}.json", f"-node={name}", f"-data-dir={name}", f"-bind={host}", f"-client={host}"]
@@ -93,7 +95,8 @@ class SecretsTests(ProcessTestCase):
         self.wait_until_registered("web")
         self.assertEqual(self.start("refused", TXCONSUL_INVITATION=used).wait(), 1)
         self.assertEqual(self.start("cut", TXCONSUL_INVITATION=used[:-4]).wait(), 1)
-        for name, role, flags in [("two", "-server", []), ("far", "-new-datacenter=dc2", ["-datacenter=dc2"])]:
+        # The second server comes last: with it, a busy machine can cause an election.
+        for name, role, flags in [("far", "-new-datacenter=dc2", ["-datacenter=dc2"]), ("two", "-server", [])]:
             self.invite(role)
             self.start(name, "-server", "-invitation-file=invitation", *flags)
             self.wait_until_registered(name)

@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from tests.real.process import Process, ProcessTestCase
+from tests.real.process import Process, ProcessTestCase, until
 
 #: A handler that writes a line when it is done, so that it can be waited for.
 HANDLER = "read line; echo TOLD $CONSUL_INDEX $line"
@@ -128,19 +128,17 @@ class CommandTests(ProcessTestCase):
 class MonitorTests(ProcessTestCase):
     """C{txconsul monitor}."""
 
-    def monitor(self) -> Process:
-        """Start the command, which connects a moment later."""
+    def monitor(self, agent: Process) -> Process:
+        """Start the command, and reload the agent until the command prints a line about it."""
         arguments = (sys.executable, "-m", "txconsul", "monitor", "-log-level=debug")
-        return self.run_program(*arguments, env={"CONSUL_HTTP_ADDR": f"unix://{self.socket_path}"})
+        process = self.run_program(*arguments, env={"CONSUL_HTTP_ADDR": f"unix://{self.socket_path}"})
+        until(lambda: agent.signal(signal.SIGHUP) or process.lines, lambda: agent.output)
+        return process
 
     def test_signal(self) -> None:
         """The command prints the agent's log until a signal, which ends it with status 0."""
         agent = self.started()
-        process = self.monitor()
-        while not process.lines:
-            # each reload is logged; one of them when the monitor listens already
-            agent.signal(signal.SIGHUP)
-            self.ask("GET", "/v1/status/leader")
+        process = self.monitor(agent)
         process.wait_for("The configuration was read again")
         process.signal(signal.SIGINT)
         self.assertEqual(process.wait(), 0, process.output)
@@ -148,10 +146,7 @@ class MonitorTests(ProcessTestCase):
     def test_agentEnds(self) -> None:
         """When the agent ends, the command reports it, with status 1."""
         agent = self.started()
-        process = self.monitor()
-        while not process.lines:
-            agent.signal(signal.SIGHUP)
-            self.ask("GET", "/v1/status/leader")
+        process = self.monitor(agent)
         self.stopped(agent)
         self.assertEqual(process.wait(), 1)
         self.assertIn("Remote side ended the monitor!", process.output)

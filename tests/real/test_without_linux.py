@@ -8,7 +8,7 @@ import socket
 import sys
 from pathlib import Path
 
-from tests.real.cluster import Cluster
+from tests.real.cluster import PATIENT, Cluster
 from tests.real.process import TWIST, Process, ProcessTestCase, until
 from txconsul.system import IS_LINUX
 
@@ -94,7 +94,7 @@ class AgentTests(ProcessTestCase):
 
     def test_threeServers(self) -> None:
         """A client agent reads and writes after the leader is killed."""
-        cluster = Cluster(self.directory, clients=1, performance={"raft_multiplier": 1})
+        cluster = Cluster(self.directory, clients=1, **PATIENT)
         self.addCleanup(cluster.stop)
         cluster.start()
         cluster.wait()
@@ -106,7 +106,7 @@ class AgentTests(ProcessTestCase):
 
         self.comes(voters, 3)
         self.comes(lambda: client.ask("PUT", "/v1/kv/a", "1").status, 200)
-        until(cluster.leader, lambda: "no leader").kill()
+        cluster.wait_for_leader().kill()
         self.comes(lambda: client.ask("PUT", "/v1/kv/b", "2").status, 200)
         self.comes(lambda: client.ask("GET", "/v1/kv/a?raw&consistent").body, b"1")
         self.assertEqual([line for agent in cluster.agents for line in agent.lines if "Traceback" in line], [])

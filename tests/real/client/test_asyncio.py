@@ -9,6 +9,7 @@ from unittest import SkipTest
 
 from tests.real.client.agent_case import AgentTestCase, RealConsul
 from tests.real.process import Process
+from tests.waiting import DEADLINE_SECONDS
 from txconsul.client import Client, Lock, LockLost, NotAcquired, Refused, Unreachable
 
 LOG = "txconsul.client"
@@ -31,7 +32,7 @@ class AsyncioTests(AgentTestCase):
                 self.assertTrue(await putting)
                 many = [client.kv.put(f"many/{number}", "x") for number in range(300)]
                 self.assertTrue(all(await asyncio.gather(*many)))
-                found = await asyncio.wait_for(client.kv.get_all("many/"), 30)
+                found = await asyncio.wait_for(client.kv.get_all("many/"), DEADLINE_SECONDS)
                 self.assertEqual(len(found), 300)
 
         asyncio.run(main())
@@ -108,7 +109,7 @@ class AsyncioTests(AgentTestCase):
 
         async def main() -> None:
             async with self.client() as client:
-                lock = client.lock("jobs", wait=10)
+                lock = client.lock("jobs", wait=DEADLINE_SECONDS)
 
                 async def work() -> None:
                     async with lock:
@@ -133,7 +134,7 @@ class AsyncioTests(AgentTestCase):
                                 self.fail("held twice")
                         timeout.reschedule(0)
                         await asyncio.Event().wait()
-                async with client.lock("jobs", wait=30) as lock:
+                async with client.lock("jobs", wait=DEADLINE_SECONDS) as lock:
                     self.assertTrue(lock.is_held)
 
         asyncio.run(main())

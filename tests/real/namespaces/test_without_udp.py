@@ -6,6 +6,7 @@ from twisted.trial.unittest import SkipTest, SynchronousTestCase
 
 from tests.real.namespaces.network import Site, skip_reason
 from tests.real.namespaces.without_udp import observe
+from tests.real.process import PATIENT_GOSSIP
 
 
 class WithoutUDPTests(SynchronousTestCase):
@@ -16,5 +17,5 @@ class WithoutUDPTests(SynchronousTestCase):
         if reason := skip_reason("nft"):
             raise SkipTest(reason)
         with Site() as site:
-            observation = observe(site, seconds=0)
+            observation = observe(site, seconds=0, **PATIENT_GOSSIP)
         self.assertEqual((observation.false_failures, observation.dropped_datagrams), (0, 0))

@@ -46,10 +46,11 @@ class Observation(NamedTuple):
     cpu_seconds: float
 
 
-def observe(site: Site, seconds: float) -> Observation:
+def observe(site: Site, seconds: float, **settings: object) -> Observation:
     """
-    Run the agents, with the default timing of gossip.
+    Run the agents.
 
+    @param settings: more of their configuration. Without any, gossip has its default timing.
     @raise AssertionError: they do not join, or do not detect the killed one.
     """
     switch = Namespace(site)
@@ -71,6 +72,7 @@ def observe(site: Site, seconds: float) -> Observation:
             retry_join=addresses[:SERVERS],
             transports={"lan": "tls", "wan": "tls"},
             telemetry={"prometheus_retention_time": "24h"},
+            **settings,
         )
         for number, host in enumerate(hosts)
     ]

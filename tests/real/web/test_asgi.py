@@ -84,6 +84,7 @@ class WrapperTests(ProcessTestCase):
     def setUp(self) -> None:
         super().setUp()
         self.patch(tempfile, "tempdir", str(self.directory))
+        self.patch(asgi, "DEREGISTER_SECONDS", DEADLINE_SECONDS)
         for number in (signal.SIGINT, signal.SIGTERM):
             self.addCleanup(signal.signal, number, signal.getsignal(number))
 

@@ -21,7 +21,7 @@ from txconsul.client.web.httpx import ConsulTransport
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "web-applications.md"
 APPLICATION, *CALLERS = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
-#: Tells the test when a worker counts for the instance.
+#: Tells the test when a worker counts for the instance. A worker that ends waits for the agent on a busy machine, too.
 _REPORT = """
 from txconsul.client import Registration
 
@@ -30,6 +30,9 @@ async def report(self, enter=Registration.__aenter__):
     print(f"worker {os.getpid()} is registered\\n", end="")
 
 Registration.__aenter__ = report
+
+import txconsul.client.web.asgi
+txconsul.client.web.asgi.DEREGISTER_SECONDS = 120
 """
 #: Uvicorn without the pings of its workers. With a short limit it kills them on a busy machine. With a long one it
 #: waits that long for a worker that ended just before the ping, and starts no other.
