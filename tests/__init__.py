@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from hypothesis import HealthCheck, core, settings
 from hypothesis.internal.conjecture import providers
-from twisted.trial import util
+from twisted.trial import _synctest, util
 
 from txconsul.testing.read_check import check_reads
 
@@ -68,6 +68,10 @@ providers._get_local_constants = providers.Constants
 
 # Trial does not print the notes of an exception, where Hypothesis puts the failing example.
 core.add_note = lambda error, note: setattr(error, "args", (f"{error}\n{note}",))
+
+# Before each test, trial clears the record of shown warnings in thousands of modules: a twelfth of the time of README's
+# tests. Python does that itself when trial then changes the filters.
+_synctest._setWarningRegistryToNone = lambda modules: None
 
 # With Python's thresholds, collections take a sixth of the CPU time of tests with clusters.
 gc.set_threshold(50_000, 5, 10)

@@ -135,6 +135,8 @@ class CyclesTests(SynchronousTestCase):
     """Requests leave no reference cycles, which would stay in memory while the collector is off."""
 
     def setUp(self) -> None:
+        gc.freeze()  # the many collections below need not visit what other tests have loaded
+        self.addCleanup(gc.unfreeze)
         cluster = MemoryCluster().start()
         self.addCleanup(cluster.stop)
         self.cluster = cluster
