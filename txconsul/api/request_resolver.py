@@ -8,6 +8,7 @@ made from a cached one with the same method, route and query, so that only the n
 from __future__ import annotations
 
 import re
+from bisect import bisect
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from urllib.parse import unquote_to_bytes
@@ -247,10 +248,11 @@ def _name_matcher(paths: list[bytes]) -> Callable[[bytes], re.Match[bytes] | Non
     Make a function that splits a target into a route's prefix, a plain name and the query. It does not match a
     name that starts like another route below the prefix.
     """
-    prefixes = []
+    prefixes, ordered = [], sorted(paths)
     for prefix in paths:
         if prefix.startswith(b"/v1/") and prefix.endswith(b"/"):
-            below = [path[len(prefix) :].rstrip(b"/") for path in paths if path.startswith(prefix) and path != prefix]
+            longer = ordered[bisect(ordered, prefix) : bisect(ordered, prefix + b"\xff")]
+            below = [path[len(prefix) :].rstrip(b"/") for path in longer]
             prefixes.append(re.escape(prefix[4:]) + b"".join(b"(?!%b)" % re.escape(name) for name in below))
     return re.compile(rb"(/v1/(?:%b))(%b)(\?.*|)" % (b"|".join(prefixes) or b"(?!)", PLAIN_NAME)).fullmatch
 

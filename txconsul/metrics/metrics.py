@@ -226,14 +226,15 @@ class Metrics:
         self._started_at = now
         before = self._idle_intervals
         idle: dict[InstrumentName, int] = {}
-        for identity, entry in list(self._instruments.items()):
+        for entry in list(self._instruments.values()):
             instrument, forget = entry.instrument, entry.forget
-            if instrument.count:
-                instrument.end_interval()
-                continue
+            was_used = instrument.count
             instrument.end_interval()
+            if was_used or forget is None:
+                continue
+            identity = instrument.identity
             idle[identity] = before.get(identity, 0) + 1
-            if forget is not None and idle[identity] >= self._idle_max and forget():
+            if idle[identity] >= self._idle_max and forget():
                 del self._instruments[identity], self._by_name[identity.name][identity.labels], idle[identity]
         self._idle_intervals = idle
         return finished
