@@ -20,7 +20,7 @@ from typing import Any
 from unittest import SkipTest
 
 from tests.clients.discovering import needs
-from tests.real.cluster import Cluster
+from tests.real.cluster import PATIENT, Cluster
 from tests.real.process import Process, ProcessTestCase, fetch, until
 
 KILLS = int(os.environ.get("TXCONSUL_TEST_PATRONI_KILLS", "1"))
@@ -32,8 +32,8 @@ PYTHON_CLIENT = ("/usr/bin/python3", "-c", "import consul")
 USER = "postgres"
 #: Of Patroni's REST API, and of PostgreSQL.
 REST_PORT, DATABASE_PORT = 8008, 5432
-#: How often it is asked who is the primary.
-WATCH_SECONDS = 0.1
+#: How often it is asked who is the primary: several times in each of Patroni's rounds.
+WATCH_SECONDS = 0.4
 
 
 class Watch(threading.Thread):
@@ -90,9 +90,8 @@ class PatroniTests(ProcessTestCase):
         self.cluster = Cluster(
             self.directory,
             clients=1,
-            performance={"raft_multiplier": 1},
             autopilot={"min_quorum": 3},  # a restarted server is a voter before the next one is killed
-            session_ttl_min="5s",
+            **PATIENT,
         )
         self.addCleanup(self.cluster.stop)
         self.cluster.start()
@@ -115,10 +114,11 @@ class PatroniTests(ProcessTestCase):
             "consul": {
                 "host": f"{self.cluster.agents[-1].host}:8500",
                 "register_service": True,
-                "service_check_interval": "1s",
+                "service_check_interval": "2s",
             },
             "bootstrap": {
-                "dcs": {"ttl": 10, "loop_wait": 1, "retry_timeout": 4, "postgresql": {"use_pg_rewind": True}},
+                # A primary steps down if it cannot renew its lock for retry_timeout seconds, also on a busy machine.
+                "dcs": {"ttl": 30, "loop_wait": 2, "retry_timeout": 14, "postgresql": {"use_pg_rewind": True}},
                 "initdb": [{"encoding": "UTF8"}, "no-sync"],
                 "pg_hba": [
                     "local all all trust",
