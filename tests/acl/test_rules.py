@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import time
 from unittest import mock
 
 from hypothesis import given
@@ -36,10 +35,8 @@ class ReadingTests(SynchronousTestCase):
         self.assertEqual(read_rules(text).rules, {"service": (ACLRule("web", "write", "read"),)})
 
     def test_longGap(self) -> None:
-        """A long gap that no usual rule follows takes milliseconds. With quadratic time, it takes many seconds."""
-        began = time.process_time()
-        self.assertEqual(read_rules(" " * 200_000 + 'ACL = "read"').cluster, {"acl": "read"})
-        self.assertLess(time.process_time() - began, 2)
+        """A long gap that no usual rule follows is parsed. With quadratic time, this test would run for hours."""
+        self.assertEqual(read_rules(" " * 3_000_000 + 'ACL = "read"').cluster, {"acl": "read"})
 
     def test_json(self) -> None:
         """The same in JSON, with names in one object or in a list."""
