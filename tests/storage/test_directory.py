@@ -7,6 +7,7 @@ import stat
 from pathlib import Path
 from types import SimpleNamespace
 
+from twisted.logger import Logger, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import Corrupt
@@ -82,6 +83,20 @@ class DataDirectoryTests(SynchronousTestCase):
         (self.path / "raft" / "raft.db").write_bytes(b"x")
         error = self.assertRaises(DirectoryRefused, self.directory.open)
         self.assertIn("raft/raft.db is Consul's own", str(error))
+        self.assertIn(f"txconsul migrate copy {self.path} NEW", str(error))
+        self.assertEqual(os.listdir(self.path), ["raft"])
+
+    def test_directoryOfConsulsClient(self) -> None:
+        """That of a client agent is used, with a warning at the first start."""
+        events = []
+        self.patch(directory, "_log", Logger(observer=events.append))
+        (self.path / "serf").mkdir(parents=True)
+        (self.path / "serf" / "local.snapshot").touch()
+        for _ in range(2):
+            self.directory.open()
+            self.directory.close()
+        [event] = events
+        self.assertIn(f"txconsul migrate copy {self.path} NEW", formatEvent(event))
 
     def test_noDirectory(self) -> None:
         """A path that cannot be a directory is refused, with its name."""

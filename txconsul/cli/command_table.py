@@ -141,6 +141,10 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
     ("logout",): CommandRow("Delete the token of a login", ".commands.login:logout"),
     ("maint",): CommandRow("Switch maintenance mode of a node or service", ".commands.agent_control:maint"),
     ("members",): CommandRow("List the members of the cluster", ".commands.members:members"),
+    ("migrate",): CommandRow("Move from Consul to txconsul, or back"),
+    ("migrate", "copy"): CommandRow(
+        "Copy a stopped agent's files to a new data directory", ".commands.migrate.copy:run", on_windows=False
+    ),
     ("monitor",): CommandRow("Show an agent's log as it is written", ".commands.agent_control:monitor"),
     ("operator",): CommandRow("Manage the servers"),
     ("operator", "autopilot"): CommandRow("Show the servers' health, and configure autopilot"),

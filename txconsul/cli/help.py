@@ -181,6 +181,11 @@ GROUP_HELP = {
 
       $ txconsul kv delete shop/limits/cart
 """,
+    "migrate": """
+  Helps to move a cluster from Consul to txconsul, or back.
+
+      $ txconsul migrate copy /var/lib/consul /var/lib/txconsul
+""",
     "operator": """
   Manages the servers. Some of these commands can cost the cluster its majority,
   and then no write succeeds: read a command's help first.

@@ -85,12 +85,13 @@ class DataDirectory:
         @raise DirectoryRefused: it is in use, may belong to a newer program or to Consul, or cannot be written.
         """
         try:
-            fresh = self._create()
+            self._check_for_consul()
+            self._create()
             self._take_lock(time.monotonic() + patience)
         except OSError as error:
             raise DirectoryRefused(_unusable_message(self.path, error)) from None
         try:
-            self._check_format(fresh)
+            self._check_format()
             for part in (self.raft, self.snapshots, self.serf):
                 part.mkdir(mode=0o700, exist_ok=True)
                 if not os.access(part, os.R_OK | os.W_OK | os.X_OK):
@@ -118,14 +119,30 @@ class DataDirectory:
             os.close(self._lock)
             self._lock = None
 
-    def _create(self) -> bool:
-        """Create the directory if it is missing, restrict it to its owner, and return whether it is empty."""
+    def _check_for_consul(self) -> None:
+        """Refuse the directory of a Consul server before anything in it is changed. Warn of a client agent's."""
+        advice = f"'txconsul migrate copy {self.path} NEW' makes a data directory for txconsul from it"
+        for name in _CONSULS:
+            if (self.raft / name).exists() and _read(self.path / "format") is None:
+                raise DirectoryRefused(
+                    f"data directory {self.path}: raft/{name} is Consul's own, and cannot be read. {advice}. That"
+                    " server then gets the data from the other servers, or from a snapshot that you restore"
+                )
+        if (self.serf / "local.snapshot").exists() and not self.raft.exists() and not (self.path / "format").exists():
+            _log.warn(
+                "{path} is the data directory of a Consul agent, and is changed from now on. To keep such a"
+                " directory for the way back: {advice}",
+                path=str(self.path),
+                advice=advice,
+            )
+
+    def _create(self) -> None:
+        """Create the directory if it is missing, and restrict it to its owner."""
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
         mode = self.path.stat().st_mode & 0o777
         if mode & 0o077:
             with suppress(PermissionError):  # the directory belongs to another user, who decides about its mode
                 self.path.chmod(0o700)
-        return not any(self.path.iterdir())
 
     def _take_lock(self, until: float) -> None:
         path = self.path / "lock"
@@ -144,16 +161,10 @@ class DataDirectory:
         os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
         self._lock = descriptor
 
-    def _check_format(self, fresh: bool) -> None:
+    def _check_format(self) -> None:
         path = self.path / "format"
         text = _read(path)
         if text is None:
-            for name in _CONSULS:
-                if not fresh and (self.raft / name).exists():
-                    raise DirectoryRefused(
-                        f"data directory {self.path}: raft/{name} is Consul's own; take a snapshot of that server "
-                        "and restore it here, with another data directory"
-                    )
             self._write_format(PLUGIN_FORMAT if self.backend_marker.exists() or self.backends.exists() else FORMAT)
             return
         if not text.strip().isascii() or not text.strip().isdigit() or int(text) < 1:

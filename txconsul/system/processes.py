@@ -114,3 +114,18 @@ def has_running_member(group: int) -> bool:
             if its_group == str(group) and state != "Z":
                 return True
     return False
+
+
+def process_with_open_file(path: Path) -> int | None:
+    """Return a process that has this file open. Only those of Linux that this user may inspect are found."""
+    if not IS_LINUX or not path.exists():
+        return None
+    wanted = path.stat()
+    for process in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError), os.scandir(f"/proc/{process}/fd") as descriptors:
+            for descriptor in descriptors:
+                # The name comes first: the status of a file on an unreachable server may never come.
+                with suppress(OSError):
+                    if os.readlink(descriptor).endswith(path.name) and os.path.samestat(descriptor.stat(), wanted):
+                        return int(process)
+    return None

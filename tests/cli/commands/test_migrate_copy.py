@@ -1,0 +1,133 @@
+"""C{txconsul migrate copy}."""
+
+import errno
+import fcntl
+import os
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.cli.invoking import invoke
+from txconsul.cli.commands.migrate import copy
+from txconsul.storage.directory import DataDirectory
+from txconsul.system import IS_LINUX
+
+COPIED = {
+    "node-id": 0o600,
+    "acl-tokens.json": 0o640,
+    "auto-config.json": 0o660,
+    "serf/local.keyring": 0o600,
+    "serf/remote.keyring": 0o600,
+    "services/0a": 0o600,
+    "checks/0b": 0o400,
+    "checks/state/0b": 0o600,
+}
+LEFT = ("raft/raft.db", "raft/wal/wal-meta.db", "serf/local.snapshot", "checkpoint-signature", "server_metadata.json")
+
+
+def tree(root):
+    """Return the mode, the owner and the content of a folder and of everything in it."""
+    return {
+        str(path.relative_to(root)): (status.st_mode, status.st_uid, status.st_gid, path.is_file() and path.read_text())
+        for path in [root, *root.rglob("*")]
+        for status in [path.lstat()]
+    }
+
+
+class CopyTests(SynchronousTestCase):
+    def setUp(self):
+        root = Path(self.mktemp()).resolve()
+        self.old, self.new = root / "consul", root / "new folder" / "txconsul"
+        for name in (*COPIED, *LEFT):
+            path = self.old / name
+            path.parent.mkdir(0o750, parents=True, exist_ok=True)
+            path.write_text(f"content of {name}")
+            path.chmod(COPIED.get(name, 0o644))
+        if os.geteuid() == 0:
+            for path in [self.old, *self.old.rglob("*")]:
+                os.chown(path, 1234, 5678)
+
+    def refused(self, reason, *paths):
+        before = tree(self.old)
+        outcome = invoke("migrate", "copy", *map(str, paths or (self.old, self.new)))
+        self.assertEqual((outcome.status, outcome.out), (1, b""))
+        self.assertIn(reason, outcome.err)
+        self.assertEqual(tree(self.old), before)
+
+    def test_fromConsul(self):
+        """The files keep their content, mode and owner. Nothing else is copied, and the old directory is unchanged."""
+        before = tree(self.old)
+        outcome = invoke("migrate", "copy", str(self.old), str(self.new))
+        self.assertEqual((outcome.status, outcome.err), (0, ""))
+        self.assertEqual(tree(self.old), before)
+        expected = (*COPIED, ".", "serf", "services", "checks", "checks/state")
+        self.assertEqual(tree(self.new), {name: before[name] for name in expected})
+        self.assertIn(f" txconsul agent -config-dir=/etc/consul.d -data-dir='{self.new}'", outcome.out.decode())
+        self.assertIn("list-peers", outcome.out.decode())
+        self.assertNotIn("set-agent-token", outcome.out.decode())
+
+    def test_back(self):
+        """A client agent's directory is refused while it is open. Then it is copied, also to a new file system."""
+        directory = DataDirectory(self.old.with_name("client"))
+        directory.open()
+        self.addCleanup(directory.close)
+        directory.node_id.write_text("the ID")
+        (self.new / "lost+found").mkdir(parents=True)
+        self.refused("An agent runs on", directory.path, self.new)
+        directory.close()
+        output = invoke("migrate", "copy", str(directory.path), str(self.new)).out.decode()
+        self.assertEqual(sorted(os.listdir(self.new)), ["lost+found", "node-id"])
+        self.assertIn(" consul agent ", output)
+        self.assertIn("set-agent-token", output)
+        self.assertNotIn("list-peers", output)
+
+    def test_runningConsul(self):
+        """A server locks its Raft data. A client agent only keeps the file of its members open."""
+        for name in ("raft/raft.db", "raft/wal/wal-meta.db"):
+            with (self.old / name).open() as file:
+                fcntl.flock(file, fcntl.LOCK_EX)
+                self.refused(f"An agent runs on {self.old}. Stop")
+        if IS_LINUX:
+            with (self.old / "serf/local.snapshot").open("a"):
+                self.refused(f"(process {os.getpid()})")
+        self.assertFalse(self.new.exists())
+
+    def test_wrongDirectories(self):
+        """Each refusal names its cause."""
+        self.refused("Must specify", self.old)
+        self.refused("no such file or directory", self.new, self.old.with_name("other"))
+        self.refused("is not a data directory", self.old.parent, self.new)
+        self.refused("the same as", self.old, self.old / "serf" / "..")
+        self.refused("within", self.old, self.old / "new")
+        self.refused("not a directory", self.old, __file__)
+        (self.new / "file").mkdir(parents=True)
+        self.refused("is not empty")
+
+    def test_secured(self):
+        """A copy of these files alone would start an agent without protection."""
+        (self.old / "secure").mkdir()
+        for name in ("agent.json", "env.json"):
+            (self.old / "secure" / name).touch()
+            self.refused("export-for-consul")
+            (self.old / "secure" / name).unlink()
+
+    def test_links(self):
+        """Root does not give the agent's user the content of a file to which that user has made a link."""
+        for name in ("services/0a", "serf"):
+            path, moved = self.old / name, self.old.with_name("moved")
+            path.rename(moved)
+            path.symlink_to(moved)
+            self.refused(f"{path} is a link")
+            path.unlink()
+            moved.rename(path)
+        self.assertFalse(self.new.exists())
+
+    def test_failure(self):
+        """After an error the new directory is empty, so that the command can be repeated."""
+
+        def full(descriptor):
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+        self.patch(copy, "sync", full)
+        self.refused("no space left on device")
+        self.assertEqual(os.listdir(self.new), [])

@@ -1,0 +1,161 @@
+"""C{txconsul migrate copy}."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+import stat
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.configuration.own_files import LISTENERS_FILE, SECURED_AGENT_FILE
+from txconsul.net.os_errors import file_error
+from txconsul.system.file_locks import lock_shared
+from txconsul.system.files import sync
+from txconsul.system.processes import process_with_open_file
+
+#: The files and folders that both programs read.
+_COPIED = (
+    "node-id",
+    "acl-tokens.json",
+    "auto-config.json",
+    "serf/local.keyring",
+    "serf/remote.keyring",
+    "services",
+    "checks",
+)
+#: What a running agent has locked: txconsul, and a server of Consul with either backend.
+_LOCKED = ("lock", "raft/raft.db", "raft/wal/wal-meta.db")
+#: A client agent of Consul locks nothing, but keeps this file open.
+_MEMBERS = "serf/local.snapshot"
+#: Only a server has one of these.
+_RAFT_DATA = ("raft/raft.db", "raft/wal", "raft/vote", "raft/backend")
+
+
+@command()
+def run(call: Call) -> None:
+    """
+    Usage: txconsul migrate copy OLD NEW
+
+      Makes a data directory for txconsul from that of a stopped Consul agent, or
+      the reverse. It copies the node's ID, its tokens, the gossip keys, and the
+      services and checks that were registered over the API, with their modes and
+      owners. The Raft data is not copied. OLD is not changed. NEW must be new or
+      empty. Run the command as root or as the agent's user.
+
+          $ txconsul migrate copy /var/lib/consul /var/lib/txconsul
+    """
+    call.limit_arguments(2)
+    if len(call.rest) < 2 or not all(call.rest):
+        raise Failed("Must specify the old and the new data directory")
+    old, new = (Path(os.path.realpath(path)) for path in call.rest)
+    try:
+        _validate_old(old)
+        _validate_new(old, new)
+        found = [name for name in _COPIED if os.path.lexists(old / name)]
+        _copy(old, new, found)
+    except OSError as error:
+        advice = ". Run this command as root or as the agent's user" if isinstance(error, PermissionError) else ""
+        raise Failed(f"Nothing was copied: {file_error(error, str(error.filename or new))}{advice}") from None
+    call.print(f"Copied to {new}: {', '.join(found)}" if found else f"Created {new}. The agent has no files to copy.")
+    call.print_lines(_next_steps(old, new, found))
+
+
+def _validate_old(old: Path) -> None:
+    """@raise Failed: it is no data directory, that of a secured agent, or in use."""
+    if not {"node-id", "serf", "raft"} & set(os.listdir(old)):
+        raise Failed(f"{old} is not a data directory: it has neither node-id nor serf")
+    if (old / SECURED_AGENT_FILE).exists() or (old / LISTENERS_FILE).exists():
+        raise Failed(f"{old} belongs to a secured agent. Use 'txconsul operator export-for-consul'.")
+    process = process_with_open_file(old / _MEMBERS)
+    if process is not None or any(_is_locked(old / name) for name in _LOCKED):
+        raise Failed(f"An agent runs on {old}{'' if process is None else f' (process {process})'}. Stop it first.")
+
+
+def _is_locked(path: Path) -> bool:
+    if not path.is_file():
+        return False
+    with path.open("rb") as file:
+        return not lock_shared(file.fileno())
+
+
+def _validate_new(old: Path, new: Path) -> None:
+    """@raise Failed: it is not empty, or the copy would change the old directory."""
+    if new.is_relative_to(old):
+        raise Failed(f"{new} is {'the same as' if new == old else 'within'} {old}. Name another directory.")
+    if new.exists() and set(os.listdir(new)) - {"lost+found"}:  # a new file system has this folder
+        raise Failed(f"{new} is not empty. Name a new directory.")
+
+
+def _copy(old: Path, new: Path, found: list[str]) -> None:
+    """Copy these files and folders durably. After an error, remove what was copied."""
+    parents = {Path(name).parent for name in found} - {Path()}
+    names = [*parents, *(name for top in found for name in _walk(old, Path(top)))]
+    facts = {name: (old / name).lstat() for name in (Path(), *names)}
+    for name, status in facts.items():
+        if not stat.S_ISREG(status.st_mode) and not stat.S_ISDIR(status.st_mode):
+            raise Failed(f"Nothing was copied: {old / name} is a link or a special file. Put a plain one in its place.")
+    new.mkdir(0o700, parents=True, exist_ok=True)
+    try:
+        for name in names:
+            if stat.S_ISDIR(facts[name].st_mode):
+                (new / name).mkdir(0o700)
+            else:
+                _copy_content(old / name, new / name)
+        for name in reversed(facts):
+            _finish(new / name, facts[name])
+    except BaseException:
+        for name in reversed(names):
+            with suppress(OSError):
+                (os.rmdir if stat.S_ISDIR(facts[name].st_mode) else os.unlink)(new / name)
+        raise
+
+
+def _walk(root: Path, name: Path) -> Iterator[Path]:
+    """Yield a name and all names below it, each folder before its content. Links are not followed."""
+    yield name
+    if stat.S_ISDIR((root / name).lstat().st_mode):
+        for child in sorted(os.listdir(root / name)):
+            yield from _walk(root, name / child)
+
+
+def _copy_content(source: Path, target: Path) -> None:
+    """Copy a file's content into a new file that only its owner can read."""
+    with (
+        open(os.open(source, os.O_RDONLY | os.O_NOFOLLOW), "rb") as reader,
+        open(os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as writer,
+    ):
+        shutil.copyfileobj(reader, writer)
+
+
+def _finish(path: Path, original: os.stat_result) -> None:
+    """Give a file or folder the owner and the mode of its original, and make it durable."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW)
+    try:
+        try:
+            os.fchown(descriptor, original.st_uid, original.st_gid)
+        except PermissionError:
+            # A user may own files of a group that is not theirs. The group's permissions then go to no other group.
+            if os.fstat(descriptor).st_uid != original.st_uid:
+                raise
+            os.fchmod(descriptor, stat.S_IMODE(original.st_mode) & ~stat.S_IRWXG)
+        else:
+            os.fchmod(descriptor, stat.S_IMODE(original.st_mode))
+        sync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def _next_steps(old: Path, new: Path, found: list[str]) -> Iterator[str]:
+    program = "consul" if (old / "format").exists() else "txconsul"
+    yield "Start the new agent with the same configuration, and with retry_join:"
+    yield f"    {program} agent -config-dir=/etc/consul.d -data-dir={shlex.quote(str(new))}"
+    if "acl-tokens.json" not in found:
+        yield "Tokens from 'acl set-agent-token' were not stored. If the agent had any, set them again."
+    if any((old / name).exists() for name in _RAFT_DATA):
+        yield "This server gets its Raft data from the other servers, or from a snapshot that you restore."
+        yield f"Before you replace the next one, wait until '{program} operator raft list-peers' shows it as a voter."
+    yield f"Keep {old} until the migration is complete."
