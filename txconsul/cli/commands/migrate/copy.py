@@ -6,6 +6,7 @@ import os
 import shlex
 import shutil
 import stat
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -16,6 +17,8 @@ from txconsul.net.os_errors import file_error
 from txconsul.system.file_locks import lock_shared
 from txconsul.system.files import sync
 from txconsul.system.processes import process_with_open_file
+
+assert sys.platform != "win32"
 
 #: The files and folders that both programs read.
 _COPIED = (
