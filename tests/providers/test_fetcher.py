@@ -81,6 +81,12 @@ class FetcherTests(PeerCase):
         self.assertEqual(await self.fetched(f"http://{address}/keys"), {})
         self.assertEqual([line for line in Publisher.asked[0] if line.lower().startswith("accept:")], [])
 
+    async def test_userAgent(self) -> None:
+        """Each request has a User-Agent, also after a redirect. Web firewalls refuse those without one."""
+        address = await self.publish(a=moved("/b"), b=page(b"{}"))
+        await self.fetched(f"http://{address}/a")
+        self.assertEqual([lines.count("User-Agent: txconsul") for lines in Publisher.asked], [1, 1])
+
     async def test_proxy(self) -> None:
         """A server of keys is reached through the proxy of the environment, unless it is excepted."""
         await self.publish(keys=page(b"[]"), clear=moved("http://keys.example/keys"))

@@ -15,6 +15,7 @@ from contextlib import suppress
 
 from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
 from txconsul.cli.watchdog import Watchdog
+from txconsul.net.http import USER_AGENT
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
 from txconsul.net.http.response_reader import ResponseReader
@@ -42,7 +43,7 @@ def encode_request(request: APIRequest, host: str) -> Iterator[bytes]:
 
     @raise TransportFailed: a header has a character that cannot be sent.
     """
-    body, headers = request.body, {"Host": host, "User-Agent": "txconsul", **request.headers}
+    body, headers = request.body, {"Host": host, "User-Agent": USER_AGENT, **request.headers}
     if isinstance(body, bytes) or (body is None and request.method in _METHODS_WITH_BODY):
         headers["Content-Length"] = str(len(body or b""))
     is_chunked = body is not None and "Content-Length" not in headers

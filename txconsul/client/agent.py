@@ -14,6 +14,7 @@ from urllib.parse import SplitResult, urljoin, urlsplit
 
 from txconsul.client.errors import Unreachable
 from txconsul.client.runtime.tasks import AgentStream, Runtime, Scope, Task
+from txconsul.net.http import USER_AGENT
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
 from txconsul.net.http.proxy_settings import authorization
@@ -54,7 +55,7 @@ class AgentConnections:
         self._idle: list[AgentStream] = []
         self._probed: list[Scope] = []
         self._probing: Task[None] | None = None
-        headers = {"Host": settings.host, "User-Agent": "txconsul", **settings.credentials}
+        headers = {"Host": settings.host, "User-Agent": USER_AGENT, **settings.credentials}
         self._origin = f"{settings.scheme}://{settings.host}"
         self._is_proxied = address.proxy is not None and settings.scheme == "http"
         if address.proxy is not None and self._is_proxied and address.proxy.username is not None:

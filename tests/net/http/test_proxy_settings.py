@@ -108,7 +108,8 @@ class ProxyTests(PeerCase):
         environment = {"HTTPS_PROXY": f"http://me:it@{address}"}
         result = await self.ask("https://web.example/", environment, secure())
         self.assertEqual((result.status, result.output[-6:]), (PASSING, "nobody"))
-        heard = ["CONNECT web.example:443 HTTP/1.1", "Host: web.example:443", "Proxy-Authorization: Basic bWU6aXQ="]
+        heard = ["CONNECT web.example:443 HTTP/1.1", "Host: web.example:443", "User-Agent: txconsul"]
+        heard.append("Proxy-Authorization: Basic bWU6aXQ=")
         self.assertEqual(Proxy.asked, [[*heard, "", ""]])
         result = await self.ask("https://web.example/", environment, secure(ANONYMOUS))
         self.assertIn("certificate signed by unknown authority", result.output)

@@ -61,7 +61,10 @@ class TunnelTests(SynchronousTestCase):
         """The request has the destination, with brackets for IPv6, and the credentials if there are any."""
         for host, authority in ("10.2.0.1", b"10.2.0.1"), ("fd00::1", b"[fd00::1]"), ("bü.test", b"xn--b-eha.test"):
             self.open(HTTP, host=host)
-            request = b"CONNECT %s:8300 HTTP/1.1\r\nHost: %s:8300\r\n\r\n" % (authority, authority)
+            request = b"CONNECT %s:8300 HTTP/1.1\r\nHost: %s:8300\r\nUser-Agent: txconsul\r\n\r\n" % (
+                authority,
+                authority,
+            )
             self.assertEqual(self.proxy_side.data, request)
         self.open(HTTP_WITH_USER)
         self.assertIn(b"\r\nProxy-Authorization: Basic bWU6c2VjcmV0\r\n\r\n", self.proxy_side.data)

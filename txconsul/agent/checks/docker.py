@@ -26,6 +26,7 @@ from txconsul.interfaces import ICheck, INetwork
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.host_port import split_address
 from txconsul.net.dialing import CannotDial, DialTarget, as_go_error, dial
+from txconsul.net.http import USER_AGENT
 from txconsul.net.http.http1 import HTTPClientProtocol, Response
 from txconsul.records.health import CRITICAL, CheckResult
 
@@ -192,7 +193,8 @@ class DockerCheck:
         self, operation: str, method: str, path: str, body: object, body_size_max: int = RESPONSE_BYTES_MAX
     ) -> Response:
         data = b"" if body is None else msgspec.json.encode(body)
-        lines = [f"{method} {self._daemon.base}{path} HTTP/1.1", f"Host: {self._daemon.host}", "Connection: close"]
+        lines = [f"{method} {self._daemon.base}{path} HTTP/1.1", f"Host: {self._daemon.host}"]
+        lines += [f"User-Agent: {USER_AGENT}", "Connection: close"]
         if body is not None:
             lines += ["Content-Type: application/json", f"Content-Length: {len(data)}"]
         request = "\r\n".join((*lines, "", "")).encode() + data

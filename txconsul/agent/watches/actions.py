@@ -20,6 +20,7 @@ from txconsul.agent.watches.watch_definitions import ConfiguredWatch
 from txconsul.children import CannotStartProgram, input_file
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import OutgoingTLS, TLSOptions
+from txconsul.net.http import USER_AGENT
 from txconsul.records.health import PASSING
 from txconsul.watches.change_detection import WatchUpdate
 from txconsul.watches.result_json import render
@@ -79,7 +80,7 @@ def _program_handler(words: list[str], start: Start) -> Handler:
 def _http_handler(handler: HTTPHandler, network: INetwork) -> Handler:
     async def request(change: WatchUpdate) -> bool:
         headers = {
-            "User-Agent": ("txconsul",),
+            "User-Agent": (USER_AGENT,),
             "Content-Type": ("application/json",),
             "X-Consul-Index": (str(change.index),),
         }

@@ -22,6 +22,7 @@ from txconsul.interfaces import INetwork
 from txconsul.language.host_port import split_address
 from txconsul.net.dial_errors import as_cancelled
 from txconsul.net.dialing import LOOPBACK, CannotDial, Connect, DialTarget, TLSOptions, as_go_error, dial, factory_for
+from txconsul.net.http import USER_AGENT
 from txconsul.net.http.http1 import HTTPClientProtocol, Response
 from txconsul.net.http.proxy_handshake import TunnelProxy
 from txconsul.net.http.proxy_settings import PORTS, authorization, proxy_for
@@ -90,7 +91,8 @@ class HTTPClient:
         @param environment: may name proxies; see L{txconsul.net.http.proxy_settings}.
         @param timeout: seconds for connecting.
         @param body_size_max: bytes of a response's body that are kept: the last ones.
-        @param defaults: headers of each request that does not have its own of the same name.
+        @param defaults: headers of each request that does not have its own of the same name. There is always a
+            C{User-Agent}, because web firewalls refuse requests without one.
         """
         self._network = network
         self._tls = tls
@@ -98,7 +100,8 @@ class HTTPClient:
         self._may_follow = may_follow
         self._timeout = timeout
         self._body_size_max = body_size_max
-        self._defaults = defaults
+        has_own = "user-agent" in map(str.lower, defaults)
+        self._defaults = defaults if has_own else {"User-Agent": USER_AGENT, **defaults}
         self._connected_to: tuple[str, ...] = ()
         self._connection: HTTPClientProtocol | None = None
 

@@ -16,6 +16,7 @@ from urllib.parse import SplitResult, unquote_to_bytes
 
 from txconsul.language.host_port import join_address, split_address
 from txconsul.language.ip_addresses import parse_ip
+from txconsul.net.http import USER_AGENT
 from txconsul.net.http.errors import TransportFailed
 from txconsul.net.http.proxy_settings import PORTS
 from txconsul.net.http.response_reader import ResponseReader
@@ -135,7 +136,7 @@ def _parse_host(host: str) -> _Host:
 
 def _http_handshake(proxy: TunnelProxy, host: _Host, port: int, send: Callable[[bytes], object]) -> _Handshake:
     authority = join_address(host, port)
-    lines = [f"CONNECT {authority} HTTP/1.1", f"Host: {authority}"]
+    lines = [f"CONNECT {authority} HTTP/1.1", f"Host: {authority}", f"User-Agent: {USER_AGENT}"]
     if proxy.user is not None:
         lines.append(f"Proxy-Authorization: Basic {b64encode(proxy.user + b':' + proxy.password).decode()}")
     send("\r\n".join((*lines, "", "")).encode())
