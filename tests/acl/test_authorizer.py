@@ -14,7 +14,7 @@ from txconsul.acl.authorizer import PolicyAuthorizer, authorizer
 from txconsul.acl.authorizer_cache import AuthorizerCache
 from txconsul.acl.resource_types import Policy
 from txconsul.acl.rules import read_rules, read_stored
-from txconsul.errors import BadRequest, InvalidRequest
+from txconsul.errors import BadRequest, PermissionDenied
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT, READ_ONLY
 from txconsul.records.acl.objects import ACLPolicy
 from txconsul.sized_cache import Budget, SizedCache
@@ -116,8 +116,16 @@ class DecisionTests(SynchronousTestCase):
 
     def test_unreadable(self) -> None:
         """A policy that cannot be parsed may deny something, so all decisions fail."""
-        error = self.assertRaises(InvalidRequest, authorizer, [ACLPolicy(name="p", rules="acl = 3")], default=True)
-        self.assertEqual(str(error), 'failed to parse the ACL policies: failed to parse "p": Invalid acl policy: "3"')
+        error = self.assertRaises(PermissionDenied, authorizer, [ACLPolicy(name="p", rules="acl = 3")], default=True)
+        self.assertEqual(str(error), 'Permission denied: the policy "p" cannot be read: Invalid acl policy: "3"')
+
+    def test_faultyJSON(self) -> None:
+        """A stored policy applies with the faults that Consul accepts."""
+        start = '{"key_prefix": {"": {"policy": "read"}, "secret/": {"policy": "deny"'
+        for end in (",}}}", "},}}", "}},}", "}}", "", '}} "acl": "read"}'):
+            decision = authorizer([ACLPolicy(rules=start + end)], default=False)
+            self.assertEqual([decision.may("read", "key", key) for key in ("a", "secret/a")], [True, False], end)
+            self.assertFalse(decision.may("read", "acl"), end)
 
     def test_likeEveryRuleLookedAt(self) -> None:
         """The result is the same as by checking every rule, and a permission for a prefix includes every name."""

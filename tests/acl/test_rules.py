@@ -57,7 +57,7 @@ class ReadingTests(SynchronousTestCase):
         text = 'acl = "read"\nacl = "write"'
         words = "Each argument can only be defined once"
         self.refused(text, f'Failed to parse ACL rules: The argument "acl" at 2:1 was already set. {words}')
-        self.assertEqual(read_rules(text, once=False).cluster, {"acl": "write"})
+        self.assertEqual(read_rules(text, is_new=False).cluster, {"acl": "write"})
 
     def test_refused(self) -> None:
         """Errors have Consul's texts."""
@@ -108,7 +108,7 @@ class ReadingTests(SynchronousTestCase):
                 plain = read_rules(text)
                 with mock.patch.object(rules, "parse_simple_rules", lambda _: None):
                     self.assertEqual(plain, read_rules(text))
-                    self.assertEqual(plain, read_rules(text, once=False))
+                    self.assertEqual(plain, read_rules(text, is_new=False))
 
         given(valid_rules | rule_texts)(same)()
 

@@ -15,7 +15,7 @@ from functools import cache
 from txconsul.acl.policy_merge import merge_policies
 from txconsul.acl.resource_types import CLUSTER_WIDE, DENY, LIST, NAMED, READ, WRITE, ACLRule, Policy
 from txconsul.acl.rules import read_stored
-from txconsul.errors import BadRequest, InvalidRequest
+from txconsul.errors import BadRequest, InvalidRequest, PermissionDenied
 from txconsul.language.go.quote import quote
 from txconsul.records.acl.objects import ACLPolicy
 
@@ -199,8 +199,8 @@ def authorizer(
     Make the authorizer for stored policies.
 
     @param read: parses their rules.
-    @raise InvalidRequest: the rules of a policy cannot be parsed. The others are not used then, since the invalid one
-        may deny something.
+    @raise PermissionDenied: the rules of a policy cannot be parsed. The others are not used then, since the invalid one
+        may deny something. After any other error, a client agent would apply C{down_policy}.
     """
     decisions = []
     for policy in policies:
@@ -208,5 +208,5 @@ def authorizer(
             decisions.append(read(policy.rules))
         except InvalidRequest as error:
             name = quote(policy.name)
-            raise InvalidRequest(f"failed to parse the ACL policies: failed to parse {name}: {error}") from None
+            raise PermissionDenied(f"Permission denied: the policy {name} cannot be read: {error}") from None
     return PolicyAuthorizer(decisions, default=default)

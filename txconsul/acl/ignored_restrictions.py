@@ -14,9 +14,11 @@ from typing import NamedTuple
 from txconsul.acl.authorizer import PolicyAuthorizer
 from txconsul.acl.resource_types import CLUSTER_WIDE, DENY, KINDS, LIST, READ, WRITE, Policy
 from txconsul.acl.rule_parser import parse_simple_rules
+from txconsul.acl.rules import stored_items
 from txconsul.language.go.quote import quote
+from txconsul.language.hcl.loose_json import read_loose_json
 from txconsul.language.hcl.scanner import HCLError
-from txconsul.language.hcl.tree import Body, Elements, Item, Node, read, text_of
+from txconsul.language.hcl.tree import Body, Elements, Item, Node, text_of
 
 _ENTERPRISE_BLOCKS = ("namespace", "namespace_prefix", "partition", "partition_prefix")
 #: The permissions that each of these does not include.
@@ -49,7 +51,7 @@ def ignored_restrictions(text: str, policy: Policy, *, default: bool) -> Iterato
         used.update((kind, rule.name, "policy", rule.policy) for rule in rules)
         used.update((kind, rule.name, "intentions", rule.intentions) for rule in rules)
     authorizer = PolicyAuthorizer([policy], default=default)
-    for value in _values(read(text), ()):
+    for value in _values(stored_items(text), ()):
         first, *others = value.keys
         is_used = (first.lower(), *others[:1], *map(str.lower, others[1:]), value.text) in used
         # When rules are merged, permissions with capitals lose against all others.
@@ -60,7 +62,10 @@ def ignored_restrictions(text: str, policy: Policy, *, default: bool) -> Iterato
 
 def _after_json(text: str) -> str:
     stripped = text.lstrip()
-    return stripped[json.JSONDecoder(parse_int=str).raw_decode(stripped)[1] :]
+    try:
+        return stripped[json.JSONDecoder(parse_int=str).raw_decode(stripped)[1] :]
+    except json.JSONDecodeError:  # only a stored policy has such faults
+        return read_loose_json(stripped)[1]
 
 
 def _values(items: Iterable[Item], keys: tuple[str, ...]) -> Iterator[_Value]:

@@ -16,6 +16,7 @@ from txconsul.acl.resource_types import CLUSTER_WIDE, DENY, KINDS, LIST, NAMED, 
 from txconsul.acl.rule_parser import parse_simple_rules
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
+from txconsul.language.hcl.loose_json import read_loose_json
 from txconsul.language.hcl.scanner import HCLError
 from txconsul.language.hcl.tree import TEXT_CHARACTERS_MAX, Body, Elements, Item, error_at, read, text_of
 
@@ -29,24 +30,34 @@ _ItemsByKey = dict[str, list[Item]]
 
 
 def read_stored(text: str) -> Policy:
-    """Parse a stored policy. Old ones may set an argument twice."""
-    return read_rules(text, once=False)
+    """Parse a stored policy. Unlike a new one, it may set an argument twice, or be faulty JSON that Consul accepts."""
+    return read_rules(text, is_new=False)
 
 
-def read_rules(text: str, *, once: bool = True) -> Policy:
+def stored_items(text: str) -> list[Item]:
+    """Parse a stored policy to its tree. @raise HCLError: it is malformed."""
+    try:
+        return read(text)
+    except HCLError:
+        if text.lstrip()[:1] != "{":
+            raise
+        return read_loose_json(text)[0]
+
+
+def read_rules(text: str, *, is_new: bool = True) -> Policy:
     """
     Parse the rules of a policy.
 
-    @param once: refuse an argument that is set twice.
+    @param is_new: False for L{read_stored}.
     @raise InvalidRequest: the text is malformed, or has an invalid permission.
     """
     plain = parse_simple_rules(text) if len(text) <= TEXT_CHARACTERS_MAX else None
-    return _parse_policy(text, once) if plain is None else plain
+    return _parse_policy(text, is_new) if plain is None else plain
 
 
-def _parse_policy(text: str, once: bool) -> Policy:
+def _parse_policy(text: str, is_new: bool) -> Policy:
     try:
-        items = _group_by_key(read(text, once=once))
+        items = _group_by_key(read(text, once=True) if is_new else stored_items(text))
         cluster = {"acl": _string_argument(items, "acl", "root")}
         rules = {kind: _rules_of_type(items, kind) for kind in KINDS}
         cluster |= {about: _string_argument(items, about, "root") for about in CLUSTER_WIDE[1:]}

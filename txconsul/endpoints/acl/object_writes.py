@@ -88,9 +88,8 @@ def set_policy(
             raise InvalidRequest(f"Changing the Datacenters of {suffix}")
         if policy.rules != existing.rules:
             raise InvalidRequest(f"Changing the Rules for {suffix}")
-    parsed = read_rules(policy.rules)
     if existing is None or policy.rules != existing.rules:
-        _refuse_ignored_restrictions(policy.rules, parsed, authorizer.default)
+        _refuse_ignored_restrictions(policy.rules, read_rules(policy.rules), authorizer.default)
     if not policy.id:
         policy = replace(policy, id=leader.fresh_id(lambda id: acl.policy(id)[1] is not None))
     return ACLPolicyBatchSetRequest(policies=(replace(policy, hash=policy_hash(policy)),))

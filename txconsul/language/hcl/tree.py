@@ -246,7 +246,7 @@ def _unquote(token: Token) -> str:
     while at < len(body):
         opening = body.find("${", at)
         plain = body[at:] if opening < 0 else body[at:opening]
-        parts.append(_ESCAPED.sub(lambda match: _unescape(match[1], token), plain))
+        parts.append(unescaped(plain, token))
         if opening < 0:
             break
         at, braces = opening + 2, 1
@@ -255,6 +255,11 @@ def _unquote(token: Token) -> str:
             at += 1
         parts.append(body[opening:at])
     return "".join(parts)
+
+
+def unescaped(text: str, token: Token) -> str:
+    """Replace Go's escapes in a part of a token."""
+    return _ESCAPED.sub(lambda match: _unescape(match[1], token), text)
 
 
 def _unescape(escape: str, token: Token) -> str:
@@ -296,11 +301,16 @@ def _from_json(text: str) -> list[Item]:
     try:
         # Text after the object is ignored.
         root, _ = decoder.raw_decode(text.lstrip())
-        return _to_blocks(root.items, 1)
+        return json_blocks(root)
     except json.JSONDecodeError as error:
         raise HCLError(error.msg, error.lineno, error.colno) from None
     except (RecursionError, ValueError) as error:
         raise HCLError(f"invalid JSON: {error}") from None
+
+
+def json_blocks(root: Body) -> list[Item]:
+    """Return the items of a JSON object, with its nested objects as blocks."""
+    return _to_blocks(root.items, 1)
 
 
 def _json_token(kind: str, text: str) -> Token:

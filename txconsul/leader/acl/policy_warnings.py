@@ -1,6 +1,6 @@
 """
-Logs stored policies with a restriction that has no effect. New ones are refused, but Consul and earlier releases accept
-them, so they arrive with old data, snapshots and replication.
+Logs stored policies that cannot be read, or have a restriction without effect. New ones are refused, but Consul and
+earlier releases accept some, so they arrive with old data, snapshots and replication.
 """
 
 from __future__ import annotations
@@ -49,19 +49,17 @@ class PolicyWarnings(StateWatcher):
             self._watch_keys(table("acl-policies"))
 
     async def _warn(self, policies: list[ACLPolicy], index: int) -> None:
-        restrictions = await self._server.agent.parse_in_thread(lambda: [*map(self._first_restriction, policies)])
-        for policy, restriction in zip(policies, restrictions, strict=True):
-            if restriction:
-                self._log.warn(
-                    "An ACL policy may allow too much, since a restriction is ignored policy={name}: {restriction}",
-                    name=quote(policy.name),
-                    restriction=restriction,
-                )
+        problems = await self._server.agent.parse_in_thread(lambda: [*map(self._first_problem, policies)])
+        for policy, (effect, cause) in zip(policies, problems, strict=True):
+            if cause:
+                self._log.warn("{effect} policy={name}: {cause}", effect=effect, name=quote(policy.name), cause=cause)
         self._checked = index
         self._check_in(PAUSE_SECONDS)
 
-    def _first_restriction(self, policy: ACLPolicy) -> str:
+    def _first_problem(self, policy: ACLPolicy) -> tuple[str, str]:
+        """Return the effect of a problem, and its cause, which is empty if there is none."""
         try:
-            return next(ignored_restrictions(policy.rules, read_stored(policy.rules), default=self._default), "")
-        except InvalidRequest:
-            return ""  # its tokens are refused with this error
+            restrictions = ignored_restrictions(policy.rules, read_stored(policy.rules), default=self._default)
+            return "An ACL policy may allow too much, since a restriction is ignored", next(restrictions, "")
+        except InvalidRequest as error:
+            return "An ACL policy cannot be read, so its tokens are denied everything", str(error)
