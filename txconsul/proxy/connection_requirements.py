@@ -15,10 +15,9 @@ from typing import Any
 from txconsul.codec.apipath import api_path
 from txconsul.connect.spiffe import DEFAULT, ServiceID, SpiffeID
 from txconsul.net.tls.contexts import TLS_VERSIONS, TLSLimits
-from txconsul.net.tls.curves import curves_problem
+from txconsul.net.tls.curves import chosen_curves, curves_problem
 from txconsul.records.catalog.services import EnvoyExtension
 from txconsul.records.config_entry.base import HTTP_LIKE
-from txconsul.records.config_entry.tls import curves_in_use
 from txconsul.watches.plan import Plan
 from txconsul.watches.result_fields import AS_IS
 from txconsul.xds.proxy_config import settings
@@ -101,7 +100,7 @@ class Requirements:
 
     def _curves(self, direction: str) -> tuple[str, ...]:
         tls = self._tls(direction)
-        return curves_in_use(tls.get("ECDHCurves"), tls.get("TLSMinVersion", ""))
+        return chosen_curves(tls.get("ECDHCurves"), tls.get("TLSMinVersion", ""))
 
     def refusal_reason(self, direction: str, upstream: str = "") -> str:
         """Why all connections to the service, or to an upstream, are refused; empty if they are not."""

@@ -2,6 +2,7 @@
 
 import contextlib
 import re
+import sys
 
 from OpenSSL import SSL
 from twisted.internet.protocol import Factory, Protocol
@@ -98,6 +99,34 @@ class SettingTests(ConfigurationTestCase, Files):
 
         shake("")
         self.assertRaises(SSL.Error, shake, "enable_agent_tls_for_checks = true")
+
+
+class OldLibraryTests(ConfigurationTestCase, Files):
+    """C{cryptography} before 47 cannot limit the curves. C{script/minimum-versions} runs this with a real one."""
+
+    def setUp(self):
+        """Hide OpenSSL's function for lists, if the library has it."""
+        super().setUp()
+        binding = sys.modules["OpenSSL._util"]
+        if hasattr(binding.lib, "SSL_CTX_set1_curves_list"):
+            self.patch(curves, "_set_list", lambda context, names: False)
+        for cached in (curves._can_limit, curves._is_available):
+            cached.cache_clear()
+            self.addCleanup(cached.cache_clear)
+
+    def test_version13(self):
+        """Agents with TLS 1.3 as their minimum start, and connect to each other."""
+        settings = {**self.files(SERVER), "verify_incoming": True, "verify_outgoing": True}
+        configuration = {"tls": {"defaults": {**settings, "tls_min_version": "TLSv1_3"}}}
+        with MemoryCluster(
+            1, 1, configuration={**configuration, "ports": {"https": 8501, "grpc_tls": 8503}}
+        ) as cluster:
+            self.assertEqual(cluster["client1"].ask("PUT", "/v1/kv/a", "1").text, "true")
+
+    def test_listIsRefused(self):
+        """A configured list is never ignored, even if it equals the default."""
+        hcl = f'tls {{ defaults {{ tls_min_version = "TLSv1_3" tls_ecdh_curves = "{HYBRID},X25519" }} }}'
+        self.assertIn("cryptography 47", str(self.assertRaises(TLSUnusable, InternalTLS, self.load(hcl=hcl))))
 
 
 class AgentTests(OperatedTestCase, Files):

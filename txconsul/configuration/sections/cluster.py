@@ -20,7 +20,6 @@ from txconsul.configuration.setting_declaration import (
     setting,
 )
 from txconsul.language.ip_addresses import parse_ip
-from txconsul.records.config_entry.tls import curves_in_use
 from txconsul.storage.defaults import SEGMENT_BYTES
 
 _MIB = 1024 * 1024
@@ -163,7 +162,9 @@ class TLSProtocol(Section, frozen=True, kw_only=True):
     @property
     def curves(self) -> tuple[str, ...]:
         """C{tls_ecdh_curves}, or the default for C{tls_min_version}."""
-        return curves_in_use(self.tls_ecdh_curves, self.tls_min_version)
+        from txconsul.net.tls.curves import chosen_curves  # it loads OpenSSL
+
+        return chosen_curves(self.tls_ecdh_curves, self.tls_min_version)
 
 
 class TLS(Section, frozen=True, kw_only=True):

@@ -3,6 +3,7 @@ Limits the curves for the key exchange of TLS. OpenSSL has the same names for th
 
 pyOpenSSL has no method for a list of curves, so this uses its private names. It comes with the OpenSSL of
 C{cryptography}, which may differ from that of the module C{ssl}. OpenSSL has X25519MLKEM768 since 3.5.
+Before C{cryptography} 47, no list can be set at all.
 """
 
 from __future__ import annotations
@@ -16,12 +17,25 @@ from OpenSSL import SSL
 from twisted.logger import Logger
 
 from txconsul.net.tls.certificates import TLSUnusable
+from txconsul.records.config_entry.tls import curves_in_use
 
 _log = Logger("txconsul.net")
 
 
+def chosen_curves(configured: Sequence[str] | None, min_version: str) -> tuple[str, ...]:
+    """
+    Return the configured curves, or the default for a minimum version.
+
+    If the library cannot limit the curves, there is no default. A configured list stays, so that it is refused.
+    """
+    curves = curves_in_use(configured, min_version)
+    return curves if configured or (curves and _can_limit()) else ()
+
+
 def curves_problem(curves: Sequence[str]) -> str:
     """Why none of these curves can be used; empty if one can, or if there is no limit."""
+    if curves and not _can_limit():
+        return "a list of curves needs the package cryptography 47 or later: upgrade it and pyOpenSSL"
     if not curves or [*filter(_is_available, curves)]:  # all are checked, so that each missing one is logged
         return ""
     return f"{_library()} has none of the curves {', '.join(curves)}: upgrade the packages cryptography and pyOpenSSL"
@@ -38,6 +52,14 @@ def limit_curves(context: SSL.Context, curves: Sequence[str]) -> None:
         raise TLSUnusable(problem)
     if curves and not _set_list(context, ":".join(filter(_is_available, curves))):
         raise TLSUnusable(f"{_library()} refuses the curves {', '.join(curves)}")
+
+
+@cache
+def _can_limit() -> bool:
+    if _set_list(SSL.Context(SSL.TLS_METHOD), "P-256"):  # every OpenSSL has this curve
+        return True
+    _log.warn("TLS cannot be limited to some curves: that needs the package cryptography 47 or later")
+    return False
 
 
 @cache
