@@ -116,6 +116,18 @@ class ExecTests(SynchronousTestCase):
             ],
         )
 
+    def test_noAnswer(self) -> None:
+        """If no agent answers, the command fails with a filter, and only warns without one."""
+        for filters, status, start in (
+            (("-node=n",), 2, "Error"),
+            (("-service=s",), 2, "Error"),
+            (("-service=s", "-tag=t"), 2, "Error"),
+            ((), 0, "Warning"),
+        ):
+            found = run(ExecAgent(), *filters, "echo")
+            self.assertEqual((found.status, found.out), (status, b"0 / 0 node(s) completed / acknowledged\n"))
+            self.assertTrue(found.err.startswith(f"{start}: no agent has answered."), found.err)
+
     def test_kinds(self) -> None:
         """Without a shell, the arguments are sent one by one. A script comes from standard input."""
         agent = ExecAgent()
@@ -129,7 +141,7 @@ class ExecTests(SynchronousTestCase):
         found = run(ExecAgent({"n1/other": b"", "n1/exit": b"x", "ack": b""}), "echo")
         self.assertEqual(found.out, b"0 / 0 node(s) completed / acknowledged\n")
         self.assertEqual(
-            sorted(found.err.splitlines()),
+            sorted(found.err.splitlines()[:-1]),
             ["Failed to parse exit code 'x'", "Unknown key 'ack', ignoring.", "Unknown key 'n1/other', ignoring."],
         )
 

@@ -55,6 +55,7 @@ def run(call: Call) -> int | None:
 
       Agents take part only if their configuration has disable_remote_exec = false.
       The exit status is 2 if the command failed somewhere, or did not end in time.
+      With -node, -service or -tag, it is also 2 if no agent has answered.
     """
     spec = _command_spec(call)
     if spec is None:
@@ -144,6 +145,13 @@ def _run_job(call: Call, client: APIClient, session: str, spec: CommandSpec, fil
     results.follow(call.flags["wait"] / SECOND, time.monotonic)
     call.print(f"{results.exited} / {results.acknowledged} node(s) completed / acknowledged")
     call.print_verbose(f"Completed in {time.monotonic() - started_at:.2f} seconds")
+    if not (results.acknowledged or results.exited):
+        hint = "Check the filters, -wait" if filters else "Check -wait"
+        call.print_error(
+            f"{'Error' if filters else 'Warning'}: no agent has answered."
+            f" {hint}, and that the agents have disable_remote_exec = false."
+        )
+        return _BAD_EXIT if filters else 0  # scripts rely on Consul's status
     return _BAD_EXIT if results.failed or results.exited < results.acknowledged else 0
 
 
