@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from twisted.application.service import Service
 from twisted.internet.defer import CancelledError, Deferred, DeferredList, maybeDeferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
-from twisted.logger import Logger
+from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
 from txconsul.agent.local.catalog_diff import (
@@ -44,6 +44,7 @@ from txconsul.errors import PermissionDenied, RequestRefused
 from txconsul.interfaces import ICaller
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
 from txconsul.records.catalog.requests import NodeSpecificRequest
 from txconsul.records.catalog.services import NodeService
@@ -136,6 +137,9 @@ class AntiEntropy(Service):
         self._name_is_taken = False
         self._node_retries = iter(NODE_RETRY_SECONDS)
         self._compare_again = False
+        #: Whether a full comparison has ended since the start. The first one also finds what an earlier run has left.
+        self._has_compared = False
+        self._throttled_log = ThrottledLog(clock, "txconsul.agent")
         #: When a service was last withdrawn, and when the withdrawn ones are registered again.
         self._withdrawn_at, self._withdrawn_retry_at = 0.0, math.inf
         #: What the last full comparison and the changes since could not write for lack of permissions, with the errors.
@@ -247,6 +251,7 @@ class AntiEntropy(Service):
         self._unreachable = False
         self._local.set_sending(at_once=True)
         if is_full:
+            self._has_compared |= not self._name_is_taken
             interval = INTERVAL_SECONDS * scale(self._nodes())
             self._full_sync_at = self._clock.seconds() + interval * (1 + self._rng.random())
             if self._name_is_taken or (self._node_is_missing and self.refused):
@@ -409,8 +414,21 @@ class AntiEntropy(Service):
         if self.refused:
             self.refused.pop(_about(request), None)
         self._log.info("{text}", text=describe(request))
+        if repair.removes_unknown:
+            self._explain_removal(request)
         if isinstance(request, RegisterRequest) and request.service is not None and awaits_address(request.service):
             self._addresses_due = True
+
+    def _explain_removal(self, request: RegisterRequest | DeregisterRequest) -> None:
+        self._throttled_log.emit(
+            LogLevel.warn if self._has_compared else LogLevel.info,
+            None,
+            "Removed a {kind} from the catalog, because it is not registered with the agent of its node. To keep one,"
+            " use /v1/agent/{kind}/register at this agent, not /v1/catalog/register: {about} node={node}",
+            kind=kind_of(request).partition(".")[0],
+            about=_about(request),
+            node=request.node,
+        )
 
     def _handle_denial(self, repair: Repair, error: PermissionDenied) -> None:
         """

@@ -136,7 +136,7 @@ def _compare_check(local: LocalState, id: str, in_catalog: HealthCheck | None) -
     if entry is not None and in_catalog is not None:
         owner = local.services.get(entry.check.service_id)
         if owner is not None and owner.service.enable_tag_override:
-            entry.check = msgspec.structs.replace(entry.check, service_tags=in_catalog.service_tags)
+            entry.check = msgspec.structs.replace(entry.check, service_tags=owner.service.tags)
         entry.in_sync = same_check(entry.check, in_catalog, with_output=entry.deferred_until is None)
 
 
@@ -164,12 +164,14 @@ class Repair(NamedTuple):
     One request, and its effect on the local state.
 
     @ivar done: called with the current time when the request has succeeded.
+    @ivar removes_unknown: it removes a service or check that only the catalog has.
     """
 
     method: str
     request: RegisterRequest | DeregisterRequest
     token: str
     done: Callable[[float], None]
+    removes_unknown: bool = False
 
 
 def repairs(local: LocalState, node: RegisterRequest, tokens: AgentTokens | None = None) -> Iterator[list[Repair]]:
@@ -339,7 +341,7 @@ def _remove_service(
                 del local.checks[check.check.check_id]
 
     request = DeregisterRequest(datacenter=node.datacenter, node=node.node, service_id=id)
-    return Repair("Catalog.Deregister", request, token, done)
+    return Repair("Catalog.Deregister", request, token, done, entry.only_in_catalog)
 
 
 def _remove_check(local: LocalState, node: RegisterRequest, id: str, entry: LocalCheck, token: str) -> Repair:
@@ -348,7 +350,7 @@ def _remove_check(local: LocalState, node: RegisterRequest, id: str, entry: Loca
             del local.checks[id]
 
     request = DeregisterRequest(datacenter=node.datacenter, node=node.node, check_id=id)
-    return Repair("Catalog.Deregister", request, token, done)
+    return Repair("Catalog.Deregister", request, token, done, entry.only_in_catalog)
 
 
 def unreported_failures(local: LocalState, denied: Repair, tokens: AgentTokens) -> set[str]:

@@ -108,11 +108,6 @@ class DefinitionLoader:
             if id not in self._table.services:  # a request may have registered it again
                 self._table.remove_checks_of(id)
             yield
-        for id in list(self._table.checks):
-            check = self._table.checks.get(id)
-            if check is not None and not check.configured and check.check.service_id in definitions.service_ids:
-                self._table.run_check(check)  # the name or the tags of its service may have changed
-                yield
 
     def _read_files(
         self,

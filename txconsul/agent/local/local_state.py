@@ -17,7 +17,7 @@ from typing import TypeVar
 import msgspec
 
 from txconsul.records.catalog.services import NodeService
-from txconsul.records.health import CRITICAL, HealthCheck
+from txconsul.records.health import CRITICAL, PASSING, HealthCheck
 
 #: The key for watches on everything; C{""} is the node and its own checks.
 EVERYTHING = "*\0"
@@ -57,6 +57,7 @@ class LocalCheck(msgspec.Struct, eq=False):
     @ivar awaits_result: its initial status was denied, so its first result is sent even if the status is the same.
     @ivar uses_owners_token: its own token could not report a failure. It is sent with that of its service, or with the
         agent's if it belongs to the node.
+    @ivar inherited_output: the output that it has kept from an earlier definition.
     """
 
     check: HealthCheck
@@ -71,6 +72,7 @@ class LocalCheck(msgspec.Struct, eq=False):
     has_result: bool = False
     awaits_result: bool = False
     uses_owners_token: bool = False
+    inherited_output: str = ""
 
 
 def with_servers_addresses(service: NodeService, known: NodeService) -> NodeService:
@@ -236,6 +238,8 @@ class LocalState:
             entry.in_sync, entry.deferred_until = before.in_sync, before.deferred_until
             entry.has_result, entry.awaits_result = before.has_result, before.awaits_result
             entry.uses_owners_token = before.uses_owners_token
+        if before is not None and not before.deleted:
+            entry.inherited_output = before.inherited_output
         # An alias of a local service has its result immediately.
         if self._sends_at_once and not entry.in_sync and check.type != "alias":
             entry.registered = check
@@ -243,6 +247,14 @@ class LocalState:
             since = None if before is None or before.deleted else before.critical_since
             entry.critical_since = now if since is None else since
         self._notify(check.service_id)
+
+    def check_started(self, id: str) -> None:
+        """Note that a check runs with a new definition, so its present output does not explain its next failure."""
+        entry = self.checks[id]
+        entry.inherited_output = entry.check.output
+        if entry.deferred_until is not None:
+            entry.in_sync, entry.deferred_until = False, None
+            self._notify(entry.check.service_id)
 
     def remove_check(self, id: str) -> None:
         """Remove a check."""
@@ -254,6 +266,7 @@ class LocalState:
     def update_check(self, id: str, status: str, output: str, now: float) -> None:
         """
         Set the state of a check. If only the output has changed, it is sent to the catalog later, which saves writes.
+        The first explanation of a failure does not wait.
         """
         entry = self.checks.get(id)
         if entry is None or entry.deleted:
@@ -277,7 +290,8 @@ class LocalState:
         if check.status == status and check.output == output:
             return
         entry.check = msgspec.structs.replace(check, status=status, output=output)
-        if check.status == status and self._output_interval > 0:
+        is_unexplained = entry.deferred_until is None and check.output in ("", entry.inherited_output)
+        if check.status == status and self._output_interval > 0 and (status == PASSING or not is_unexplained):
             if entry.deferred_until is None and entry.in_sync:
                 interval = self._output_interval
                 entry.deferred_until = now + interval / 2 + self._rng.random() * interval

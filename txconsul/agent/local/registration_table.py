@@ -58,6 +58,10 @@ class Versions(NamedTuple):
     checks: dict[str, RegisteredCheck | None]
 
 
+def _default_check_name(service: NodeService) -> str:
+    return f"Service '{service.service}' check"
+
+
 class RegistrationTable:
     """
     Adds and removes services and checks. Its caller validates requests, and commits the files.
@@ -142,7 +146,7 @@ class RegistrationTable:
             check = HealthCheck(
                 node=self._node,
                 check_id=id,
-                name=check_type.name or f"Service '{service.service}' check",
+                name=check_type.name or _default_check_name(service),
                 interval=format_duration(check_type.interval) if check_type.interval else "",
                 timeout=format_duration(check_type.timeout) if check_type.timeout else "",
                 status=check_type.status or CRITICAL,
@@ -197,6 +201,8 @@ class RegistrationTable:
             and self._exposed_checks.drop(before)
         ):
             self._update_checks_of(before.proxy.destination_service_id)
+        if before is None or (before.service, before.tags) != (service.service, service.tags):
+            self._update_checks_of(service.id)
         if self._exposed_checks.put(service):
             self._update_checks_of(service.proxy.destination_service_id)
 
@@ -288,6 +294,8 @@ class RegistrationTable:
             check = msgspec.structs.replace(check, status=before.status, output=before.output)
         if owner is not None:
             check = msgspec.structs.replace(check, service_name=owner.service, service_tags=owner.tags)
+            if check.name and definition is not None and not definition.name:
+                check = msgspec.structs.replace(check, name=_default_check_name(owner))
         if definition is None:
             self._running.stop(id)
             self._local.add_check(check, self._clock.seconds(), registered.token, registered.configured)
@@ -299,6 +307,7 @@ class RegistrationTable:
             check, left = self._previous_status(check, ttl)
         self._local.add_check(check, self._clock.seconds(), registered.token, registered.configured)
         if not self._running.runs(check, routed, registered.token):
+            self._local.check_started(id)
             self._running.start(check, routed, registered.token, left)
             if ttl > 0 and not self.is_restoring and check.status != CRITICAL:
                 self.store_state(check, ttl)
