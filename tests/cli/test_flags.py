@@ -60,6 +60,10 @@ FILES = {
 #: A command ends at these requests, because they take time or are for Envoy.
 LAST_REQUESTS = ("/v1/agent/monitor", "/v1/event/fire/_rexec", "/config_dump")
 REQUESTS_MAX = 12
+#: The names and values of the state, as JSON strings without their closing quote.
+NAMES = re.compile(rb'"(old|shop|ci|web|edge|db|east|server1|dc1|a/b|[actx])(?=")')
+#: The commands whose output is for programs, also without C{-format=json}.
+RAW = {("kv", "get"), ("kv", "export"), ("watch",), ("connect", "envoy"), ("connect", "ca", "get-config")}
 #: The response to a write: the fields that commands show.
 WRITTEN = dict.fromkeys(["ID", "AccessorID", "SecretID", "PeeringToken", "Description", "Selector", "Rules"], "x")
 WRITTEN |= {"Success": True, "CreateIndex": 1, "ModifyIndex": 1, "Hash": "", "Local": False}
@@ -241,6 +245,26 @@ class FlagTests(SynchronousTestCase):
                     changes[word] = [word, *arguments]
             wrong += [f"{' '.join(name)} {word}" for word in changes if self.outcome(name, changes[word]) == whole]
         self.assertFalse(wrong, "\n" + "\n".join(wrong))
+
+    def test_controlCharacters(self):
+        """No command prints the escape codes of names and values, except as raw output. Each command has examples."""
+        respond, wrong, shown = self.respond, [], set()
+
+        def with_codes(settings, request):
+            response = respond(settings, request)
+            body = NAMES.sub(lambda name: name[0] + b"\\u001b[2J\\u0007\\rx\xc2\x9b", response.read())
+            return APIResponse(response.status, response.headers, BytesIO(body))
+
+        self.respond = with_codes
+        for name, arguments in [*examples(), *((name, []) for name in FLAGS if name[-1] == "list")]:
+            _, out, err, _, _ = self.outcome(name, arguments)
+            is_raw = name in RAW or "-format=json" in arguments
+            if re.search(rb"[\x1b\x07\r]|\xc2\x9b", err if is_raw else out + err) or (is_raw and rb"\x1b" in out):
+                wrong.append(" ".join((*name, *arguments)))
+            if rb"\x1b[2J" in out:
+                shown.add(" ".join(name))
+        self.assertEqual(wrong, [])
+        self.assertLessEqual({"members", "catalog nodes", "catalog services", "acl token list", "peering list"}, shown)
 
     def test_stale(self):
         """With C{-stale}, a command that reads works without a leader. One that writes never reads stale data."""

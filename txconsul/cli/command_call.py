@@ -3,6 +3,7 @@ One run of a command: its parsed flags, its streams, and a client of the agent.
 
 A command is a function of a L{Call}, decorated by L{command}. Its streams and the way to connect come from outside, so
 that a test needs neither a process nor a socket. The streams are binary, since keys and values need not be text.
+Control characters are escaped in all output, unless a command prints it as raw.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from contextlib import contextmanager
 from io import BytesIO
 from typing import TYPE_CHECKING, BinaryIO
 
+from txconsul.cli.control_characters import escaped_text
 from txconsul.cli.go_error_messages import to_bytes
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import Flag, FlagError, HelpRequested, Parsed, defaults_text, parse
@@ -78,17 +80,21 @@ class Call:
         self.connect = connect
         self._settings: ClientSettings | None = None
 
-    def print(self, text: str | bytes) -> None:
-        """Write a string and a newline to standard output."""
-        write_line(self._stdout, text)
+    def print(self, text: str | bytes, *, raw: bool = False) -> None:
+        """
+        Write a string and a newline to standard output.
+
+        @param raw: keep control characters, because programs read this output. That is implied by C{-format=json}.
+        """
+        write_line(self._stdout, text, raw=raw or self.flags.values.get("format") == "json")
 
     def print_verbose(self, text: str | bytes) -> None:
         """Write a line to standard output if the flag C{-verbose} is set."""
         if self.flags["verbose"]:
             self.print(text)
 
-    def print_lines(self, lines: Iterable[str | bytes]) -> None:
-        """Write lines to standard output as they come, many in one write."""
+    def print_lines(self, lines: Iterable[str | bytes], *, raw: bool = False) -> None:
+        """Write lines to standard output as they come, many in one write. See L{print} for C{raw}."""
         buffer: list[bytes] = []
         size = 0
         try:
@@ -96,11 +102,11 @@ class Call:
                 buffer.append(to_bytes(line) if isinstance(line, str) else line)
                 size += len(buffer[-1])
                 if size >= _BUFFER_BYTES_MAX:
-                    write_line(self._stdout, b"\n".join(buffer))
+                    self.print(b"\n".join(buffer), raw=raw)
                     buffer, size = [], 0
         finally:
             if buffer:
-                write_line(self._stdout, b"\n".join(buffer))
+                self.print(b"\n".join(buffer), raw=raw)
 
     def print_error(self, text: str) -> None:
         """Write a string and a newline to standard error."""
@@ -175,9 +181,15 @@ class Call:
         self.log("WARN", "consul-api", text)
 
 
-def write_line(stream: BinaryIO, text: str | bytes) -> None:
-    """Write a string and a newline in one call, so that lines of several programs do not mix."""
+def write_line(stream: BinaryIO, text: str | bytes, *, raw: bool = False) -> None:
+    """
+    Write a string and a newline in one call, so that lines of several programs do not mix.
+
+    @param raw: do not escape control characters.
+    """
     data = to_bytes(text) if isinstance(text, str) else text
+    if not raw:
+        data = to_bytes(escaped_text(data.decode("utf-8", "surrogateescape")))
     stream.write(data + b"\n")
     stream.flush()
 

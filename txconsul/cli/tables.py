@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from txconsul.cli.control_characters import escaped_line
+
 _GAP = "  "
 
 
@@ -18,7 +20,7 @@ def table(rows: Iterable[Sequence[str]]) -> str:
     >>> table([["Node", "DC"], ["n1", "dc1"]])
     'Node  DC\\nn1    dc1'
     """
-    cells = [[cell.strip() for cell in row] for row in rows]
+    cells = [[escaped_line(cell.strip()) for cell in row] for row in rows]
     widths: list[int] = []
     for row in cells:
         widths += [0] * (len(row) - len(widths))

@@ -72,11 +72,11 @@ def _show_log(call: Call, response: APIResponse) -> None:
         for piece in response.pieces():
             lines, newline, rest = (rest + piece).rpartition(b"\n")
             if newline:
-                call.print(lines)
+                call.print(lines, raw=call.flags["log-json"])
     except ApiError:
         pass  # the agent stopped, or the connection broke
     if rest:
-        call.print(rest)
+        call.print(rest, raw=call.flags["log-json"])
 
 
 _NODE = "_node_maintenance"

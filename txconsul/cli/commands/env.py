@@ -49,7 +49,7 @@ def run(call: Call) -> None:
     variables = _variables(ports, os.path.join(directory, "secure", "ca.pem"))
     if call.flags["management"]:
         variables["CONSUL_HTTP_TOKEN_FILE"] = _token_file(directory, bool(ports.get("founder")))
-    call.print_lines(line.format(name, shell_quoted(value)) for name, value in variables.items())
+    call.print_lines((line.format(name, shell_quoted(value)) for name, value in variables.items()), raw=True)
 
 
 def shell_quoted(text: str) -> str:

@@ -44,8 +44,8 @@ def tables(counts: Mapping[str, Any]) -> str:
 def _limited_table(rows: Iterable[Mapping[str, Any]], seconds: float) -> str:
     cells = [
         [
-            _replace_unprintable(row["AccessorID"]) + (" (no valid token)" if row["AccessorID"] == ANONYMOUS else ""),
-            _replace_unprintable(row["Limit"]),
+            row["AccessorID"] + (" (no valid token)" if row["AccessorID"] == ANONYMOUS else ""),
+            row["Limit"],
             f"{row['Requests'] / seconds:.1f}",
         ]
         for row in rows
@@ -62,7 +62,7 @@ def _first_rows(head: list[str], cells: list[list[str]]) -> str:
 def _table(column: str, rows: Iterable[Mapping[str, Any]], seconds: float) -> str:
     sums: dict[str, list[int]] = {}
     for row in rows:
-        total = sums.setdefault(_replace_unprintable(str(row[column])), [0, 0, 0])
+        total = sums.setdefault(str(row[column]), [0, 0, 0])
         for position, name in enumerate(("CPUTime", "Requests", "Blocking")):
             total[position] += row[name]
     busiest = sorted(sums.items(), key=lambda item: ([-value for value in item[1]], item[0]))
@@ -75,10 +75,6 @@ def _table(column: str, rows: Iterable[Mapping[str, Any]], seconds: float) -> st
 
 def _percent(nanoseconds: int, seconds: float) -> str:
     return f"{100 * nanoseconds / SECOND / seconds:.1f}%"
-
-
-def _replace_unprintable(text: str) -> str:
-    return "".join([character if character.isprintable() else "?" for character in text])
 
 
 def _can_clear(call: Call) -> bool:
@@ -119,6 +115,7 @@ def run(call: Call) -> None:
         counts = client.call(
             "GET", "/v1/txconsul/requests", {"seconds": str(interval)}, error_prefix="Error counting the requests"
         ).fields()
-        call.print(clear + tables(counts) + ("" if clear or call.flags["once"] else "\n"))
+        # The tables have escaped their cells, and the code that clears the screen must stay.
+        call.print(clear + tables(counts) + ("" if clear or call.flags["once"] else "\n"), raw=bool(clear))
         if call.flags["once"]:
             return

@@ -85,7 +85,7 @@ def run(call: Call) -> int:
         if call.rest:
             _run_program(call, change, interruptions)
         else:
-            call.print(render(change.data, indent=4))
+            call.print(render(change.data, indent=4), raw=True)
         cursors.save(change.cursor)
         return bool(call.rest)
 

@@ -53,13 +53,14 @@ def get(call: Call) -> None:
     client = call.client()
     with failing("Error querying Consul agent", ApiError):
         if names and not recurse:
-            call.print_lines(kv_requests.keys(client, key, call.flags["separator"]))
+            call.print_lines(kv_requests.keys(client, key, call.flags["separator"]), raw=True)
         elif recurse:
             between = b"\n" if call.flags["detailed"] else b""
             entries = enumerate(kv_requests.list_entries(client, key))
-            call.print_lines((between if number else b"") + _format_entry(entry, call) for number, entry in entries)
+            lines = ((between if number else b"") + _format_entry(entry, call) for number, entry in entries)
+            call.print_lines(lines, raw=True)
         elif entry := kv_requests.fetch(client, key):
-            call.print(_format_entry(entry, call))
+            call.print(_format_entry(entry, call), raw=True)
         else:
             raise Failed(f"Error! No key exists at: {key}")
 
@@ -249,7 +250,7 @@ def export(call: Call) -> None:
     prefix = kv_requests.strip_slash(call.rest[0] if call.rest else "")
     client = call.client()
     with failing("Error querying Consul agent", ApiError):
-        call.print_lines(_json_lines(kv_requests.list_entries(client, prefix)))
+        call.print_lines(_json_lines(kv_requests.list_entries(client, prefix)), raw=True)
 
 
 def _json_lines(entries: Iterable[KeyAndValue]) -> Iterator[str]:

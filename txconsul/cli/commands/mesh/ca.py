@@ -23,7 +23,7 @@ def get_config(call: Call) -> None:
     """
     client = call.client("Error initializing client: ")
     config = client.call("GET", _PATH, error_prefix="Error querying CA configuration").fields()
-    call.print(json.dumps(config, indent="\t", ensure_ascii=False))
+    call.print(json.dumps(config, indent="\t", ensure_ascii=False), raw=True)
 
 
 @command(

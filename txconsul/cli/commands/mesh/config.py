@@ -56,7 +56,7 @@ def read(call: Call) -> None:
     ).fields()
     entry.pop("Hash", None)
     first = {key: entry[key] for key in ("Kind", "Name") if key in entry}
-    call.print(json.dumps(first | entry, indent=4))
+    call.print(json.dumps(first | entry, indent=4), raw=True)
 
 
 _INSECURE = "services take traffic without mutual TLS, which anybody on the network can send"

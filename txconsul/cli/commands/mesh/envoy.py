@@ -108,7 +108,7 @@ def run(call: Call) -> int:
         text = json.dumps(bootstrap(options, lambda problem: warn(call, problem)), indent=2)
     _debug(call, f"Generated the bootstrap configuration: bytes={len(text)}")
     if call.flags["bootstrap"]:
-        call.print(text)
+        call.print(text, raw=True)
     else:
         _exec_envoy(call, text)
     return 0

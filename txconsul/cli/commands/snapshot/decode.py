@@ -64,7 +64,7 @@ def run(call: Call) -> None:
     """
     name = file_argument(call)
     with open_snapshot(name) as (meta, state):
-        call.print(_json_line("SnapshotHeader", meta))
+        call.print(_json_line("SnapshotHeader", meta), raw=True)
         reader = StateReader(state.read)
         readers = _readers()
         with failing("Error extracting snapshot data", BadMessage):
@@ -72,7 +72,7 @@ def run(call: Call) -> None:
             while (number := reader.type_byte()) is not None:
                 name = type_name(number)
                 value = reader.value(f"msg type {name}")
-                call.print(_json_line(name, readers.get(number, _to_json_value)(value)))
+                call.print(_json_line(name, readers.get(number, _to_json_value)(value)), raw=True)
 
 
 def _readers() -> dict[int, Callable[[object], object]]:
