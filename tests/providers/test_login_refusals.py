@@ -28,6 +28,7 @@ from txconsul.providers.oidc.settings import (
     read_settings,
 )
 from txconsul.records.acl.objects import ACLAuthMethod
+from txconsul.records.acl.oidc import hide_client_secrets
 from txconsul.records.acl.requests import HIDDEN
 from txconsul.storage.disk_thread import Inline
 
@@ -234,3 +235,34 @@ class URLTests(SynchronousTestCase):
     def test_emptyParameters(self):
         """Parameters without a value are left out."""
         self.assertEqual(_with_query("https://idp.test/?a=1", {"b": "", "c": "2"}), "https://idp.test/?a=1&c=2")
+
+
+class LooseSettingsTests(SynchronousTestCase):
+    """No form of a secret is shown, and no spelling hides another."""
+
+    def test_hidden(self) -> None:
+        """Each form that is read as a secret is hidden."""
+        others = {name: value for name, value in OIDC.items() if name != "OIDCClientSecret"}
+        for secret in (
+            {"oidcclientsecret": "4711"},
+            {"OIDCClient\u017fecret": 4711.0},
+            {"OIDCClientAssertion": [{"privatekey": [{"PEM\u212aEY": "4711"}]}]},
+        ):
+            settings = read_settings(others | secret)
+            self.assertEqual(settings.client_secret or settings.assertion.private_key.pem_key, "4711")
+            self.assertNotIn("4711", str(hide_client_secrets(ACLAuthMethod(type="oidc", config=others | secret))))
+
+    def test_errors(self) -> None:
+        """Other forms are refused, and the error does not have the value."""
+        for secret in ({"client_secret": "4711"}, {"OIDCClientSecret": ["4711"]}, {"OIDCClientSecret": {"a": "4711"}}):
+            error = self.assertRaises(InvalidRequest, read_settings, OIDC | secret)
+            self.assertIn("error decoding config", str(error))
+            self.assertNotIn("4711", str(error))
+
+    def test_twoSpellings(self) -> None:
+        """A restriction is not dropped for an empty one in another spelling."""
+        for empty in ([], None):
+            error = self.assertRaises(
+                InvalidRequest, read_settings, OIDC | {"BoundAudiences": empty, "boundaudiences": "a"}
+            )
+            self.assertIn("invalid keys: boundaudiences", str(error))

@@ -14,7 +14,6 @@ import jwt
 import msgspec
 from zope.interface import implementer
 
-from txconsul.codec import json
 from txconsul.errors import InvalidRequest, invalid_as
 from txconsul.interfaces import IAuthMethod
 from txconsul.providers.auth_context import AuthMethodContext
@@ -30,6 +29,7 @@ from txconsul.providers.jwt_keys import (
     verify_signature,
 )
 from txconsul.records.base import Record
+from txconsul.records.weak_decode import read_config
 
 
 class _Config(Record, frozen=True):
@@ -57,10 +57,7 @@ class JWTMethod:
     """
 
     def __init__(self, settings: Mapping[str, object], context: AuthMethodContext) -> None:
-        try:
-            config = self._config = json.from_json(_Config, settings, strict=True)
-        except json.BadJSON as error:
-            raise InvalidRequest(f"error decoding config: {error}") from None
+        config = self._config = read_config(_Config, settings).valid(refuse_unknown=True)
         key_sources = [config.jwt_validation_pub_keys, config.jwks_url, config.oidc_discovery_url]
         if sum(map(bool, key_sources)) != 1:
             raise InvalidRequest(

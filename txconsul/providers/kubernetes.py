@@ -21,6 +21,7 @@ from txconsul.net.http.http1 import Response
 from txconsul.providers.auth_context import AuthMethodContext
 from txconsul.providers.fetcher import ErrorResponse, Fetcher
 from txconsul.records.base import Record
+from txconsul.records.weak_decode import read_config
 
 #: Annotation of a service account with the name of its service, if that differs from the account's.
 _SERVICE_NAME = "consul.hashicorp.com/service-name"
@@ -51,10 +52,7 @@ class KubernetesMethod:
     fields = dict.fromkeys(variables, str)
 
     def __init__(self, settings: Mapping[str, object], context: AuthMethodContext) -> None:
-        try:
-            config = json.from_json(_Config, settings, strict=True)
-        except json.BadJSON as error:
-            raise InvalidRequest(f"error decoding config: {error}") from None
+        config = read_config(_Config, settings).valid(refuse_unknown=True)
         required = {"Host": config.host, "CACert": config.ca_cert, "ServiceAccountJWT": config.service_account_jwt}
         for name, value in required.items():
             if not value:

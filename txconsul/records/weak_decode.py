@@ -6,6 +6,9 @@ It replaces Go's mapstructure, which Consul uses for config entries in files and
 C{max_failures}, in any letter case, are both the field C{max_failures}. All errors are collected, with the messages of
 mapstructure.
 
+Auth methods, certificate authorities, proxies and upstreams have a C{Config} without a type. It is stored as the user
+wrote it, except that Consul makes floats of all numbers. Read it only with L{read_config}.
+
 Source: the documentation of mapstructure's weak decoding; Consul's of configuration entries.
 """
 
@@ -13,11 +16,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any, Generic, TypeVar
 
-from txconsul.errors import BadRequest
+from txconsul.errors import BadRequest, InvalidRequest
 from txconsul.language.duration import MICROSECOND, BadDuration, check_nanoseconds, parse_duration
 from txconsul.language.go.printf import plain
 from txconsul.language.go.quote import quote
@@ -58,6 +64,64 @@ def mapping_steps(record: type[R], raw: Mapping[str, object], weak: bool = True)
     return decoded, reader.unknown
 
 
+@dataclass(frozen=True)
+class DecodedConfig(Generic[R]):
+    """
+    @ivar settings: an invalid field has its zero value.
+    @ivar unknown: the dotted names of unknown fields, and of second spellings with other values.
+    @ivar errors: one for each invalid value. They have no values of text fields, which may be secrets.
+    """
+
+    settings: R
+    unknown: list[str]
+    errors: list[str]
+
+    def valid(self, refuse_unknown: bool = False) -> R:
+        """
+        Return the settings.
+
+        @raise InvalidRequest: a value is invalid.
+        """
+        errors = self.errors
+        if refuse_unknown and self.unknown:
+            errors = [*errors, f"'' has invalid keys: {', '.join(sorted(self.unknown))}"]
+        if errors:
+            raise InvalidRequest(f"error decoding config: {_summary(errors)}")
+        return self.settings
+
+
+def read_config(record: type[R], config: Mapping[str, object] | None, blocks: bool = False) -> DecodedConfig[R]:
+    """
+    Convert a C{Config} to a record. A field has only its wire name, in any letter case; the exact name has priority.
+
+    @param blocks: whether a list of one string, number or boolean counts as that value.
+    """
+    reader = _ConfigReader(blocks)
+    settings = record()
+    with suppress(BadValue):  # it has too many errors
+        settings = finish(reader.record(record, dict(config or {}), ""))
+    return DecodedConfig(settings, reader.unknown, reader.errors)
+
+
+def folded(name: str) -> str:
+    """
+    Return what the spellings of a name in a C{Config} have in common. For Go, the long s is a case of C{s}.
+
+    >>> folded("BoundIssuer") == folded("boundis\\u017fuer")
+    True
+    """
+    return name.lower().replace("\u017f", "s")
+
+
+def _summary(errors: list[str]) -> str:
+    return f"{len(errors)} error(s) decoding:\n\n" + "\n".join(f"* {error}" for error in sorted(errors))
+
+
+@cache
+def _fields_by_folded_name(record: type[Record]) -> dict[str, Field]:
+    return {folded(field.wire): field for field in fields_of(record)}
+
+
 @cache
 def _fields_by_name(record: type[Record]) -> dict[str, Field]:
     """The fields by both spellings of their names, in lower case, and by the original one."""
@@ -68,7 +132,7 @@ def _fields_by_name(record: type[Record]) -> dict[str, Field]:
 
 class _Reader:
     def __init__(self, weak: bool) -> None:
-        self._weak = weak
+        self._weak = self._blocks = weak
         self.errors: list[str] = []
         self.unknown: list[str] = []
         self._elements = 0
@@ -96,8 +160,7 @@ class _Reader:
     def refuse(self) -> None:
         """@raise BadValue: there were errors; the message has all of them."""
         if self.errors:
-            errors = sorted(self.errors)
-            raise BadValue(f"{len(errors)} error(s) decoding:\n\n" + "\n".join(f"* {error}" for error in errors))
+            raise BadValue(_summary(self.errors))
 
     def match_fields(self, record: type[Record], raw: Mapping[str, object], where: str) -> list[tuple[Field, object]]:
         """The fields that are present, with their values."""
@@ -135,7 +198,7 @@ class _Reader:
         if shape.kind is Kind.MAP:
             return (yield from self.map(field, shape.of, raw, where))
         expected = bytes if shape.kind is Kind.BYTES else shape.of
-        return self.scalar(field, expected, unwrap_block(raw) if self._weak else raw, where)
+        return self.scalar(field, expected, unwrap_block(raw) if self._blocks else raw, where)
 
     def count(self) -> Steps[None]:
         """Count an element, and end the step after enough of them."""
@@ -170,9 +233,7 @@ class _Reader:
             return expected()
         if isinstance(raw, dict | list) or not (self._weak or _has_type(expected, raw)):
             go_type, kind = _GO_TYPES[expected], _GO_TYPES[type(raw)]
-            self.errors.append(
-                f"'{where}' expected type '{go_type}', got unconvertible type '{kind}', value: '{brief(raw)}'"
-            )
+            self.errors.append(f"'{where}' expected type '{go_type}', got unconvertible type '{kind}'{self.shown(raw)}")
             return expected()
         if field.duration_input and not isinstance(raw, bool):
             try:
@@ -196,6 +257,10 @@ class _Reader:
             self.errors.append(f"cannot parse '{where}' as {kind}: {NumError(parser, brief(raw), is_range)}")
             return expected()
 
+    def shown(self, raw: object) -> str:
+        """Return the end of the error for a value of the wrong type."""
+        return f", value: '{brief(raw)}'"
+
     def time(self, raw: object, where: str) -> bytes | None:
         try:
             parsed = datetime.fromisoformat(raw) if isinstance(raw, str) else None
@@ -205,6 +270,25 @@ class _Reader:
             pass
         self.errors.append(f"error decoding '{where}': parsing time {quote(brief(raw))}: not RFC 3339")
         return None
+
+
+class _ConfigReader(_Reader):
+    def __init__(self, blocks: bool) -> None:
+        super().__init__(weak=True)
+        self._blocks = blocks
+
+    def match_fields(self, record: type[Record], raw: Mapping[str, object], where: str) -> list[tuple[Field, object]]:
+        fields = _fields_by_folded_name(record)
+        present: dict[str, tuple[Field, object]] = {}
+        exact = {field.wire for field in fields.values()}
+        for name in sorted(raw, key=lambda name: (name not in exact, name)):  # all agents choose the same spelling
+            field = fields.get(folded(name))
+            if field is None or present.setdefault(field.wire, (field, raw[name]))[1] != raw[name]:
+                self.unknown.append(f"{where}.{name}" if where else name)
+        return [(field, value) for field, value in present.values() if value is not None]
+
+    def shown(self, raw: object) -> str:
+        return ""
 
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -237,7 +321,7 @@ def _has_type(expected: type, raw: object) -> bool:
 
 def _plain_number(value: float) -> str:
     """Format a number without an exponent."""
-    return str(int(value)) if math.isfinite(value) and value == int(value) else format(value, "f").rstrip("0")
+    return str(int(value)) if math.isfinite(value) and value == int(value) else format(Decimal(repr(value)), "f")
 
 
 def unwrap_block(raw: object) -> object:

@@ -18,9 +18,9 @@ class LoginTests(ACLTestCase):
 
     def test_leeway(self) -> None:
         """A leeway is a number of nanoseconds. If it looks like seconds, the error explains this."""
-        method = {"Name": "ci", "Type": "word", "Config": {"ClockSkewLeeway": 60}}
         text = "AuthMethod decoding failed: ClockSkewLeeway is a number of nanoseconds: 60 seconds are 60000000000"
-        self.refused(400, text, "PUT", "/v1/acl/auth-method", method)
+        for config in ({"ClockSkewLeeway": 60}, {"clockskewleeway": 60.0}, {"ClockSkewLeeway": "60"}):
+            self.refused(400, text, "PUT", "/v1/acl/auth-method", {"Name": "ci", "Type": "word", "Config": config})
 
     def bind(self, **more: Any) -> Any:
         """Write a binding rule."""

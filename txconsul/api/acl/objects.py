@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any
 from urllib.parse import unquote_plus
 
+from msgspec import to_builtins
 from msgspec.structs import replace
 
 from txconsul.api.acl.tokens import IGNORED_HASH, delete_action, read_acl_body, render_or_404
@@ -23,12 +24,20 @@ from txconsul.http.request import Request
 from txconsul.language.duration import MILLISECOND, SECOND
 from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.base import Record
+from txconsul.records.weak_decode import read_config
+
+
+class _Leeways(Record, frozen=True):
+    clock_skew_leeway: int = 0
+    expiration_leeway: int = 0
+    not_before_leeway: int = 0
 
 
 def _check_leeways(method: ACLAuthMethod) -> None:
     """@raise BadRequest: a leeway is so small that it must be meant in seconds."""
-    for field, value in (method.config or {}).items():
-        if field.lower().endswith("leeway") and type(value) is int and 0 < value < MILLISECOND:
+    leeways = read_config(_Leeways, method.config).settings
+    for field, value in to_builtins(leeways).items():
+        if 0 < value < MILLISECOND:
             converted = f"{value} seconds are {value * SECOND}"
             raise BadRequest(f"AuthMethod decoding failed: {field} is a number of nanoseconds: {converted}")
 

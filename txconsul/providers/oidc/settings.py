@@ -15,12 +15,12 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from txconsul.codec import json
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
 from txconsul.providers.jwt_keys import validate_algorithms
 from txconsul.records.acl.requests import HIDDEN
 from txconsul.records.base import Record
+from txconsul.records.weak_decode import folded, read_config
 
 #: Settings that must be empty. Consul's Go client always sends those of the type C{jwt}.
 _UNSUPPORTED = (
@@ -107,15 +107,12 @@ def is_url(value: object, *schemes: str) -> bool:
 
 def read_settings(config: Mapping[str, object]) -> OIDCSettings:
     """@raise InvalidRequest: they are not valid."""
-    unsupported = {name.lower(): name for name in _UNSUPPORTED}
+    unsupported = {folded(name): name for name in _UNSUPPORTED}
     for name, value in config.items():
-        if value and name.lower() in unsupported:
-            raise InvalidRequest(f"'{unsupported[name.lower()]}' must not be set for type \"oidc\"")
-    supported = {name: value for name, value in config.items() if name.lower() not in unsupported}
-    try:
-        settings = json.from_json(OIDCSettings, supported, strict=True)
-    except json.BadJSON as error:
-        raise InvalidRequest(f"error decoding config: {error}") from None
+        if value and folded(name) in unsupported:
+            raise InvalidRequest(f"'{unsupported[folded(name)]}' must not be set for type \"oidc\"")
+    supported = {name: value for name, value in config.items() if folded(name) not in unsupported}
+    settings = read_config(OIDCSettings, supported).valid(refuse_unknown=True)
     if settings.assertion == OIDCClientAssertion():
         settings = msgspec.structs.replace(settings, assertion=None)
     _validate(settings)

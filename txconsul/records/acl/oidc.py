@@ -14,6 +14,7 @@ from txconsul.records.acl.objects import ACLAuthMethod, ACLToken
 from txconsul.records.acl.requests import HIDDEN
 from txconsul.records.base import OMIT_JSON, Record
 from txconsul.records.query import ReadRequest, WriteRequest
+from txconsul.records.weak_decode import folded
 
 #: The type of the auth method.
 OIDC = "oidc"
@@ -103,8 +104,10 @@ def hide_client_secrets(method: ACLAuthMethod) -> ACLAuthMethod:
         return {name: hide_value(name, value) for name, value in settings.items()}
 
     def hide_value(name: str, value: object) -> object:
-        if value and name.lower() in _SECRET_SETTINGS:
+        if value and folded(name) in _SECRET_SETTINGS:
             return HIDDEN
+        if isinstance(value, list):
+            return [hide_value("", element) for element in value]
         return hide(value) if isinstance(value, dict) else value
 
     return msgspec.structs.replace(method, config=hide(method.config or {})) if method.type == OIDC else method
