@@ -10,6 +10,8 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.connect.ca_settings import PROVIDERS, AuthoritySettings, BadCASettings, settings_for
+from txconsul.connect.signing import new_key
+from txconsul.errors import InvalidRequest
 from txconsul.language.duration import HOUR
 
 
@@ -35,9 +37,21 @@ class SettingsTests(SynchronousTestCase):
         self.assertIn("2 error(s)", str(error))
         self.assertIn("'LeafCertTTL': time: invalid duration", str(error))
         self.assertIn("'PrivateKeyBits'", str(error))
-        for name in ("PrivateKeyBits", "CSRMaxPerSecond"):
-            error = self.assertRaises(BadCASettings, settings_for, "consul", {name: "inf"})
-            self.assertIn(f"'{name}': inf is not a finite number", str(error))
+
+    def test_noLimit(self) -> None:
+        """A rate that is not finite is no limit."""
+        for rate in ("inf", "NaN"):
+            self.assertEqual(AuthoritySettings.read({"CSRMaxPerSecond": rate}).csr_max_per_second, 0)
+
+    def test_skipValidate(self) -> None:
+        """It lifts the limits of lifetimes and keys. Certificates still need a lifetime, and new keys a safe size."""
+        loose = {"LeafCertTTL": "1m", "IntermediateCertTTL": "2m", "PrivateKeyType": "EC"}
+        self.assertRaises(BadCASettings, settings_for, "consul", loose)
+        settings = settings_for("consul", {**loose, "SkipValidate": True})
+        self.assertEqual(new_key(settings.private_key_type, settings.private_key_bits, bytes)[0].key_size, 256)
+        self.assertRaises(BadCASettings, settings_for, "consul", {"LeafCertTTL": 0, "SkipValidate": True})
+        for kind, bits in (("rsa", 1024), ("rsa", 8193), ("ec", 255), ("dsa", 256)):
+            self.assertIn("cannot create a key", str(self.assertRaises(InvalidRequest, new_key, kind, bits, bytes)))
 
     @given(
         st.sampled_from(PROVIDERS),

@@ -2,31 +2,29 @@
 The settings of a certificate authority of the mesh: lifetimes and key types.
 
 Operators provide a map, in a file or over HTTP, which is stored unchanged; each provider reads its own settings. As in
-Consul, names are case-insensitive, and numbers may be strings.
+Consul, the map is decoded weakly.
 
 Source: "Connect CA configuration" in Consul's documentation, and the errors of Consul 1.21.4 for invalid settings.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from math import isfinite
-from typing import Any
+from typing import Annotated, Any, TypeVar
 
 import msgspec
 
 from txconsul.errors import InvalidRequest
-from txconsul.language.duration import HOUR, format_duration, parse_duration
-from txconsul.language.go.quote import quote
+from txconsul.language.duration import HOUR, format_duration
+from txconsul.records.base import DURATION_INPUT, Record
+from txconsul.records.field_declarations import fields_of
+from txconsul.records.weak_decode import DecodedConfig, folded, plain_name, read_config
+
+R = TypeVar("R", bound=Record)
 
 #: Consul's providers: the servers themselves, HashiCorp's Vault, or AWS Private CA.
 PROVIDERS = ("consul", "vault", "aws-pca")
-#: The settings of the provider C{vault}, beside those of all authorities.
-VAULT_NAMES = (
-    *("Address", "Token", "AuthMethod", "Namespace"),
-    *("RootPKIPath", "RootPKINamespace", "IntermediatePKIPath", "IntermediatePKINamespace"),
-    *("CAFile", "CAPath", "CertFile", "KeyFile", "TLSServerName", "TLSSkipVerify"),
-)
 
 _DAY = 24 * HOUR
 #: The default lifetime of intermediate certificates, in ns.
@@ -43,24 +41,26 @@ class BadCASettings(InvalidRequest):
     """The settings are invalid."""
 
 
-class AuthoritySettings(msgspec.Struct, frozen=True, kw_only=True):
+class AuthoritySettings(Record, frozen=True, kw_only=True):
     """
     @ivar leaf_cert_ttl: the lifetime of leaf certificates, in ns; likewise the others.
     @ivar private_key: the authority's own key, as PEM, if the operator provides one; C{root_cert} is its certificate.
     @ivar private_key_type: C{ec} or C{rsa}.
     @ivar csr_max_per_second: the limit of signed certificates per second; 0 for none.
     @ivar csr_max_concurrent: the limit of concurrent signatures if the first limit is 0; 0 for none.
+    @ivar skip_validate: whether the lifetimes and the key may be outside the usual limits.
     """
 
-    leaf_cert_ttl: int = 3 * _DAY
-    intermediate_cert_ttl: int = INTERMEDIATE_TTL
-    root_cert_ttl: int = 10 * 365 * _DAY
+    leaf_cert_ttl: Annotated[int, DURATION_INPUT] = 3 * _DAY
+    intermediate_cert_ttl: Annotated[int, DURATION_INPUT] = INTERMEDIATE_TTL
+    root_cert_ttl: Annotated[int, DURATION_INPUT] = 10 * 365 * _DAY
     private_key_type: str = "ec"
     private_key_bits: int = 256
     csr_max_per_second: float = 50.0
     csr_max_concurrent: int = 0
     private_key: str = ""
     root_cert: str = ""
+    skip_validate: bool = False
 
     @classmethod
     def read(cls, config: Mapping[str, object] | None) -> AuthoritySettings:
@@ -69,24 +69,16 @@ class AuthoritySettings(msgspec.Struct, frozen=True, kw_only=True):
 
         @raise BadCASettings: values have the wrong type; the message lists all of them.
         """
-        values: dict[str, Any] = {}
-        problems: list[str] = []
-        for name, value in (config or {}).items():
-            known = _FIELDS.get(name.lower())
-            if known is None or value is None:
-                continue
-            field, label, read = known
-            try:
-                values[field] = read(value)
-            except ValueError as error:
-                problems.append(f"* error decoding '{label}': {error}")
-        if problems:
-            raise BadCASettings(f"error decoding config: {len(problems)} error(s) decoding:\n\n" + "\n".join(problems))
-        return cls(**values)
+        settings = valid_settings(read_config(cls, config))
+        if not isfinite(settings.csr_max_per_second):
+            return msgspec.structs.replace(settings, csr_max_per_second=0.0)
+        return settings
 
     def check(self) -> None:
         """@raise BadCASettings: the settings are inconsistent."""
         root, intermediate, leaf = self.root_cert_ttl, self.intermediate_cert_ttl, self.leaf_cert_ttl
+        if self.skip_validate and leaf > 0:
+            return
         if root < intermediate:
             raise BadCASettings(
                 "root cert TTL is set and is not greater than intermediate cert ttl."
@@ -111,6 +103,53 @@ class AuthoritySettings(msgspec.Struct, frozen=True, kw_only=True):
             raise BadCASettings("RSA key length must be 2048 or 4096 bits")
 
 
+class VaultAuthMethod(Record, frozen=True):
+    """How the servers log in to Vault."""
+
+    type: str = ""
+    mount_path: str = ""
+    params: dict[str, Any] | None = None
+
+
+class VaultConfig(Record, frozen=True):
+    """The settings of the provider C{vault}, beside those of all authorities."""
+
+    address: str = ""
+    token: str = ""
+    auth_method: VaultAuthMethod | None = None
+    namespace: str = ""
+    root_path: str = msgspec.field(name="RootPKIPath", default="")
+    root_namespace: str = msgspec.field(name="RootPKINamespace", default="")
+    intermediate_path: str = msgspec.field(name="IntermediatePKIPath", default="")
+    intermediate_namespace: str = msgspec.field(name="IntermediatePKINamespace", default="")
+    ca_file: str = ""
+    ca_path: str = ""
+    cert_file: str = ""
+    key_file: str = ""
+    tls_server_name: str = ""
+    tls_skip_verify: bool = False
+
+    def __repr__(self) -> str:
+        return "<VaultConfig>"
+
+
+def read_vault_config(config: Mapping[str, object] | None) -> DecodedConfig[VaultConfig]:
+    """Decode the settings of C{vault}, in the spelling of the HTTP API or in that of files."""
+    return read_config(VaultConfig, config, any_underscores=True)
+
+
+def valid_settings(decoded: DecodedConfig[R]) -> R:
+    """
+    Return decoded settings.
+
+    @raise BadCASettings: values have the wrong type; the message lists all of them.
+    """
+    try:
+        return decoded.valid()
+    except InvalidRequest as error:
+        raise BadCASettings(str(error)) from None
+
+
 def settings_for(provider: str, config: Mapping[str, object] | None, primary: bool = True) -> AuthoritySettings:
     """
     Read and validate the settings of a provider.
@@ -123,7 +162,7 @@ def settings_for(provider: str, config: Mapping[str, object] | None, primary: bo
     if provider == "consul" and settings.root_cert and not settings.private_key:
         raise BadCASettings("must provide a private key when providing a root cert")
     if provider == "vault":
-        _check_vault(config or {}, primary)
+        _check_vault(valid_settings(read_vault_config(config)), primary)
     settings.check()
     if provider == "aws-pca":
         _check_aws(settings)
@@ -136,16 +175,6 @@ def changes_key(first: Mapping[str, object] | None, second: Mapping[str, object]
     return (one.private_key_type, one.private_key_bits) != (other.private_key_type, other.private_key_bits)
 
 
-def plain_name(name: str) -> str:
-    """
-    What the spellings of a setting have in common.
-
-    >>> plain_name("RootPKIPath") == plain_name("root_pki_path")
-    True
-    """
-    return name.lower().replace("_", "")
-
-
 def with_api_names(provider: str, config: dict[str, Any] | None) -> dict[str, Any] | None:
     """
     The settings of C{vault} with C{RootPKIPath} for C{root_pki_path}, and so on: Consul's servers would not read the
@@ -153,23 +182,21 @@ def with_api_names(provider: str, config: dict[str, Any] | None) -> dict[str, An
     """
     if provider != "vault" or config is None:
         return config
-    labels = {plain_name(label): label for label in (*VAULT_NAMES, *(label for _, label, _ in _FIELDS.values()))}
+    labels = {plain_name(field.wire): field.wire for field in (*fields_of(VaultConfig), *fields_of(AuthoritySettings))}
     return {
         labels.get(plain_name(name), name) if "_" in name and name != "auth_method" else name: value
         for name, value in config.items()
     }
 
 
-def _check_vault(config: Mapping[str, object], primary: bool) -> None:
-    names = {plain_name(name) for name, value in config.items() if value}
-    has_method = any(plain_name(name) == "authmethod" and value is not None for name, value in config.items())
-    if "token" not in names and not has_method:
+def _check_vault(config: VaultConfig, primary: bool) -> None:
+    if not config.token and config.auth_method is None:
         raise BadCASettings("must provide a Vault token or configure a Vault auth method")
-    if "token" in names and has_method:
+    if config.token and config.auth_method is not None:
         raise BadCASettings("only one of Vault token or Vault auth method can be provided, but not both")
-    if primary and "rootpkipath" not in names:
+    if primary and not config.root_path:
         raise BadCASettings("must provide a valid path to a root PKI backend")
-    if "intermediatepkipath" not in names:
+    if not config.intermediate_path:
         raise BadCASettings("must provide a valid path for the intermediate PKI backend")
 
 
@@ -184,53 +211,6 @@ def _check_aws(settings: AuthoritySettings) -> None:
         )
 
 
-def _read_duration(value: object) -> int:
-    if isinstance(value, str):
-        return parse_duration(value)
-    return _read_integer(value)
-
-
-def _read_integer(value: object) -> int:
-    return int(_read_number(value))
-
-
-def _read_number(value: object) -> float:
-    if isinstance(value, str):
-        string = value
-        try:
-            value = float(string or 0)
-        except ValueError:
-            raise ValueError(f"cannot parse {quote(string)} as a number") from None
-    if isinstance(value, float) and not isfinite(value):
-        raise ValueError(f"{value} is not a finite number")
-    if isinstance(value, int | float):
-        return value
-    raise ValueError("not a number")
-
-
-def _read_string(value: object) -> str:
-    if isinstance(value, str):
-        return value
-    raise ValueError("not a string")
-
-
 def is_common_setting(name: str) -> bool:
     """Whether all authorities have a setting with this name."""
-    return name.lower() in _FIELDS
-
-
-#: By name in lower case: the field, the name for errors, and the function that reads it.
-_FIELDS: dict[str, tuple[str, str, Callable[[object], object]]] = {
-    label.lower(): (field, label, read)
-    for field, label, read in (
-        ("leaf_cert_ttl", "LeafCertTTL", _read_duration),
-        ("intermediate_cert_ttl", "IntermediateCertTTL", _read_duration),
-        ("root_cert_ttl", "RootCertTTL", _read_duration),
-        ("private_key_type", "PrivateKeyType", _read_string),
-        ("private_key_bits", "PrivateKeyBits", _read_integer),
-        ("csr_max_per_second", "CSRMaxPerSecond", _read_number),
-        ("csr_max_concurrent", "CSRMaxConcurrent", _read_integer),
-        ("private_key", "PrivateKey", _read_string),
-        ("root_cert", "RootCert", _read_string),
-    )
-}
+    return any(folded(name) == folded(field.wire) for field in fields_of(AuthoritySettings))

@@ -15,7 +15,9 @@ from typing import Any, NamedTuple
 
 from txconsul.language.host_port import join_address, split_address
 from txconsul.language.ip_addresses import ANY_IPV4, ANY_IPV6, LOOPBACK_IPV4, LOOPBACK_IPV6, canonical_address
+from txconsul.records.catalog.proxy_config import settings
 from txconsul.records.catalog.services import ExposePath, NodeService, Upstream
+from txconsul.records.weak_decode import read_value
 
 #: The default port of a transparent proxy's outbound listener.
 OUTBOUND_PORT = 15001
@@ -117,7 +119,7 @@ def listeners_of(
 def _each_listener(
     service: NodeService, check_paths: Sequence[ExposePath], dual_stack: bool
 ) -> Iterator[ProxyListener]:
-    proxy, config = service.proxy, _by_lower_name(service.proxy.config)
+    proxy, config = service.proxy, settings(service.proxy.config)
     host = str(config.get("bind_address") or service.address or wildcard_host(dual_stack))
     loopback = loopback_host(dual_stack)
     for name in filter(config.get, _BOOTSTRAP_ADDRESSES):
@@ -125,8 +127,8 @@ def _each_listener(
             metrics_host, port = split_address(str(config[name]))
             yield ProxyListener(name, metrics_host or ANY_IPV4, port)
     if service.port and not config.get("envoy_public_listener_json"):
-        with suppress(ValueError, OverflowError):  # then it stays closed
-            port = int(float(str(config.get("bind_port") or 0)))
+        with suppress(ValueError):  # then it stays closed
+            port = read_value(int, config.get("bind_port"))
             yield ProxyListener("the sidecar's own listener", host, port or service.port)
     if proxy.mode == "transparent":
         port = proxy.transparent_proxy.outbound_listener_port or OUTBOUND_PORT
@@ -134,12 +136,8 @@ def _each_listener(
     for path in proxy.expose.paths or ():
         yield ProxyListener(f"the exposed path {path.path}", host, path.listener_port, path)
     for upstream in proxy.upstreams or ():
-        if not upstream.local_bind_socket_path and not _by_lower_name(upstream.config).get("envoy_listener_json"):
+        if not upstream.local_bind_socket_path and not settings(upstream.config).get("envoy_listener_json"):
             name = f"the upstream {upstream.destination_name}"
             yield ProxyListener(name, upstream.local_bind_address or loopback, upstream.local_bind_port, upstream)
     for path in check_paths:
         yield ProxyListener(f"the exposed check {path.path}", host, path.listener_port, path)
-
-
-def _by_lower_name(config: Mapping[str, object] | None) -> dict[str, object]:
-    return {name.lower(): value for name, value in (config or {}).items()}

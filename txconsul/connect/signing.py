@@ -23,6 +23,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from txconsul.connect.certificate_parsing import PrivateKey, PublicKey, extension, key_id
 from txconsul.connect.spiffe import AuthorityID, SpiffeID
+from txconsul.errors import InvalidRequest
 
 #: Certificates are valid from this many seconds before their creation, because clocks differ.
 DRIFT_SECONDS = 60
@@ -35,6 +36,7 @@ _CURVES: dict[int, type[ec.EllipticCurve]] = {
     521: ec.SECP521R1,
 }
 _BASE36 = "0123456789abcdefghijklmnopqrstuvwxyz"
+_RSA_BITS_MIN, _RSA_BITS_MAX = 2048, 8192
 
 
 def new_key(kind: str, bits: int, entropy: Callable[[int], bytes]) -> tuple[PrivateKey, str]:
@@ -45,10 +47,16 @@ def new_key(kind: str, bits: int, entropy: Callable[[int], bytes]) -> tuple[Priv
 
     @param kind: C{ec} or C{rsa}.
     @param entropy: returns this many unpredictable bytes. RSA keys use the operating system's randomness instead.
+    @raise InvalidRequest: there is no such key. Only C{SkipValidate} lets such settings pass.
     """
     key: PrivateKey
-    if kind == "rsa":
+    if kind.lower() == "rsa" and _RSA_BITS_MIN <= bits <= _RSA_BITS_MAX:
         key = rsa.generate_private_key(65537, bits)
+    elif kind.lower() != "ec" or bits not in _CURVES:
+        raise InvalidRequest(
+            f"cannot create a key of the type {kind!r} with {bits} bits: use ec with 224, 256, 384 or 521 bits,"
+            f" or rsa with {_RSA_BITS_MIN} to {_RSA_BITS_MAX}"
+        )
     else:
         # The order of each of these curves is larger than half of the numbers with this many bits.
         number = 1 + int.from_bytes(entropy((bits + 7) // 8), "big") % 2 ** (bits - 1)

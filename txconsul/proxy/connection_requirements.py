@@ -16,11 +16,11 @@ from txconsul.codec.apipath import api_path
 from txconsul.connect.spiffe import DEFAULT, ServiceID, SpiffeID
 from txconsul.net.tls.contexts import TLS_VERSIONS, TLSLimits
 from txconsul.net.tls.curves import chosen_curves, curves_problem
+from txconsul.records.catalog.proxy_config import settings
 from txconsul.records.catalog.services import EnvoyExtension
 from txconsul.records.config_entry.base import HTTP_LIKE
 from txconsul.watches.plan import Plan
 from txconsul.watches.result_fields import AS_IS
-from txconsul.xds.proxy_config import settings
 from txconsul.xds.tls import cipher_name
 from txconsul.xds.unsupported_listeners import INBOUND, OWN_LISTENER, extensions_problem
 

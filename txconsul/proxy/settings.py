@@ -16,7 +16,8 @@ from txconsul.language.go.strconv import parse_int
 from txconsul.language.host_port import PORT_MAX
 from txconsul.language.ip_addresses import LOOPBACK_IPV4, LOOPBACK_IPV6
 from txconsul.records.base import Record
-from txconsul.xds.proxy_config import proxy_settings, read_integer, settings, upstream_settings
+from txconsul.records.catalog.proxy_config import settings
+from txconsul.xds.proxy_config import proxy_settings, read_integer, upstream_settings
 from txconsul.xds.unsupported_listeners import OWN_LISTENER
 
 #: Timeouts in seconds: for connecting to an upstream, for connecting to the program, and for a client's TLS handshake.

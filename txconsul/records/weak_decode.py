@@ -7,15 +7,15 @@ C{max_failures}, in any letter case, are both the field C{max_failures}. All err
 mapstructure.
 
 Auth methods, certificate authorities, proxies and upstreams have a C{Config} without a type. It is stored as the user
-wrote it, except that Consul makes floats of all numbers. Read it only with L{read_config}.
+wrote it, except that Consul makes floats of all numbers. Read it only with L{read_config}, or key by key with
+L{spellings} and L{read_value}.
 
 Source: the documentation of mapstructure's weak decoding; Consul's of configuration entries.
 """
 
 from __future__ import annotations
 
-import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -34,6 +34,7 @@ from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
 from txconsul.steps import Steps, finish
 
 R = TypeVar("R", bound=Record)
+S = TypeVar("S", str, int, float, bool)
 
 #: Elements of lists and maps that are converted in one step.
 STEP_ELEMENTS = 100
@@ -90,17 +91,63 @@ class DecodedConfig(Generic[R]):
         return self.settings
 
 
-def read_config(record: type[R], config: Mapping[str, object] | None, blocks: bool = False) -> DecodedConfig[R]:
+def read_config(
+    record: type[R], config: Mapping[str, object] | None, *, any_underscores: bool = False
+) -> DecodedConfig[R]:
     """
-    Convert a C{Config} to a record. A field has only its wire name, in any letter case; the exact name has priority.
+    Convert a C{Config} to a record. A field has its wire name, in any letter case; the exact name has priority.
 
-    @param blocks: whether a list of one string, number or boolean counts as that value.
+    @param any_underscores: whether C{root_pki_path} is a spelling of C{RootPKIPath}.
     """
-    reader = _ConfigReader(blocks)
+    reader = _ConfigReader(plain_name if any_underscores else folded)
     settings = record()
     with suppress(BadValue):  # it has too many errors
         settings = finish(reader.record(record, dict(config or {}), ""))
     return DecodedConfig(settings, reader.unknown, reader.errors)
+
+
+def read_value(expected: type[S], raw: object) -> S:
+    """
+    Convert one value of a C{Config}. Null is the zero value.
+
+    >>> read_value(int, "0x10"), read_value(int, 2.0), read_value(str, 2.0), read_value(bool, "T")
+    (16, 2, '2', True)
+
+    @raise ValueError: it cannot be converted.
+    """
+    if raw is None:
+        return expected()
+    if not isinstance(raw, str | int | float):
+        raise ValueError(f"a {go_kind(raw)} is not a single value")
+    try:
+        value: Any = _convert_text(raw) if expected is str else _convert_number(expected, raw, unsigned=False)
+    except OverflowError:
+        raise ValueError("the number is out of range") from None
+    return expected(value)
+
+
+def spellings(config: Mapping[str, object], name_of: Callable[[str], str]) -> dict[str, str]:
+    """
+    Return the key that counts for each name. One with a value has priority, then one that equals the name.
+
+    >>> spellings({"A": 1, "a": 2, "B": 3, "b": ""}, folded)
+    {'a': 'a', 'b': 'B'}
+    """
+    keys = {name_of(key): key for key in config}
+    if len(keys) < len(config):  # all agents choose the same spelling
+        ranks = [(unwrap_block(value) not in (None, ""), key == name_of(key), key) for key, value in config.items()]
+        keys |= {name_of(key): key for _, _, key in sorted(ranks)}
+    return keys
+
+
+def plain_name(name: str) -> str:
+    """
+    Return what the spellings of a name with and without underscores have in common.
+
+    >>> plain_name("RootPKIPath") == plain_name("root_pki_path")
+    True
+    """
+    return folded(name).replace("_", "")
 
 
 def folded(name: str) -> str:
@@ -118,8 +165,8 @@ def _summary(errors: list[str]) -> str:
 
 
 @cache
-def _fields_by_folded_name(record: type[Record]) -> dict[str, Field]:
-    return {folded(field.wire): field for field in fields_of(record)}
+def _fields_by_spelling(record: type[Record], name_of: Callable[[str], str]) -> dict[str, Field]:
+    return {name_of(field.wire): field for field in fields_of(record)}
 
 
 @cache
@@ -165,7 +212,7 @@ class _Reader:
     def match_fields(self, record: type[Record], raw: Mapping[str, object], where: str) -> list[tuple[Field, object]]:
         """The fields that are present, with their values."""
         names = _fields_by_name(record)
-        pairs = [(names.get(name) or names.get(name.lower()), value) for name, value in raw.items()]
+        pairs = [(names.get(name) or names.get(folded(name)), value) for name, value in raw.items()]
         if None in [field for field, _ in pairs] or len({field and field.attribute for field, _ in pairs}) < len(raw):
             pairs = self._present_fields(names, raw, where)
         return [(field, value) for field, value in pairs if field is not None and value is not None]
@@ -175,8 +222,8 @@ class _Reader:
     ) -> list[tuple[Field | None, object]]:
         """The present fields, each once; the original spelling has priority. Unknown names are collected."""
         present: dict[str, tuple[Field | None, object]] = {}
-        for name in sorted(raw, key=lambda name: (name.lower() in names and names[name.lower()].wire != name, name)):
-            field = names.get(name.lower())
+        for name in sorted(raw, key=lambda name: (folded(name) in names and names[folded(name)].wire != name, name)):
+            field = names.get(folded(name))
             if field is None or field.attribute in present:
                 if len(self.unknown) < PROBLEMS_MAX:
                     self.unknown.append(f"{where}.{name}" if where else name)
@@ -239,14 +286,14 @@ class _Reader:
             try:
                 if isinstance(raw, str):
                     return parse_duration(raw)
-                check_nanoseconds(raw)
+                self.check_duration(raw)
             except BadDuration as error:
                 self.errors.append(f"error decoding '{where}': {error}")
                 return 0
         if field.time:
             return self.time(raw, where)
         if expected in (str, bytes):
-            text = raw if isinstance(raw, str) else str(int(raw)) if isinstance(raw, bool) else _plain_number(raw)
+            text = _convert_text(raw)
             return text.encode("utf-8", "surrogateescape") if expected is bytes else text
         try:
             return _convert_number(expected, raw, field.unsigned)
@@ -256,6 +303,10 @@ class _Reader:
             is_range = isinstance(error, OverflowError) or (isinstance(error, NumError) and error.is_range)
             self.errors.append(f"cannot parse '{where}' as {kind}: {NumError(parser, brief(raw), is_range)}")
             return expected()
+
+    def check_duration(self, nanoseconds: float) -> None:
+        """@raise BadDuration: the number must be meant in seconds."""
+        check_nanoseconds(nanoseconds)
 
     def shown(self, raw: object) -> str:
         """Return the end of the error for a value of the wrong type."""
@@ -273,16 +324,29 @@ class _Reader:
 
 
 class _ConfigReader(_Reader):
-    def __init__(self, blocks: bool) -> None:
+    """Reads a C{Config}, which may have been stored long ago, and may have secrets."""
+
+    def __init__(self, name_of: Callable[[str], str]) -> None:
         super().__init__(weak=True)
-        self._blocks = blocks
+        self._blocks = False
+        self._name_of = name_of
+
+    def value(self, field: Field, shape: Shape, raw: object, where: str) -> Steps[object]:
+        if shape.kind is Kind.ANY:
+            return raw
+        if isinstance(raw, bytes):
+            raw = raw.decode("utf-8", "surrogateescape")
+        return (yield from super().value(field, shape, list(raw) if isinstance(raw, tuple) else raw, where))
+
+    def check_duration(self, nanoseconds: float) -> None:
+        pass
 
     def match_fields(self, record: type[Record], raw: Mapping[str, object], where: str) -> list[tuple[Field, object]]:
-        fields = _fields_by_folded_name(record)
+        fields = _fields_by_spelling(record, self._name_of)
         present: dict[str, tuple[Field, object]] = {}
         exact = {field.wire for field in fields.values()}
         for name in sorted(raw, key=lambda name: (name not in exact, name)):  # all agents choose the same spelling
-            field = fields.get(folded(name))
+            field = fields.get(self._name_of(name))
             if field is None or present.setdefault(field.wire, (field, raw[name]))[1] != raw[name]:
                 self.unknown.append(f"{where}.{name}" if where else name)
         return [(field, value) for field, value in present.values() if value is not None]
@@ -292,6 +356,10 @@ class _ConfigReader(_Reader):
 
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+def _convert_text(raw: str | float) -> str:
+    return raw if isinstance(raw, str) else _plain_number(raw)
 
 
 def _convert_number(expected: type, raw: str | float, unsigned: bool) -> object:
@@ -321,7 +389,7 @@ def _has_type(expected: type, raw: object) -> bool:
 
 def _plain_number(value: float) -> str:
     """Format a number without an exponent."""
-    return str(int(value)) if math.isfinite(value) and value == int(value) else format(Decimal(repr(value)), "f")
+    return str(int(value)) if isinstance(value, int) or value.is_integer() else format(Decimal(repr(value)), "f")
 
 
 def unwrap_block(raw: object) -> object:

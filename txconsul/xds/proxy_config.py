@@ -1,7 +1,7 @@
 """
 The free-form settings of proxies, gateways and upstreams: C{Config} in their registrations, parsed into types.
 
-As in Consul, the names are case-insensitive, and C{"8443"} and C{"true"} count as 8443 and true. Every value can be
+As in Consul, they are decoded weakly: C{"8443"}, C{8443.0} and C{[8443]} all count as 8443. Every value can be
 registered. An invalid one is reported and has no effect; if it is about an address, that listener stays closed. A key
 that nothing reads is reported too.
 
@@ -11,11 +11,14 @@ Source: Consul's documentation of Envoy's proxy, upstream and gateway options.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from functools import partial
+from typing import NamedTuple, TypeVar
 
 from txconsul.connect.envoy_validation import UINT32_MAX, header_problem
 from txconsul.language.duration import parse_duration
+from txconsul.records.catalog.proxy_config import settings
 from txconsul.records.config_entry.service_defaults import HEADERS_KB_MAX
+from txconsul.records.weak_decode import folded, plain_name, read_value, spellings, unwrap_block
 from txconsul.xds.admin_address import AdminAddress
 from txconsul.xds.envoy_protobuf import DURATION_MAX
 from txconsul.xds.errors import BadSetting, parsed
@@ -37,6 +40,7 @@ _USED_ELSEWHERE = (
     *("envoy_dogstatsd_url", "envoy_prometheus_bind_addr", "envoy_stats_bind_addr", "envoy_stats_flush_interval"),
     *("envoy_stats_tags", "envoy_statsd_url", "envoy_ready_bind_addr", "telemetry", "mesh_gateway"),
 )
+_GATEWAY_MODE = ("mesh_gateway", "meshgateway")
 
 
 class Invalid(NamedTuple):
@@ -113,10 +117,10 @@ class UpstreamSettings(NamedTuple):
     unused: list[str]
 
 
-def settings(config: Mapping[str, object] | None) -> dict[str, object]:
-    """The settings by their names in lower case. A name that is already in lower case has priority."""
-    by_lower_name = {name.lower(): value for name, value in (config or {}).items()}
-    return {**by_lower_name, **{name: value for name, value in (config or {}).items() if name in by_lower_name}}
+def by_lower_name(arguments: Mapping[str, object] | None) -> dict[str, object]:
+    """Return the arguments of an extension by their names in lower case."""
+    arguments = arguments or {}
+    return {name: arguments[key] for name, key in spellings(arguments, folded).items()}
 
 
 def proxy_settings(config: Mapping[str, object] | None) -> ProxySettings:
@@ -162,9 +166,7 @@ def _gateway_settings(reader: _Reader) -> GatewaySettings:
     addresses: dict[str, HostPort | Invalid] = {}
 
     def read_binding(name: str, convert: Callable[[object], T], if_invalid: T | None) -> T | None:
-        earlier = reader.read_restriction(f"envoy_mesh_gateway_{name}", convert)
         value = reader.read_restriction(f"envoy_gateway_{name}", convert)
-        value = earlier if value is None else value
         if isinstance(value, Invalid):
             addresses[f"envoy_gateway_{name}"] = value
             return if_invalid
@@ -224,7 +226,7 @@ def upstream_settings(config: Mapping[str, object] | None) -> UpstreamSettings:
         listener_json=reader.read("envoy_listener_json", _as_given),
         cluster_json=reader.read("envoy_cluster_json", _as_given),
         problems=reader.problems,
-        unused=[*reader.unused(["mesh_gateway"]), *limits.unused(), *health.unused()],  # after all keys were read
+        unused=[*reader.unused(_GATEWAY_MODE), *limits.unused(), *health.unused()],  # after all keys were read
     )
 
 
@@ -233,7 +235,7 @@ def _without_none(values: Mapping[str, int | None]) -> dict[str, int]:
 
 
 class _Reader:
-    """Reads the settings of one map, and collects the problems. Keys may be written without underscores."""
+    """Reads the settings of one map, and collects the problems. Nested maps have their keys without underscores."""
 
     def __init__(self, values: Mapping[str, object], problems: list[str], prefix: str = "") -> None:
         self.problems = problems
@@ -252,9 +254,9 @@ class _Reader:
 
         @param convert: raises L{BadSetting}.
         """
-        joined = name.replace("_", "")
-        self._read |= {name, joined}
-        value = self._values.get(name, self._values.get(joined))
+        key = plain_name(name) if self._prefix else name
+        self._read.add(key)
+        value = self._values.get(key)
         try:
             return None if value is None or value == "" else convert(value)
         except BadSetting as error:
@@ -270,8 +272,7 @@ class _Reader:
 
     def block(self, name: str) -> _Reader:
         """Return the reader of a nested map."""
-        values = {key.replace("_", ""): value for key, value in (self.read(name, read_block) or {}).items()}
-        return _Reader(values, self.problems, f"{name}.")
+        return _Reader(self.read(name, read_block) or {}, self.problems, f"{name}.")
 
     def unused(self, known: Iterable[str] = ()) -> list[str]:
         """Return the keys with a value that were not read."""
@@ -283,8 +284,9 @@ class _Reader:
 
 
 def read_block(value: object) -> dict[str, object]:
-    """Return a nested map with keys in lower case."""
-    return settings(read_map(value))
+    """Return a nested map with keys in lower case and without underscores."""
+    block = read_map(value)
+    return {name: unwrap_block(block[key]) for name, key in spellings(block, plain_name).items()}
 
 
 def read_map(value: object) -> dict[str, object]:
@@ -298,18 +300,17 @@ def read_map(value: object) -> dict[str, object]:
 
 def read_boolean(value: object) -> bool:
     """Return a boolean, which may be given as a string or as a number."""
-    if value is None or isinstance(value, int | float):
-        return bool(value)
-    if isinstance(value, str) and value.lower() in ("1", "t", "true", "", "0", "f", "false"):
-        return value.lower() in ("1", "t", "true")
-    raise BadSetting(f"{value!r:.60} is neither true nor false")
+    try:
+        return read_value(bool, value.lower() if isinstance(value, str) else value)
+    except ValueError:
+        raise BadSetting(f"{value!r:.60} is neither true nor false") from None
 
 
-def read_integer(value: Any) -> int:
+def read_integer(value: object) -> int:
     """Return a whole number, which may be given as a string."""
     try:
-        return int(value)
-    except (OverflowError, TypeError, ValueError):
+        return read_value(int, value)
+    except ValueError:
         raise BadSetting(f"{value!r:.60} is not a number") from None
 
 
@@ -350,14 +351,15 @@ def _read_headers_kb(value: object) -> int:
 
 
 def _read_header(value: object) -> str:
-    if problem := header_problem(str(value)):
+    text = parsed(partial(read_value, str), value)
+    if problem := header_problem(text):
         raise BadSetting(f"{value!r:.60} {problem}")
-    return str(value)
+    return text
 
 
 def _read_host_port(value: object) -> HostPort:
     fields = read_block(value)
-    return str(fields.get("address", "")), read_integer(fields.get("port", 0))
+    return parsed(partial(read_value, str), fields.get("address")), read_integer(fields.get("port"))
 
 
 def _one_of(*choices: str) -> Callable[[object], str]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from txconsul.records.catalog.services import EnvoyExtension
-from txconsul.xds.proxy_config import settings
+from txconsul.xds.proxy_config import by_lower_name
 
 INBOUND, OUTBOUND = "INBOUND", "OUTBOUND"
 
@@ -37,7 +37,7 @@ def _is_needed(extension: EnvoyExtension, direction: str, is_http: bool) -> bool
         return True
     if extension.name not in _FILTERS or (extension.name in _OF_REQUESTS and not is_http):
         return False
-    arguments = settings(extension.arguments)
+    arguments = by_lower_name(extension.arguments)
     given = arguments.get("listenertype") or arguments.get("listener_type") or arguments.get("listener")
     chosen = str(given or INBOUND).upper()
     return chosen == direction or chosen not in (INBOUND, OUTBOUND)

@@ -80,6 +80,7 @@ class MeshWriteTests(MeshTestCase):
             {"AccessLogs": {"TextFormat": VARIABLE}},
             {"AccessLogs": {"JSONFormat": f'{{"a": "{VARIABLE}"}}'}},
             {"Config": {"Envoy_StatsD_URL": "$A"}},
+            {"Config": {"envoy_\u017ftatsd_url": ["$A"]}},
         ):
             self.assertEqual(self.register(**fields), [False] * 4, fields)
             self.assertEqual(self.register(SECRET, **fields), [True] * 4)

@@ -7,6 +7,7 @@ import os
 import re
 from io import BytesIO
 
+from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import Outcome
@@ -125,6 +126,14 @@ class ACLCommandTests(SynchronousTestCase):
             for field in {*before} - {"Hash", "ModifyIndex"}:
                 self.assertEqual(changed[field], "new" if field == "Description" else before[field], (kind, field))
             self.assertFalse(self.shown("acl", kind, "update", which, "-description=").get("Description"))
+
+    def test_kubernetesFlags(self) -> None:
+        """A flag replaces its setting in any spelling."""
+        self.it.granting.methods = Believing()
+        self.patch(Believing, "check", lambda methods, method: succeed(None))
+        self.shown("acl", "auth-method", "create", "-name=m", "-type=word", '-config={"host": "a", "cacert": "b"}')
+        changed = self.shown("acl", "auth-method", "update", "-name=m", "-kubernetes-host=c")
+        self.assertEqual(changed["Config"], {"Host": "c", "cacert": "b"})
 
     def test_rulesWithoutEffect(self) -> None:
         """Unknown rules are accepted, with a warning that names file and line."""

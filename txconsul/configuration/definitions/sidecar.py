@@ -12,6 +12,7 @@ import msgspec
 
 from txconsul.errors import InvalidRequest
 from txconsul.language.ip_addresses import LOOPBACK_IPV4, LOOPBACK_IPV6
+from txconsul.records.catalog.proxy_config import settings
 from txconsul.records.catalog.services import (
     CheckType,
     ConnectProxyConfig,
@@ -131,7 +132,7 @@ def checks_or_defaults(
     checks = tuple(configured)
     if checks:
         return checks
-    bound = str((sidecar.proxy.config or {}).get("bind_address") or "::")
+    bound = str(settings(sidecar.proxy.config).get("bind_address") or "::")
     host = sidecar.address or (LOOPBACK_IPV6 if dual_stack and ":" in bound else LOOPBACK_IPV4)
     alias = CheckType(
         name=f"Connect Sidecar Aliasing {sidecar.proxy.destination_service_id}",

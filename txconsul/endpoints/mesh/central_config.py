@@ -6,7 +6,7 @@ Source: Consul's documentation of C{?merge-central-config}, of proxy defaults an
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from operator import is_not
 from typing import TYPE_CHECKING, TypeVar
 
@@ -21,6 +21,7 @@ from txconsul.door.method_registry import read
 from txconsul.endpoints.mesh.service_validation import GATEWAYS
 from txconsul.records.base import Record
 from txconsul.records.catalog.nodes import CheckServiceNode, ServiceNode
+from txconsul.records.catalog.proxy_config import setting_name
 from txconsul.records.catalog.services import (
     ConnectProxyConfig,
     MeshGatewayConfig,
@@ -30,6 +31,7 @@ from txconsul.records.catalog.services import (
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.mesh.service_config import OpaqueUpstreamConfig, ServiceConfigRequest, ServiceConfigResponse
 from txconsul.records.mesh.virtual_ip import PeeredServiceName, ServiceName
+from txconsul.records.weak_decode import read_config, spellings, unwrap_block
 from txconsul.state.db.watches import Key, config_entry
 
 if TYPE_CHECKING:
@@ -124,30 +126,40 @@ def _implicit_upstream(defaults: OpaqueUpstreamConfig) -> Upstream:
 
 
 def _gateway_config(defaults: OpaqueUpstreamConfig) -> MeshGatewayConfig:
-    """The gateway mode in the opaque settings, in any letter case."""
-    gateway = (defaults.config or {}).get("mesh_gateway")
-    modes = [value for name, value in gateway.items() if name.lower() == "mode"] if isinstance(gateway, dict) else []
-    return MeshGatewayConfig(mode=modes[0]) if modes and isinstance(modes[0], str) else MeshGatewayConfig()
+    """Return the gateway mode in the opaque settings; an invalid one is not set."""
+    gateway = unwrap_block((defaults.config or {}).get("mesh_gateway"))
+    if not isinstance(gateway, dict):
+        return MeshGatewayConfig()
+    return read_config(MeshGatewayConfig, {key: unwrap_block(value) for key, value in gateway.items()}).settings
 
 
 def _with_defaults(
-    own: dict[str, object] | None, defaults: dict[str, object] | None, deep: bool = True
+    own: dict[str, object] | None,
+    defaults: dict[str, object] | None,
+    deep: bool = True,
+    name_of: Callable[[str], str] = setting_name,
 ) -> dict[str, object] | None:
     """
-    A map, with its missing or empty values taken from another.
+    Return a map with its missing or empty values taken from another. Each value keeps the spelling of its key.
 
     @param deep: nested maps likewise.
+    @param name_of: returns what the spellings of a key have in common.
     """
     if not defaults:
         return own
-    merged = dict(own or {})
-    for name, value in defaults.items():
-        present = merged.get(name)
+    merged, taken = dict(own or {}), {}
+    own_keys = spellings(merged, name_of)
+    for key, value in defaults.items():
+        name = name_of(key)
+        own_key = own_keys.get(name, key)
+        present = merged.get(own_key)
         if deep and isinstance(present, dict) and present and isinstance(value, dict):
-            merged[name] = _with_defaults(present, value)
-        elif not present and value is not None:
-            merged[name] = value
-    return merged
+            has_users_names = name == "envoy_gateway_bind_addresses"
+            merged[own_key] = _with_defaults(present, value, name_of=str if has_users_names else setting_name)
+        elif not unwrap_block(present) and value is not None:
+            taken[key] = value
+    replaced = set(map(name_of, taken))
+    return {key: value for key, value in merged.items() if name_of(key) not in replaced} | taken
 
 
 def _fill_empty_fields(own: Settings, defaults: Record) -> Settings:

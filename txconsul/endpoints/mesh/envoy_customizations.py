@@ -24,6 +24,7 @@ from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.router import ServiceRouteDestination, ServiceRouterConfigEntry
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
 from txconsul.records.config_entry.splitter import ServiceSplit, ServiceSplitterConfigEntry
+from txconsul.records.weak_decode import unwrap_block
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store
@@ -47,7 +48,8 @@ def is_json_setting(name: str) -> bool:
 
 def _is_customization(name: str, value: object) -> bool:
     """Whether an item of C{Config} has Envoy's JSON, or is an address in a variable of the environment."""
-    if isinstance(value, str) and value.startswith("$") and not value.startswith("${HOST_IP}"):
+    text = unwrap_block(value)
+    if isinstance(text, str) and text.startswith("$") and not text.startswith("${HOST_IP}"):
         letters = name.casefold()
         if letters.startswith("envoy") and letters.endswith(("addr", "url")):
             return True

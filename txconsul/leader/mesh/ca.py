@@ -43,6 +43,7 @@ from txconsul.providers.plugin_calls import PluginTimedOut
 from txconsul.providers.verified_ca import VerifiedExternalCA, current_intermediate
 from txconsul.records.mesh.ca import CAConfiguration, CARequest, CARoot
 from txconsul.records.mesh.certificate_requests import IssuedCert
+from txconsul.records.weak_decode import folded
 from txconsul.state.store import Store
 from txconsul.storage.disk_thread import Worker
 
@@ -198,7 +199,7 @@ class CertificateAuthority(Service):
         try:
             if configuration is None:
                 await self._state.change(CARequest(op="set-config", config=self._first_configuration()))
-            elif "IntermediateCertTTL" not in (configuration.config or {}):
+            elif "intermediatecertttl" not in map(folded, configuration.config or {}):
                 settings = {**(configuration.config or {}), "IntermediateCertTTL": format_duration(INTERMEDIATE_TTL)}
                 await self._state.change(CARequest(op="set-config", config=replace(configuration, config=settings)))
         finally:

@@ -14,22 +14,18 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from txconsul.connect.ca_settings import VAULT_NAMES, BadCASettings, is_common_setting, plain_name, settings_for
+from txconsul.connect.ca_settings import (
+    BadCASettings,
+    VaultAuthMethod,
+    is_common_setting,
+    read_vault_config,
+    settings_for,
+)
 from txconsul.language.go.quote import quote
-from txconsul.language.go.strconv import parse_bool
+from txconsul.records.weak_decode import plain_name, read_value
 
 #: Where Kubernetes puts the token of a pod's service account.
 SERVICE_ACCOUNT_TOKEN = "/var/run/secrets/kubernetes.io/serviceaccount/token"
-#: Variables of the server's environment that are the defaults of settings.
-_VARIABLES = {
-    "CAFile": "VAULT_CACERT",
-    "CAPath": "VAULT_CAPATH",
-    "CertFile": "VAULT_CLIENT_CERT",
-    "KeyFile": "VAULT_CLIENT_KEY",
-    "TLSServerName": "VAULT_TLS_SERVER_NAME",
-    "Namespace": "VAULT_NAMESPACE",
-}
-_KNOWN = {plain_name(name) for name in (*VAULT_NAMES, "cluster_id")}
 
 
 class Mount(NamedTuple):
@@ -93,51 +89,49 @@ def read_settings(config: Mapping[str, object], is_primary: bool, environment: M
         common = settings_for("vault", config, is_primary)
     except BadCASettings as error:
         raise ValueError(str(error)) from None
-    values = {plain_name(name): value for name, value in config.items()}
-
-    def text(name: str) -> str:
-        return _text(name, values.get(plain_name(name))) or environment.get(_VARIABLES.get(name, ""), "")
-
-    def mount(kind: str) -> Mount:
-        return Mount(text(f"{kind}PKINamespace") or text("Namespace"), _path(f"{kind}PKIPath", text(f"{kind}PKIPath")))
-
-    root, intermediate = mount("Root"), mount("Intermediate")
+    decoded = read_vault_config(config)
+    given = decoded.settings
+    namespace = given.namespace or environment.get("VAULT_NAMESPACE", "")
+    root = Mount(given.root_namespace or namespace, _path("RootPKIPath", given.root_path))
+    intermediate = Mount(
+        given.intermediate_namespace or namespace, _path("IntermediatePKIPath", given.intermediate_path)
+    )
     if root == intermediate:
         raise ValueError("RootPKIPath and IntermediatePKIPath must be different")
-    if bool(text("CertFile")) != bool(text("KeyFile")):
-        raise ValueError("CertFile and KeyFile must be set together")
-    unused = [name for name in config if plain_name(name) not in _KNOWN and not is_common_setting(name)]
+    unused = [name for name in decoded.unknown if plain_name(name) != "clusterid" and not is_common_setting(name)]
     unused += [name for name, value in config.items() if value and plain_name(name) in ("privatekey", "rootcert")]
-    method = values.get("authmethod")
     connection = ConnectionSettings(
-        address=_address(text("Address")),
-        namespace=text("Namespace"),
-        token=text("Token").strip(),
-        login=None if method is None else _login(_block("AuthMethod", method), unused),
-        ca_file=text("CAFile"),
-        ca_path=text("CAPath"),
-        cert_file=text("CertFile"),
-        key_file=text("KeyFile"),
-        server_name=text("TLSServerName"),
-        verify=not _flag("TLSSkipVerify", values.get("tlsskipverify")),
+        address=_address(given.address),
+        namespace=namespace,
+        token=given.token.strip(),
+        login=None if given.auth_method is None else _login(given.auth_method, unused),
+        ca_file=given.ca_file or environment.get("VAULT_CACERT", ""),
+        ca_path=given.ca_path or environment.get("VAULT_CAPATH", ""),
+        cert_file=given.cert_file or environment.get("VAULT_CLIENT_CERT", ""),
+        key_file=given.key_file or environment.get("VAULT_CLIENT_KEY", ""),
+        server_name=given.tls_server_name or environment.get("VAULT_TLS_SERVER_NAME", ""),
+        verify=not given.tls_skip_verify,
     )
+    if bool(connection.cert_file) != bool(connection.key_file):
+        raise ValueError("CertFile and KeyFile must be set together")
     return VaultSettings(
         connection, root, intermediate, common.private_key_type, common.private_key_bits, tuple(sorted(set(unused)))
     )
 
 
-def _login(method: Mapping[str, object], unused: list[str]) -> Login:
+def _login(method: VaultAuthMethod, unused: list[str]) -> Login:
     """@param unused: gets the names that have no effect."""
-    unused += [f"AuthMethod.{name}" for name in method if plain_name(name) not in ("type", "mountpath", "params")]
-    method = {plain_name(name): value for name, value in method.items()}
-    kind = _text("AuthMethod.Type", method.get("type"))
-    params = _block("AuthMethod.Params", method.get("params") or {})
-    path = f"auth/{_path('AuthMethod.MountPath', _text('AuthMethod.MountPath', method.get('mountpath'))) or kind}/login"
+    kind = method.type
+    params = {name: _without_fraction(value) for name, value in (method.params or {}).items()}
+    path = f"auth/{_path('AuthMethod.MountPath', method.mount_path) or kind}/login"
     used = set()
 
     def param(name: str, *, required: bool = False) -> str:
         used.add(name)
-        value = _text(f"AuthMethod.Params.{name}", params.get(name)).strip()
+        try:
+            value = read_value(str, params.get(name)).strip()
+        except ValueError:
+            raise ValueError(f"AuthMethod.Params.{name} must be a string") from None
         if required and not value:
             raise ValueError(f"the Vault auth method {kind} needs the parameter {name}")
         return value
@@ -179,25 +173,6 @@ def _path(name: str, path: str) -> str:
     return path.strip("/")
 
 
-def _block(name: str, value: object) -> Mapping[str, object]:
-    """HCL makes a list of one map from a block."""
-    if isinstance(value, list | tuple) and len(value) == 1:
-        value = value[0]
-    if not isinstance(value, Mapping):
-        raise ValueError(f"{name} must be a map")
-    return value
-
-
-def _text(name: str, value: object) -> str:
-    if value is not None and not isinstance(value, str | int):
-        raise ValueError(f"{name} must be a string")
-    return "" if value is None else str(value)
-
-
-def _flag(name: str, value: object) -> bool:
-    if value is None or isinstance(value, int | float):
-        return bool(value)
-    try:
-        return parse_bool(str(value) or "false")
-    except ValueError:
-        raise ValueError(f"{name} must be true or false") from None
+def _without_fraction(value: object) -> object:
+    """Return a whole number as Consul sends it to Vault. Its snapshots have floats."""
+    return int(value) if isinstance(value, float) and value.is_integer() else value

@@ -28,6 +28,7 @@ from txconsul.records.config_entry.locality import (
     check_failover_policy,
     check_locality,
 )
+from txconsul.records.weak_decode import folded, read_value, spellings
 
 _NAME = "global"
 _MODES = ("", "strict", "permissive")
@@ -99,10 +100,11 @@ class ProxyConfigEntry(ConfigEntry, frozen=True):
 
 def _protocol(config: dict[str, object]) -> str:
     """The default protocol in the proxies' configuration."""
-    protocol = config.get("protocol", next((value for key, value in config.items() if key.lower() == "protocol"), ""))
-    if isinstance(protocol, dict | list):
-        raise InvalidRequest("1 error(s) decoding:\n\n* 'protocol' expected type 'string'")
-    return protocol if isinstance(protocol, str) else "" if protocol is None else str(protocol)
+    keys = spellings(config, folded)
+    try:
+        return read_value(str, config[keys["protocol"]]) if "protocol" in keys else ""
+    except ValueError:
+        raise InvalidRequest("1 error(s) decoding:\n\n* 'protocol' expected type 'string'") from None
 
 
 def check_mutual_tls_mode(mode: str) -> None:

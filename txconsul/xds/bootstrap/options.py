@@ -52,7 +52,7 @@ class BootstrapOptions(NamedTuple):
     @ivar admin: the address for Envoy's admin interface.
     @ivar authority: the certificates in PEM by which Envoy verifies the agent; empty for a connection without TLS.
     @ivar node_name: for a proxy that is only in the catalog.
-    @ivar config: the proxy's C{Config}, by names in lower case.
+    @ivar config: the proxy's C{Config}, by the documented names.
     @ivar addresses: the settings of C{config} that are addresses, resolved.
     @ivar access_logs: the proxy's C{AccessLogs}, as JSON. They apply to the admin interface too.
     @ivar admin_log_path: a file for the access log of the admin interface, without C{access_logs}.

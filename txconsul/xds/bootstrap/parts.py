@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from txconsul.language.duration import SECOND, parse_duration
+from txconsul.records.weak_decode import read_value
 from txconsul.xds.bootstrap.access_log import admin_access_logs
 from txconsul.xds.bootstrap.admin_pages import page_resources
 from txconsul.xds.bootstrap.metrics import labels, sinks
@@ -94,7 +95,7 @@ def _message(config: Mapping[str, object], name: str) -> Message | None:
 
 def _stats_config(options: BootstrapOptions, warn: Callable[[str], object]) -> Message:
     tags = options.config.get("envoy_stats_tags")
-    own = [str(tag) for tag in (tags if isinstance(tags, list) else [tags]) if tag]
+    own = [_tag(tag) for tag in (tags if isinstance(tags, list) else [tags]) if tag]
     replacement = _message(options.config, "envoy_stats_config_json")
     if replacement is not None:
         if own:
@@ -104,6 +105,10 @@ def _stats_config(options: BootstrapOptions, warn: Callable[[str], object]) -> M
     known = {f"consul.source.{name}": value for name, value in {**source, "datacenter": options.datacenter}.items()}
     deprecated = not options.omit_deprecated_tags
     return {"stats_tags": labels(own, {"local_cluster": options.service, **known}, deprecated=deprecated)}
+
+
+def _tag(value: object) -> str:
+    return read_value(str, value) if isinstance(value, int | float) else str(value)
 
 
 def _flush_interval(value: object, warn: Callable[[str], object]) -> str:

@@ -27,7 +27,7 @@ from txconsul.xds.extensions.filters import ext_authz, lua, wasm
 from txconsul.xds.extensions.property_override import property_override
 from txconsul.xds.extensions.versions import satisfies
 from txconsul.xds.output import Output
-from txconsul.xds.proxy_config import ProxySettings, settings
+from txconsul.xds.proxy_config import ProxySettings, by_lower_name
 from txconsul.xds.proxy_options import ProxyOptions
 from txconsul.xds.resource_changes import INBOUND, OUTBOUND, CannotApply, Extension, Extensions, FailedExtension
 
@@ -70,7 +70,7 @@ def _prepare_all(
     """
     services, prepared = CalledServices(out, upstreams), []
     for extension in extensions:
-        raw = settings(extension.arguments)
+        raw = by_lower_name(extension.arguments)
         wanted_kind = raw.get("proxytype") or raw.get("proxy_type")
         if kind != (_API_GATEWAY if wanted_kind == _API_GATEWAY else SIDECAR):
             continue

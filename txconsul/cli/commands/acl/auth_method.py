@@ -10,6 +10,7 @@ from txconsul.cli.commands.acl.object_requests import AUTH_METHOD, changed_field
 from txconsul.cli.http_flags import HTTP_FLAGS, HTTP_WRITE_FLAGS
 from txconsul.cli.input_data import decode_json, load_text
 from txconsul.language.go.flags import BOOL, DURATION, STRING, Flag
+from txconsul.records.weak_decode import folded
 
 _NAME = Flag("name", STRING, "Name of the auth method. Required.")
 _FIELD_FLAGS = (
@@ -145,7 +146,9 @@ def update(call: Call) -> None:
     if flags["config"]:
         config = _load_config(call, "Error parsing JSON for auth method config")
     elif kubernetes_config:
-        config = {**(config or {}), **kubernetes_config}
+        replaced = set(map(folded, kubernetes_config))
+        config = {key: value for key, value in (config or {}).items() if folded(key) not in replaced}
+        config |= kubernetes_config
     changes = {
         "display-name": ("DisplayName", flags["display-name"]),
         "description": ("Description", flags["description"]),

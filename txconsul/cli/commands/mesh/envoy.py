@@ -30,12 +30,12 @@ from txconsul.codec.apipath import api_path
 from txconsul.language.go.flags import BOOL, INT, STRING, Flag
 from txconsul.language.ip_addresses import LOOPBACK_IPV6
 from txconsul.net.os_errors import system_error
+from txconsul.records.catalog.proxy_config import settings
 from txconsul.xds.admin_address import DEFAULT_PORT
 from txconsul.xds.bootstrap.admin_pages import PROMETHEUS, READY
 from txconsul.xds.bootstrap.document import bootstrap
 from txconsul.xds.bootstrap.options import BootstrapOptions, Prometheus, SocketAddress
 from txconsul.xds.errors import BadSetting
-from txconsul.xds.proxy_config import settings
 
 _KINDS = ("connect-proxy", *GATEWAYS.values())
 #: Without one of these options, hot restart is disabled, so that several Envoys can run on one machine.

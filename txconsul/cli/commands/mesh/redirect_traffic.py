@@ -6,6 +6,7 @@ import re
 import socket
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from typing import Any, NamedTuple, TypeVar
 
@@ -20,6 +21,8 @@ from txconsul.connect.proxy_listeners import OUTBOUND_PORT
 from txconsul.language.go.flags import BOOL, INT, LIST, STRING, Flag
 from txconsul.language.go.quote import quote
 from txconsul.language.host_port import PORT_MAX
+from txconsul.records.catalog.proxy_config import settings
+from txconsul.records.weak_decode import read_value
 
 T = TypeVar("T")
 
@@ -149,7 +152,7 @@ def _proxy_ports(call: Call) -> tuple[_ProxyPorts, dict[str, Any]]:
     if service.get("Kind") != "connect-proxy":
         raise Failed(f"service {id} is not a proxy service")
     proxy = service.get("Proxy") or {}
-    config = {name.lower(): value for name, value in (proxy.get("Config") or {}).items()}
+    config = settings(proxy.get("Config"))
     exposed = [_port(name, str(config[name]).rpartition(":")[2]) for name in _METRICS_ADDRESSES if config.get(name)]
     expose = proxy.get("Expose") or {}
     exposed += [
@@ -158,11 +161,11 @@ def _proxy_ports(call: Call) -> tuple[_ProxyPorts, dict[str, Any]]:
     if expose.get("Checks") and not node:  # only agents have such checks
         exposed += _exposed_check_ports(client, proxy.get("DestinationServiceName", ""))
     bind_port = config.get("bind_port")
+    with suppress(ValueError):  # it is reported below
+        bind_port = read_value(int, bind_port)
     outbound = (proxy.get("TransparentProxy") or {}).get("OutboundListenerPort") or OUTBOUND_PORT
     return _ProxyPorts(
-        _port(f"the port of {id}", service.get("Port", 0))
-        if bind_port in (None, "", "0", 0)
-        else _port("bind_port", bind_port),
+        _port(f"the port of {id}", service.get("Port", 0)) if bind_port == 0 else _port("bind_port", bind_port),
         _port("OutboundListenerPort", outbound),
         tuple(exposed),
     ), service

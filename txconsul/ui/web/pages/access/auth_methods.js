@@ -9,7 +9,7 @@ import { BindingRules } from "./binding_rules.js";
 import { AccessList, Stored, Users, searchIn } from "./lists.js";
 import { Secret } from "./secret.js";
 
-const SECRET_SETTING = /secret|password|jwt$|privatekey|assertion/i;
+const SECRET_SETTING = /secret|password|jwt$|privatekey|assertion/iu;
 
 const row = (method) => html`<div><strong>${method.DisplayName || method.Name}</strong>
     <div class="soft">${method.Description}</div></div>
