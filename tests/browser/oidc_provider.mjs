@@ -22,6 +22,7 @@ const provider = new Provider(issuer, {
   renderError: show(JSON.stringify),
   features: {
     devInteractions: { enabled: false },
+    jwtUserinfo: { enabled: true },
     rpInitiatedLogout: {
       logoutSource: show((form) => `${form}<button form="op.logoutForm" name="logout" value="yes">Sign out</button>`),
       postLogoutSuccessSource: show(() => "You are signed out."),

@@ -57,7 +57,7 @@ class OIDCTests(WindowTestCase):
         arguments |= {"cert": certificate_pem(SERVER[0]).decode(), "key": key_pem(SERVER[1]).decode()}
         provider = self.run_program("node", str(ROOT / "tests/browser/oidc_provider.mjs"), json.dumps(arguments))
         example |= {"OIDCDiscoveryURL": provider.wait_for("^Serving").split()[1], "AllowedRedirectURIs": uris}
-        example |= {"OIDCDiscoveryCACert": certificate_pem(CA[0]).decode(), **config}
+        example |= {"OIDCDiscoveryCACert": certificate_pem(CA[0]).decode(), "OIDCScopes": ["groups"], **config}
         (self.directory / "sso.json").write_text(json.dumps(example))
         self.comes(lambda: self.status_of(MANAGER), 200)
         for words in commands(0):
@@ -93,7 +93,7 @@ class OIDCTests(WindowTestCase):
 
     def test_changeOfLeader(self):
         """The UI and the command begin at one leader, and finish at the next. Both log out, also at the provider."""
-        self.start(3)
+        self.start(3, {"token_endpoint_auth_method": "client_secret_post", "userinfo_signed_response_alg": "RS256"})
         login, url = self.begin_command()
         self.open("dc1/acls/tokens")
         self.begin()

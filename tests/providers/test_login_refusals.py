@@ -20,7 +20,7 @@ from txconsul.providers.jwt_method import JWTMethod
 from txconsul.providers.kubernetes import KubernetesMethod
 from txconsul.providers.oidc import exchange_queue
 from txconsul.providers.oidc.method import _with_query
-from txconsul.providers.oidc.provider import OpenIDProvider, ProviderURLs
+from txconsul.providers.oidc.provider import OpenIDProvider, ProviderMetadata
 from txconsul.providers.oidc.settings import (
     OIDCClientAssertion,
     OIDCClientAssertionKey,
@@ -38,7 +38,7 @@ OIDC = {
     "OIDCClientSecret": "secret",
     "AllowedRedirectURIs": ["https://ui/back", "http://localhost:1/back", "http://user@localhost:1/other"],
 }
-URLS = ProviderURLs("", "token", "", "userinfo", "")
+METADATA = ProviderMetadata("", "token", "", "userinfo", "", (), False)
 
 
 class _ProviderTestCase(SynchronousTestCase):
@@ -96,7 +96,7 @@ class JWTTests(_ProviderTestCase):
             self.assertRefused("does not contain any valid", jwt_keys.read_public_key, pem)
         jwt_keys.read_public_key(PUBLIC)
         metadata = {"id_token_signing_alg_values_supported": ["none", "HS256", "RS256"]}
-        self.assertEqual(jwt_keys.supported_algorithms(metadata), ("RS256",))
+        self.assertEqual(jwt_keys.supported_algorithms(metadata, with_secret=False), ("RS256",))
         fetcher = Fetcher(self.context.network)
         self.documents += [{"issuer": "i", "jwks_uri": 1}, {"issuer": "i", "jwks_uri": ""}, {}]
         for _ in range(2):
@@ -128,7 +128,7 @@ class KubernetesTests(_ProviderTestCase):
     def test_settings(self):
         """It needs a CA, and a token that fits into a header."""
         self.assertRefused("CACert is required", self.method, CACert="")
-        for token in ("a.b", "a.b.\xe9", "a.b.c\n", "a.b.c d"):
+        for token in ("a.b", "a.b.\xe9", "a.b.c\0"):
             self.assertRefused("not a valid JWT", self.method, ServiceAccountJWT=token)
 
     def test_review(self):
@@ -148,7 +148,7 @@ class OIDCTests(_ProviderTestCase):
         return OpenIDProvider(read_settings(OIDC), self.context)
 
     def error(self, status, **fields):
-        return ErrorResponse(Mock(status=status, body=json.dumps(fields).encode()))
+        return ErrorResponse(Mock(status=status, text="", body=json.dumps(fields).encode()))
 
     def test_settings(self):
         """Each invalid setting is named. Empty settings of the type C{jwt} are accepted."""
@@ -188,7 +188,7 @@ class OIDCTests(_ProviderTestCase):
         self.assertRefused("must be an RSA key", read_private_key, OIDCClientAssertion(private_key=key))
 
     def test_clientSecret(self):
-        """The secret is sent in the other way only if the provider refuses the client. That way is remembered."""
+        """The secret is sent in the other way if the provider refuses the client. That way is remembered."""
         provider = self.provider()
         for refusal, in_header in (
             (self.error(401), [True, False]),
@@ -196,21 +196,18 @@ class OIDCTests(_ProviderTestCase):
         ):
             self.documents, self.requests = [refusal, {"id_token": "a"}, {"id_token": "a"}], []
             for _ in range(2):
-                self.successResultOf(Deferred.fromCoroutine(provider.exchange(URLS, {}, "")))
+                self.successResultOf(Deferred.fromCoroutine(provider.exchange(METADATA, {}, "")))
             self.assertEqual(["Authorization" in one["headers"] for one in self.requests], [*in_header, in_header[1]])
 
     def test_responses(self):
-        """A response must be an object, and claims those of the same user. An error never has the secret."""
+        """A response must be an object. An error never has the secret."""
         for cause, document in (
             ('refuses the code: status 400, "<hidden>"', self.error(400, error="secret")),
             ("failed: timeout", InvalidRequest("timeout")),
             ("has no ID token", []),
         ):
-            self.documents.append(document)
-            self.assertRefused(cause, self.provider().exchange, URLS, {}, "")
-        for claims in ([], {"sub": "other"}):
-            self.documents.append(claims)
-            self.assertRefused("not those of the ID token's subject", self.provider().userinfo, URLS, "", "me")
+            self.documents[:] = [document] * 2
+            self.assertRefused(cause, self.provider().exchange, METADATA, {}, "")
 
     def test_queue(self):
         """An exchange that waits gets the turn of one that ends."""

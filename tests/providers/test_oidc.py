@@ -225,9 +225,9 @@ class RefusalTests(OIDCTestCase):
             ({}, {"claims": {"nbf": 1 << 40}}, "before the nbf"),
             ({}, {"claims": {"sub": None}}, "no subject"),
             ({}, {"key": rsa_key("client")}, "signature"),
-            ({}, {"key": KEY, "algorithm": "ES256"}, '"ES256" is not in JWTSupportedAlgs'),
-            ({}, {"key": SECRET * 5, "algorithm": "HS256"}, '"HS256" is not in JWTSupportedAlgs'),
-            ({}, {"key": None, "algorithm": "none"}, '"none" is not in JWTSupportedAlgs'),
+            ({}, {"key": KEY, "algorithm": "ES256"}, '"ES256" is not in the provider'),
+            ({}, {"key": SECRET * 5, "algorithm": "HS256"}, '"HS256" is not in the provider'),
+            ({}, {"key": None, "algorithm": "none"}, '"none" is not in the provider'),
             ({}, {"responses": {"/token": (200, {"id_token": "ü"})}}, "not a signed JWT"),
             # Without the groups of userinfo, no rule matches.
             ({}, {"responses": {"/userinfo": (200, {"sub": "u2", "groups": ["staff"]})}}, "Permission denied"),

@@ -1,14 +1,17 @@
 """
-Fetches JSON documents over HTTP for auth methods: signing keys, ID tokens, and reviews of tokens by Kubernetes.
+Fetches documents over HTTP for auth methods: signing keys, ID tokens, and reviews of tokens by Kubernetes.
 
-As in Consul, requests use the proxies of the environment, and follow redirects.
+As in Consul, requests use the proxies of the environment, follow redirects, and accept compressed responses.
 """
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Mapping
+from contextlib import suppress
 from urllib.parse import SplitResult
 
+from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.internet.defer import TimeoutError as DeferredTimeout
 
@@ -18,17 +21,61 @@ from txconsul.interfaces import INetwork
 from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
 from txconsul.net.http.client import HTTPClient, MayFollow
 from txconsul.net.http.http1 import Response
+from txconsul.net.http.proxy_settings import without_password
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, TLSUnusable, certificates
 
-#: The largest document that is accepted.
+#: The largest document that is accepted, before and after it is decompressed.
 DOCUMENT_BYTES_MAX = 1 << 20
 #: The default of the seconds for a document.
 TIMEOUT = 30.0
+#: The most characters of a response that an error repeats.
+_ERROR_CHARACTERS_MAX = 1000
+#: zlib's code for data with the header of either gzip or zlib.
+_EITHER_HEADER = 32 + zlib.MAX_WBITS
+#: The most compressed streams that follow each other in one body.
+_MEMBERS_MAX = 16
 
 
 def _stays_secure(before: SplitResult, after: SplitResult) -> bool:
     """Whether a redirect does not lead from C{https} to C{http}."""
     return before.scheme != "https" or after.scheme == "https"
+
+
+def _decompress(data: bytes) -> bytes:
+    """
+    Decompress a body, up to one byte more than a document may have.
+
+    @raise PeerMisbehaved: it is damaged.
+    """
+    body = b""
+    with suppress(zlib.error):
+        for _ in range(_MEMBERS_MAX):
+            decompressor = zlib.decompressobj(_EITHER_HEADER)
+            body += decompressor.decompress(data, DOCUMENT_BYTES_MAX + 1 - len(body))
+            data = decompressor.unused_data
+            if len(body) > DOCUMENT_BYTES_MAX or (decompressor.eof and not data):
+                return body
+    raise PeerMisbehaved(f"the compressed response is damaged, or has more than {_MEMBERS_MAX} parts")
+
+
+def _decoded(response: Response) -> Response:
+    """
+    Return a response without the content coding gzip or deflate.
+
+    @raise PeerMisbehaved: the body is too large, or damaged.
+    """
+    is_compressed = response.headers.get("content-encoding", "").strip().lower() in ("gzip", "x-gzip", "deflate")
+    if is_compressed and 0 < response.body_size <= DOCUMENT_BYTES_MAX:
+        body = _decompress(response.body)
+        response = replace(response, body=body, body_size=len(body))
+    if response.body_size > DOCUMENT_BYTES_MAX:
+        raise PeerMisbehaved(f"more than {DOCUMENT_BYTES_MAX} bytes")
+    return response
+
+
+def _failure(method: str, url: str, reason: object) -> InvalidRequest:
+    """Return the error of a request. Clients without a token see it, so it has no password."""
+    return InvalidRequest(f'{method.capitalize()} "{without_password(url)}": {reason}')
 
 
 class ErrorResponse(InvalidRequest):
@@ -39,7 +86,7 @@ class ErrorResponse(InvalidRequest):
     """
 
     def __init__(self, response: Response) -> None:
-        super().__init__(f"{response.status} {response.reason}: {response.text}")
+        super().__init__(f"{response.status} {response.reason}: {response.text[:_ERROR_CHARACTERS_MAX]}")
         self.response = response
 
 
@@ -80,28 +127,36 @@ class Fetcher:
         body: bytes = b"",
         may_follow: MayFollow = _stays_secure,
     ) -> object:
+        """Fetch a JSON document. See L{response} for the errors."""
+        response = await self.response(url, method=method, headers=headers or {}, body=body, may_follow=may_follow)
+        try:
+            return json.parse(response.body)
+        except json.BadJSON as error:
+            raise _failure(method, url, error) from None
+
+    async def response(
+        self, url: str, *, method: str = "GET", headers: Mapping[str, str], body: bytes = b"", may_follow: MayFollow
+    ) -> Response:
         """
-        Fetch a JSON document.
+        Fetch a document of any type.
 
         @raise ErrorResponse: the server responded with an error.
         @raise InvalidRequest: the request failed; the text says why.
         """
-        verb = method[:1] + method[1:].lower()
-        requested = Deferred.fromCoroutine(self._request(url, method, headers or {}, body, may_follow))
+        requested = Deferred.fromCoroutine(self._request(url, method, headers, body, may_follow))
         try:
-            response = await requested.addTimeout(self._timeout, self._network.clock)
+            response = _decoded(await requested.addTimeout(self._timeout, self._network.clock))
         except DeferredTimeout:
-            raise InvalidRequest(f'{verb} "{url}": no answer within {self._timeout:g} s') from None
-        except (CannotDial, PeerMisbehaved, ValueError) as error:
-            raise InvalidRequest(f'{verb} "{url}": {error}') from None
+            raise _failure(method, url, f"no answer within {self._timeout:g} s") from None
+        except (CannotDial, PeerMisbehaved) as error:
+            raise _failure(method, url, error) from None
+        except ValueError as error:
+            # The error may quote a part of a password that is not escaped.
+            reason = error if without_password(url) == url else "this URL, a redirect or the proxy's URL is invalid"
+            raise _failure(method, url, reason) from None
         if not 200 <= response.status <= 299:
             raise ErrorResponse(response)
-        if response.body_size > DOCUMENT_BYTES_MAX:
-            raise InvalidRequest(f'{verb} "{url}": more than {DOCUMENT_BYTES_MAX} bytes')
-        try:
-            return json.parse(response.body)
-        except json.BadJSON as error:
-            raise InvalidRequest(f'{verb} "{url}": {error}') from None
+        return response
 
     async def _request(
         self, url: str, method: str, headers: Mapping[str, str], body: bytes, may_follow: MayFollow
@@ -114,7 +169,7 @@ class Fetcher:
             timeout=self._timeout,
             body_size_max=DOCUMENT_BYTES_MAX,
             # No "Accept": Kubernetes has its keys only as application/jwk-set+json.
-            defaults={"Content-Type": "application/json"} if body else {},
+            defaults={"Accept-Encoding": "gzip", **({"Content-Type": "application/json"} if body else {})},
         )
         try:
             return await client.request(url, method, {name: (value,) for name, value in headers.items()}, body)

@@ -7,6 +7,7 @@ Consul's clients see.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 from txconsul.errors import InvalidRequest
@@ -21,6 +22,7 @@ SKEW = 60
 _OIDC_SKEW = 300
 #: Issuers with a second name: Google omits the scheme in some tokens.
 _ISSUER_ALIASES = {"https://accounts.google.com": "accounts.google.com"}
+_NUMBER = re.compile(r"[0-9]{1,18}(\.[0-9]+)?")
 
 
 # ---- validation ----
@@ -69,13 +71,19 @@ def check_times(claims: Mapping[str, object], now: float, *, expiration: int, no
         raise InvalidRequest(f"{failed} issued in the future (iat)")
 
 
+def _unquoted(value: object) -> object:
+    """Return a time that is written as text as a number, which Consul accepts of OpenID providers."""
+    return float(value) if isinstance(value, str) and _NUMBER.fullmatch(value) else value
+
+
 def check_oidc_times(claims: Mapping[str, object], now: float) -> None:
     """
     Validate the times of an OpenID token: C{exp} is required and has no leeway; C{nbf} has some minutes of it.
 
     @raise InvalidRequest: the token is not valid now.
     """
-    ends, starts = _time_claim(claims, "exp"), _time_claim(claims, "nbf")
+    times = {name: _unquoted(claims.get(name)) for name in ("exp", "nbf")}
+    ends, starts = _time_claim(times, "exp"), _time_claim(times, "nbf")
     if ends < now:
         raise InvalidRequest(f"error validating signature: oidc: token is expired (exp: {ends:g}, now: {now:.0f})")
     if starts > now + _OIDC_SKEW:

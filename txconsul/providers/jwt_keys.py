@@ -7,7 +7,7 @@ Source: RFC 7515, RFC 7517; OpenID Connect Discovery 1.0. Errors are in the word
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 import jwt
 from cryptography import x509
@@ -18,21 +18,30 @@ from cryptography.hazmat.primitives.serialization import load_pem_public_key
 from txconsul.codec import json
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
+from txconsul.net.http.proxy_settings import without_password
 from txconsul.providers.fetcher import Fetcher
 
 #: Valid values of C{JWTSupportedAlgs}.
 _ALGORITHMS = frozenset({f"{family}{bits}" for family in ("RS", "ES", "PS") for bits in (256, 384, 512)})
 PublicKey = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey
-#: The signature algorithms of each type of key.
+#: The signature algorithms of each type of key. Bytes are the secret of an OpenID client.
 _KEY_ALGORITHMS: tuple[tuple[type, list[str]], ...] = (
     (rsa.RSAPublicKey, ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"]),
     (ec.EllipticCurvePublicKey, ["ES256", "ES384", "ES512"]),
     (ed25519.Ed25519PublicKey, ["EdDSA"]),
+    (bytes, ["HS256", "HS384", "HS512"]),
 )
+#: How the names of algorithms for encryption with a public key begin (RFC 7518, section 4.1).
+_ENCRYPTION_ALGORITHMS = ("RSA1_5", "RSA-OAEP", "ECDH-ES")
 _PEM = re.compile(rb"-----BEGIN ([A-Z ]+)-----.*?-----END \1-----", re.DOTALL)
-#: Keys that are read from a key set.
+#: The most keys of a key set that are tried for one token.
 _KEYS_MAX = 100
 _SIGNATURES = jwt.PyJWS()
+
+
+def without_whitespace(token: str) -> str:
+    """Return a JWT without whitespace, such as the line feed of its file. Consul ignores that anywhere in a token."""
+    return "".join(token.split())
 
 
 def read_public_key(pem: str) -> PublicKey:
@@ -55,14 +64,20 @@ def _algorithms_of(key: object) -> list[str]:
     return next((names for kind, names in _KEY_ALGORITHMS if isinstance(key, kind)), [])
 
 
-def supported_algorithms(metadata: Mapping[str, object]) -> tuple[str, ...]:
-    """The signature algorithms of an OpenID provider that are supported here."""
+def supported_algorithms(metadata: Mapping[str, object], *, with_secret: bool) -> tuple[str, ...]:
+    """
+    The signature algorithms of an OpenID provider that are supported here.
+
+    @param with_secret: include those whose key is the client secret.
+    """
     algorithms = metadata.get("id_token_signing_alg_values_supported")
-    known = {name for _, names in _KEY_ALGORITHMS for name in names}
-    return tuple([algorithm for algorithm in algorithms if algorithm in known]) if isinstance(algorithms, list) else ()
+    known = [name for kind, names in _KEY_ALGORITHMS for name in names if with_secret or kind is not bytes]
+    return tuple([name for name in known if name in algorithms]) if isinstance(algorithms, list) else ()
 
 
-def verify_signature(token: str, keys: list[PublicKey], allowed: tuple[str, ...] = ()) -> dict[str, object] | None:
+def verify_signature(
+    token: str, keys: Iterable[PublicKey | bytes], allowed: tuple[str, ...] = ()
+) -> dict[str, object] | None:
     """
     The claims of a token, if its signature is valid for one of the keys; None otherwise.
 
@@ -71,10 +86,9 @@ def verify_signature(token: str, keys: list[PublicKey], allowed: tuple[str, ...]
     for key in keys:
         algorithms = [name for name in _algorithms_of(key) if not allowed or name in allowed]
         try:
-            payload = _SIGNATURES.decode(token, key, algorithms=algorithms)
-        except (jwt.PyJWTError, ValueError, TypeError):
+            claims = json.parse(_SIGNATURES.decode(token, key, algorithms=algorithms))
+        except (jwt.PyJWTError, json.BadJSON, ValueError, TypeError):
             continue
-        claims = json.parse(payload)
         return claims if isinstance(claims, dict) else None
     return None
 
@@ -97,11 +111,27 @@ async def discover(fetcher: Fetcher, issuer: str) -> Mapping[str, object]:
     if metadata.get("issuer") != issuer:
         raise InvalidRequest(
             "oidc: issuer did not match the issuer returned by provider,"
-            f" expected {quote(issuer)} got {quote(str(metadata.get('issuer')))}"
+            f" expected {quote(without_password(issuer))} got {quote(without_password(str(metadata.get('issuer'))))}"
         )
     if not isinstance(key_set := metadata.get("jwks_uri"), str) or not key_set:
         raise InvalidRequest("oidc: the provider names no keys")
     return metadata
+
+
+def _read_published_key(jwk: Mapping[str, object]) -> PublicKey | None:
+    """
+    Read one key of a key set; None if it is not a public key for signatures.
+
+    Providers write such things as C{RSA} into C{alg}, and Consul ignores both that and C{use}. So a key is refused for
+    them only if both say that it is for encryption.
+    """
+    if jwk.get("d") or (jwk.get("use") == "enc" and str(jwk.get("alg")).startswith(_ENCRYPTION_ALGORITHMS)):
+        return None
+    try:
+        key = jwt.PyJWK({name: jwk[name] for name in ("kty", "crv", "n", "e", "x", "y") if jwk.get(name)}).key
+    except (jwt.PyJWTError, ValueError, TypeError, AttributeError, KeyError):
+        return None
+    return key if isinstance(key, PublicKey) else None
 
 
 class PublishedKeys:
@@ -109,7 +139,7 @@ class PublishedKeys:
 
     def __init__(self, fetcher: Fetcher) -> None:
         self._fetcher = fetcher
-        self._keys: list[PublicKey] = []
+        self._jwks: list[Mapping[str, object]] = []
 
     async def verify(self, url: str, token: str, allowed: tuple[str, ...]) -> dict[str, object] | None:
         """
@@ -117,11 +147,20 @@ class PublishedKeys:
 
         @raise InvalidRequest: the keys cannot be fetched.
         """
-        claims = verify_signature(token, self._keys, allowed)
+        try:
+            key_id = jwt.get_unverified_header(token).get("kid")
+        except (jwt.PyJWTError, ValueError):
+            return None
+        claims = verify_signature(token, self._keys(key_id), allowed)
         if claims is None:
             await self.fetch(url)
-            claims = verify_signature(token, self._keys, allowed)
+            claims = verify_signature(token, self._keys(key_id), allowed)
         return claims
+
+    def _keys(self, key_id: object) -> Iterator[PublicKey]:
+        """Read the keys to try, beginning with those that have this ID."""
+        jwks = sorted(self._jwks, key=lambda jwk: jwk.get("kid") != key_id)
+        return filter(None, map(_read_published_key, jwks[:_KEYS_MAX]))
 
     async def fetch(self, url: str) -> None:
         """@raise InvalidRequest: the keys cannot be fetched."""
@@ -129,12 +168,4 @@ class PublishedKeys:
         jwks = document.get("keys") if isinstance(document, dict) else None
         if not isinstance(jwks, list):
             raise InvalidRequest("oidc: failed to decode keys: there are none")
-        keys = []
-        for jwk in jwks[:_KEYS_MAX]:
-            try:
-                key = jwt.PyJWK(jwk).key
-            except (jwt.PyJWTError, ValueError, TypeError, AttributeError):
-                continue  # an unsupported type of key
-            if _algorithms_of(key):
-                keys.append(key)
-        self._keys = keys
+        self._jwks = [jwk for jwk in jwks if isinstance(jwk, dict)]

@@ -27,6 +27,7 @@ from txconsul.providers.jwt_keys import (
     supported_algorithms,
     validate_algorithms,
     verify_signature,
+    without_whitespace,
 )
 from txconsul.records.base import Record
 from txconsul.records.weak_decode import read_config
@@ -100,11 +101,12 @@ class JWTMethod:
 
         @raise InvalidRequest: the token is invalid.
         """
+        token = without_whitespace(token)
         if not token:
             raise InvalidRequest("missing jwt")
         try:
             jwt.get_unverified_header(token)
-        except jwt.PyJWTError as error:
+        except (jwt.PyJWTError, UnicodeError) as error:
             raise InvalidRequest(f"error parsing token: {error}") from None
         config = self._config
         claims = await self._verified_claims(token)
@@ -142,5 +144,6 @@ class JWTMethod:
             issuer = self._config.oidc_discovery_url
             metadata = await discover(self._fetcher, issuer)
             self._issuer, self._key_set = issuer, str(metadata["jwks_uri"])
-            self._allowed = self._config.jwt_supported_algs or supported_algorithms(metadata) or ("RS256",)
+            published = supported_algorithms(metadata, with_secret=False)
+            self._allowed = self._config.jwt_supported_algs or published or ("RS256",)
         return self._key_set

@@ -20,6 +20,7 @@ from txconsul.interfaces import IAuthMethod
 from txconsul.net.http.http1 import Response
 from txconsul.providers.auth_context import AuthMethodContext
 from txconsul.providers.fetcher import ErrorResponse, Fetcher
+from txconsul.providers.jwt_keys import without_whitespace
 from txconsul.records.base import Record
 from txconsul.records.weak_decode import read_config
 
@@ -37,7 +38,7 @@ class _Config(Record, frozen=True):
 
 
 def _is_jwt(token: str) -> bool:
-    return token.count(".") == _PARTS - 1 and token.isascii() and token.isprintable() and " " not in token
+    return token.count(".") == _PARTS - 1 and token.isascii() and token.isprintable()
 
 
 @implementer(IAuthMethod)
@@ -57,12 +58,13 @@ class KubernetesMethod:
         for name, value in required.items():
             if not value:
                 raise InvalidRequest(f"Config.{name} is required")
-        if not _is_jwt(config.service_account_jwt):
+        own_token = without_whitespace(config.service_account_jwt)
+        if not _is_jwt(own_token):
             raise InvalidRequest("Config.ServiceAccountJWT is not a valid JWT")
         with invalid_as("error parsing kubernetes ca cert"):
             self._fetcher = Fetcher(context.network, config.ca_cert, context.environment)
         self._host = (config.host if "://" in config.host else f"https://{config.host}").rstrip("/")
-        self._headers = {"Authorization": f"Bearer {config.service_account_jwt}"}
+        self._headers = {"Authorization": f"Bearer {own_token}"}
 
     async def check(self) -> None:
         """The cluster is not contacted before the first login."""
@@ -73,6 +75,7 @@ class KubernetesMethod:
 
         @raise InvalidRequest: the token is invalid.
         """
+        token = without_whitespace(token)
         if not _is_jwt(token):
             raise InvalidRequest("failed to parse and validate JWT: not a JWT")
         review = {"kind": "TokenReview", "apiVersion": "authentication.k8s.io/v1", "spec": {"token": token}}

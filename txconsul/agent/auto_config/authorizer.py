@@ -57,7 +57,7 @@ class StaticAuthorizer:
         @raise PermissionDenied: the JWT is not valid, or not for this node.
         """
         try:
-            identity = await self._method.identify(jwt.strip())  # Consul's agents send the newline of a file
+            identity = await self._method.identify(jwt)
         except TxconsulError as error:
             raise PermissionDenied(f"Permission denied: Failed JWT authorization: {error}") from None
         if not _NODE_NAME.fullmatch(node):

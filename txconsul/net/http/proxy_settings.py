@@ -44,7 +44,7 @@ def proxy_for(url: SplitResult, environment: Mapping[str, str]) -> SplitResult |
         raise ValueError("refusing to use HTTP_PROXY value in CGI environment; see golang.org/s/cgihttpproxy")
     proxy_url = urlsplit(setting if "://" in setting else f"http://{setting}")
     if proxy_url.scheme != "http" or not proxy_url.hostname:
-        raise ValueError(f"invalid proxy address {setting!r}: only http proxies are supported")
+        raise ValueError(f"invalid proxy address {without_password(setting)!r}: only http proxies are supported")
     return proxy_url
 
 
@@ -84,6 +84,19 @@ def _is_excepted(host: str, port: str, exceptions: str) -> bool:
         if host.endswith(name if name.startswith(".") else f".{name}") or host == name:
             return True
     return False
+
+
+def without_password(url: str) -> str:
+    """
+    Return a URL for an error. All up to the last C{@} counts as the password, since users forget to escape it.
+
+    >>> without_password("https://me:a/b@web/keys"), without_password("me:a@proxy:80"), without_password("http://web:80")
+    ('https://me:***@web/keys', 'me:***@proxy:80', 'http://web:80')
+    """
+    credentials, _, rest = url.rpartition("@")
+    scheme, slashes, _ = credentials.partition("://")
+    colon = credentials.find(":", len(scheme + slashes) if slashes else 0)
+    return url if colon < 0 else f"{url[:colon]}:***@{rest}"
 
 
 def authorization(url: SplitResult) -> str:

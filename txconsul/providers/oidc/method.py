@@ -28,7 +28,7 @@ from txconsul.providers.auth_methods import CALL_SECONDS_MAX
 from txconsul.providers.identity_schema import IdentitySchema
 from txconsul.providers.jwt_claims import ClaimMapper, check_audience, check_issuer, check_oidc_times
 from txconsul.providers.oidc.exchange_queue import ExchangeQueue
-from txconsul.providers.oidc.provider import OpenIDProvider, ProviderURLs
+from txconsul.providers.oidc.provider import OpenIDProvider, ProviderMetadata
 from txconsul.providers.oidc.settings import read_settings
 from txconsul.providers.oidc.states import challenge_of, decrypt_state, encrypt_state, nonce_of, verifier_of
 from txconsul.records.acl.oidc import LOGIN_SECONDS, ACLOIDCAuthURLParams, ACLOIDCCallbackParams, PendingLogin
@@ -38,6 +38,8 @@ from txconsul.records.secrets import same_secret
 META_BYTES_MAX = 1024
 #: The most characters of a redirect URI that an error repeats.
 _URI_CHARACTERS_MAX = 200
+#: Claims of the ID token that userinfo cannot replace.
+_VALIDATED_CLAIMS = frozenset({"iss", "sub", "aud", "azp", "exp", "nbf", "iat", "nonce"})
 
 
 def _refusal(reason: str) -> PermissionDenied:
@@ -71,14 +73,14 @@ class OIDCMethod:
     async def check(self) -> None:
         """Fetch the provider's metadata and keys. @raise InvalidRequest: that has failed."""
         with invalid_as("error checking OIDCDiscoveryURL"):
-            await self._provider.keys.fetch((await self._provider.urls()).keys)
+            await self._provider.keys.fetch((await self._provider.metadata()).keys)
 
     async def identify(self, token: str) -> NoReturn:
         """Refuse a bearer token. An ID token that was issued for another login must not give access."""
         raise InvalidRequest("an auth method of the type oidc takes no bearer token: use login -type=oidc")
 
     async def probe(self) -> None:
-        await self._provider.urls()
+        await self._provider.metadata()
 
     # ---- the first request ----
 
@@ -91,7 +93,7 @@ class OIDCMethod:
         if len(json.encode(params.meta)) > META_BYTES_MAX:
             raise InvalidRequest(f"Meta has more than {META_BYTES_MAX} bytes")
         with invalid_as("the request to the OIDC provider failed"):
-            urls = await self._provider.urls()
+            metadata = await self._provider.metadata()
         login = PendingLogin(id, int(self._now()) + LOGIN_SECONDS, uri, params.meta)
         parameters = {
             "response_type": "code",
@@ -104,7 +106,7 @@ class OIDCMethod:
         }
         if settings.use_pkce is not False:
             parameters |= {"code_challenge": challenge_of(verifier_of(key, login)), "code_challenge_method": "S256"}
-        return _with_query(urls.authorization, parameters)
+        return _with_query(metadata.authorization, parameters)
 
     # ---- the second request ----
 
@@ -134,31 +136,35 @@ class OIDCMethod:
     async def _redeem(self, key: bytes, login: PendingLogin, code: str) -> tuple[LoginIdentity, str]:
         settings = self._settings
         with invalid_as("the request to the OIDC provider failed"):
-            urls = await self._provider.urls()
+            metadata = await self._provider.metadata()
         form = {"grant_type": "authorization_code", "code": code, "redirect_uri": login.redirect_uri}
         if settings.use_pkce is not False:
             form["code_verifier"] = verifier_of(key, login)
-        id_token, access_token = await self._provider.exchange(urls, form, login.id)
-        claims = await self._verified_claims(urls, id_token)
+        id_token, access_token = await self._provider.exchange(metadata, form, login.id)
+        claims = await self._verified_claims(metadata, id_token)
         try:
             self._validate(claims, nonce_of(key, login))
         except InvalidRequest as error:
             raise _refusal(f"the ID token is not valid: {error}") from None
-        claims |= await self._userinfo(urls, access_token, claims["sub"])
+        userinfo = await self._userinfo(metadata, access_token, claims["sub"])
+        claims |= {
+            name: value for name, value in userinfo.items() if value is not None and name not in _VALIDATED_CLAIMS
+        }
         if settings.verbose_logging:
             text = "Claims of a login with OIDC: method={method} claims={claims}"
             self._log.logger.debug(text, method=self._name, claims=json.encode(claims).decode())
-        return self._schema.identity(self._mapper.values(claims)), self._logout_url(urls, id_token)
+        return self._schema.identity(self._mapper.values(claims)), self._logout_url(metadata, id_token)
 
-    async def _verified_claims(self, urls: ProviderURLs, id_token: str) -> dict[str, object]:
-        allowed = self._settings.algorithms or ("RS256",)
+    async def _verified_claims(self, metadata: ProviderMetadata, id_token: str) -> dict[str, object]:
+        allowed = self._settings.algorithms or metadata.algorithms
         try:
             algorithm = jwt.get_unverified_header(id_token).get("alg")
         except (jwt.PyJWTError, ValueError):
             raise _refusal("the ID token is not a signed JWT") from None
         if algorithm not in allowed:
-            raise _refusal(f"the ID token's algorithm {quote(str(algorithm)[:20])} is not in JWTSupportedAlgs")
-        claims = await self._provider.keys.verify(urls.keys, id_token, allowed)
+            where = "JWTSupportedAlgs" if self._settings.algorithms else "the provider's metadata, or not supported"
+            raise _refusal(f"the ID token's algorithm {quote(str(algorithm)[:20])} is not in {where}")
+        claims = await self._provider.verify(metadata, id_token, allowed)
         if claims is None:
             raise _refusal("the ID token's signature is not from a key of the provider")
         return claims
@@ -169,7 +175,7 @@ class OIDCMethod:
         check_oidc_times(claims, self._now())
         audience = claims.get("aud")
         audiences = audience if isinstance(audience, list) else [audience]
-        if settings.client_id not in audiences or claims.get("azp", settings.client_id) != settings.client_id:
+        if settings.client_id not in audiences or claims.get("azp") not in (None, settings.client_id):
             raise InvalidRequest("its audience (aud, azp) is not OIDCClientID")
         check_audience(claims, settings.bound_audiences, strict=False)
         if not same_secret(nonce, str(claims.get("nonce"))):
@@ -177,18 +183,22 @@ class OIDCMethod:
         if not claims.get("sub"):
             raise InvalidRequest("it has no subject (sub)")
 
-    async def _userinfo(self, urls: ProviderURLs, access_token: str, subject: object) -> Mapping[str, object]:
+    async def _userinfo(self, metadata: ProviderMetadata, access_token: str, subject: object) -> Mapping[str, object]:
         """As in Consul, the login continues if the request fails."""
         try:
-            return await self._provider.userinfo(urls, access_token, subject) if urls.userinfo and access_token else {}
+            return (
+                await self._provider.userinfo(metadata, access_token, subject)
+                if metadata.userinfo and access_token
+                else {}
+            )
         except InvalidRequest as error:
             text = "A login with OIDC has only the claims of its ID token: method={method} error={error}"
             self._log.warn(self._name, text, method=self._name, error=error)
             return {}
 
-    def _logout_url(self, urls: ProviderURLs, id_token: str) -> str:
+    def _logout_url(self, metadata: ProviderMetadata, id_token: str) -> str:
         settings = self._settings
-        if not (url := settings.logout_url or urls.logout):
+        if not (url := settings.logout_url or metadata.logout):
             text = "A logout will not end the session at the provider, which names no https URL for it: method={method}"
             self._log.info(self._name, text, method=self._name)
             return ""

@@ -17,6 +17,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from txconsul.errors import InvalidRequest
 from txconsul.language.go.quote import quote
+from txconsul.net.http.proxy_settings import without_password
 from txconsul.providers.jwt_keys import validate_algorithms
 from txconsul.records.acl.requests import HIDDEN
 from txconsul.records.base import Record
@@ -69,7 +70,7 @@ class OIDCSettings(Record, frozen=True):
     verbose_logging: bool = msgspec.field(name="VerboseOIDCLogging", default=False)
 
     def __repr__(self) -> str:
-        return f"<OIDCSettings of {self.issuer}>"
+        return f"<OIDCSettings of {without_password(self.issuer)}>"
 
     def allows_redirect(self, uri: str) -> bool:
         """Whether a redirect URI is listed. The port of a loopback address does not matter."""
