@@ -10,6 +10,7 @@ Source: "Connect CA configuration" in Consul's documentation, and the errors of 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from hashlib import sha256
 from math import isfinite
 from typing import Annotated, Any, TypeVar
 
@@ -167,6 +168,22 @@ def settings_for(provider: str, config: Mapping[str, object] | None, primary: bo
     if provider == "aws-pca":
         _check_aws(settings)
     return settings
+
+
+def state_id(settings: AuthoritySettings, is_primary: bool) -> str:
+    """Return the ID of the built-in authority's key in the state. It is Consul's, whose servers read that state."""
+    return _hashed_id(settings, f"{settings.private_key_type},{settings.private_key_bits},{str(is_primary).lower()}")
+
+
+def old_state_ids(settings: AuthoritySettings, is_primary: bool) -> list[str]:
+    """Return the IDs that older releases of Consul used, the latest first. The oldest had no secondary authorities."""
+    oldest = [f"{settings.private_key},{settings.root_cert}"] if is_primary else []
+    return [_hashed_id(settings, str(is_primary).lower()), *oldest]
+
+
+def _hashed_id(settings: AuthoritySettings, rest: str) -> str:
+    seed = f"{settings.private_key},{settings.root_cert},{rest}"
+    return sha256(seed.encode("utf-8", "surrogateescape")).digest().hex(":")
 
 
 def changes_key(first: Mapping[str, object] | None, second: Mapping[str, object] | None) -> bool:

@@ -121,7 +121,7 @@ def features(store: Store, datacenter: str, members: Iterable[Member]) -> Iterat
     if (shows_ipv6 := _all_use_ipv6(members, datacenter)) != store.virtual_ips.shows_ipv6:
         yield _metadata_write(datacenter, IPV6_SWITCH, "true" if shows_ipv6 else "")
     for feature, value in FEATURES.items():
-        # Intentions from before Consul 1.9 would be lost, because only Consul can convert them.
+        # With intentions from before Consul 1.9, the end of their conversion sets the format.
         if feature not in tables.metadata.rows and not (feature == FORMAT and Command.INTENTION in tables.preserved):
             yield _metadata_write(datacenter, feature, value)
 

@@ -166,6 +166,12 @@ KINDS = {
     "initialization": JobKind(
         CLUSTER, "Initial writes of the leader", "Correct the servers' configuration, or write what is missing."
     ),
+    "repairs": JobKind(
+        CLUSTER,
+        "Repair of data from an older Consul",
+        "The leader's log has the reason. Correct the config entry that it names, or the replication from the primary.",
+        failures_max=3,
+    ),
     "takeover": JobKind(
         CLUSTER,
         "Change of the primary datacenter",

@@ -11,7 +11,6 @@ Source: Consul's documentation of its built-in certificate authority; log entrie
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Awaitable, Callable, Mapping
 from functools import lru_cache, partial
 from typing import cast
@@ -23,12 +22,11 @@ from msgspec.structs import replace
 from zope.interface import implementer
 
 from txconsul.connect import signing
-from txconsul.connect.ca_settings import settings_for
+from txconsul.connect.ca_settings import settings_for, state_id
 from txconsul.connect.certificate_parsing import (
     BadCertificate,
     PrivateKey,
     PublicKey,
-    hex_text,
     read_certificate,
     read_key,
 )
@@ -85,12 +83,7 @@ class BuiltinCA:
         """
         self._settings = settings = settings_for("consul", configuration.config, primary)
         self._cluster_id = configuration.cluster_id
-        # The same ID as Consul's, whose servers read this state.
-        seed = (
-            f"{settings.private_key},{settings.root_cert},{settings.private_key_type},{settings.private_key_bits},"
-            f"{str(primary).lower()}"
-        )
-        self._id = hex_text(hashlib.sha256(seed.encode("utf-8", "surrogateescape")).digest())
+        self._id = state_id(settings, primary)
         self._primary = primary
         self._states = states
         self._change = change

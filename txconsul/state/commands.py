@@ -169,9 +169,7 @@ def _apply_legacy_acl(store: Store, index: int, request: LegacyACL) -> object:
 
 
 def _apply_intention(store: Store, index: int, request: IntentionRequest) -> None:
-    """
-    Change an intention, or delete all intentions in the format from before Consul 1.9, which is not supported here.
-    """
+    """Change an intention, or delete all intentions in the format from before Consul 1.9, which is only read here."""
     if request.mutation is not None:
         store.intentions.change(index, request.op, request.mutation)
         return
@@ -183,6 +181,7 @@ def _apply_intention(store: Store, index: int, request: IntentionRequest) -> Non
         raise InvalidRequest(f"Invalid Intention operation '{request.op}'")
     tables = store.tables
     tables.preserved.pop(Command.INTENTION, None)
+    tables.old_intentions.clear()
     for name in ("connect-intentions", "config-entries"):
         tables.indexes.put(name, index)
     entry = SystemMetadataEntry(key=FORMAT, value=FORMAT_OF_ENTRIES)

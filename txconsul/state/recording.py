@@ -37,6 +37,7 @@ _WITHOUT_VALUES = frozenset({"indexes", "tombstones", "reaped", "peer", "journal
 _GROUPS = frozenset(
     {"acl", "upstream_names", *[f"upstream_names.{name}" for name in ("services", "destinations", "imported")]}
     | {"upstream_names.decisions", "nodes_in_order", "services_in_order", "checks_in_order", "usage"}
+    | {"old_intentions"}
 )
 _SERVICES, _CHECKS, _NAMES = table("services"), table("checks"), watches.service_names()
 _INTENTIONS = watches.config_entries("service-intentions")
@@ -85,6 +86,11 @@ _LOOKUPS: dict[str, Callable[..., _Keys]] = {
     "intentions_by_id": lambda id: [_INTENTIONS],
     "intentions_by_source": lambda name: [_INTENTIONS],
     "nodes_in_order.all": lambda: [table("nodes")],
+    "old_intentions.all": lambda: [table("config-entries"), _INTENTIONS],
+    "old_intentions.of": lambda name: [
+        *(table("config-entries"), _INTENTIONS),
+        watches.config_entry("service-intentions", name),
+    ],
     "services_by_kind": _of_kind,
     "services_by_kind_and_name": lambda pair: _of_kind(*pair),
     "services_by_mesh_name": lambda name: [_NAMES, *_of_mesh(name)],

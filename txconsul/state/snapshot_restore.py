@@ -3,7 +3,7 @@ Fills an empty store from a stream in Consul's snapshot format.
 
 Records are stored unchanged, without the rules that apply to commands: the restored state equals the frozen one, even
 if a command would produce something else today. Indexes come from the records of the index table, or from the other
-records if it has no entry.
+records if it has no entry. The leader repairs old data afterwards; see L{txconsul.leader.repairs}.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from txconsul.records.command import Command
 from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.kv.keys import DirEntry
 from txconsul.records.mesh.federation import FederationStateRequest
+from txconsul.records.mesh.virtual_ip import ServiceVirtualIP
 from txconsul.state.catalog.registrations import kind_indexes, node_index, service_index
 from txconsul.state.db.table import Table
 from txconsul.state.mesh.config_entries import INDEX
@@ -75,6 +76,9 @@ def load(store: Store, source: BinaryIO) -> Iterator[float]:
             journal.clear()  # there are no watches yet, and nothing will be rolled back
             yield 0.99 * source.tell() / total if total else 0.0
     journal.clear()
+    for count, _ in enumerate(store.tables.old_intentions.fill(store.tables.preserved.get(Command.INTENTION, ())), 1):
+        if count % STEP_RECORDS == 0:
+            yield 0.99 if total else 0.0
     # or else the first write of a config entry would compile all chains
     for count, _ in enumerate(store.tables.chain_summaries.update_in_steps(), 1):
         if count % _STEP_CHAINS == 0:
@@ -186,6 +190,8 @@ def _table_reader(tables: Tables, table: Table[object, Record], stored: StoredTa
     def take(value: object) -> None:
         row: Any = read(value)
         try:
+            if isinstance(row, ServiceVirtualIP) and not row.service.service_name.name:
+                return  # from Consul before 1.13; written back without its name, it would stop Consul's restore
             table.put(stored.key(row), row)
         except InvalidRequest as error:
             raise Corrupt(f"a record of {table.name}: {error}") from None

@@ -5,6 +5,7 @@ What a server does only while it is the leader.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
@@ -38,11 +39,12 @@ from txconsul.leader.kv.replication import KeyReplicator
 from txconsul.leader.kv.session_ttl import SessionTTL
 from txconsul.leader.kv.tombstones import Tombstones
 from txconsul.leader.mesh.api_gateways import APIGateways
-from txconsul.leader.mesh.config_entry_replication import ReplicatedConfigEntries
+from txconsul.leader.mesh.config_entry_replication import ReplicatedConfigEntries, has_primary_intentions
 from txconsul.leader.mesh.federation_state_replication import FederationStates
 from txconsul.leader.mesh.federation_state_sync import Federation
 from txconsul.leader.new_leader_event import NewLeaderEvent
 from txconsul.leader.raft_membership import RaftMembership
+from txconsul.leader.repair_duty import RepairDuty
 from txconsul.leader.replication import Replicator
 from txconsul.leader.replication_sources import ReplicationSources
 from txconsul.leader.takeover import PrimaryAgreement, Takeover
@@ -87,12 +89,14 @@ class LeaderDuties(ReportingMultiService):
         self.sources = sources = ReplicationSources(server, group.members)
         self._acl_replication: ACLReplication | None = None
         self._replicators: list[Replicator[Any]] = []
+        has_intentions = None
         if settings.primary:
             primary = sources.of(settings.primary)
             if settings.access:
                 self._acl_replication = ACLReplication(server, primary, self._wall)
             shared = (ReplicatedConfigEntries(server), FederationStates(server))
             self._replicators = [Replicator[Any](server, kind, primary) for kind in shared]
+            has_intentions = partial(has_primary_intentions, server, self._replicators[0])
         self._key_replicators = [
             KeyReplicator(server, row, sources.of(row.source_datacenter), self._wall) for row in settings.kv_replication
         ]
@@ -137,6 +141,7 @@ class LeaderDuties(ReportingMultiService):
             ),
             *self._mesh_duties(group),
             # after the features: services that config entries name get virtual addresses
+            self._takeover.after(RepairDuty(server, has_intentions)),
             self._takeover.after(
                 self._first_writes("config entries", lambda: config_entries(store, datacenter, settings.config_entries))
             ),

@@ -311,7 +311,8 @@ def imported_services(
 def list_all(
     store: Store, request: ConfigEntryListAllRequest, authorizer: Authorizer
 ) -> long_reads.Rows[list[ConfigEntry]]:
-    """All config entries of several kinds."""
+    """All config entries of several kinds. Secondaries copy them, so they include unconverted intentions."""
     kinds = frozenset(request.kinds or _FIRST_KINDS)
-    index, entries = store.config_entries.index, [entry for entry in store.config_entries.list() if entry.KIND in kinds]
+    index, listed = store.config_entries.index, store.intentions.with_old(store.config_entries.list())
+    entries = [entry for entry in listed if entry.KIND in kinds]
     return index, (yield from long_reads.filter_readable(authorizer, entries, _may_read))

@@ -284,7 +284,7 @@ def get(store: Store, request: IntentionQueryRequest, authorizer: Authorizer) ->
 def list_(store: Store, request: IntentionListRequest, authorizer: Authorizer) -> long_reads.Rows[list[Intention]]:
     """All intentions, by precedence."""
     index, row_filter = store.config_entries.index, long_reads.filter_of(request, Intention)
-    intentions = yield from long_reads.gather(() if request.legacy else store.intentions.each())
+    intentions = yield from long_reads.gather(store.intentions.old() if request.legacy else store.intentions.each())
     visible = yield from long_reads.filter_readable(authorizer, intentions, _may_read)
     return index, (
         yield from long_reads.sort_rows((yield from long_reads.apply_filter(row_filter, visible)), precedence_order)

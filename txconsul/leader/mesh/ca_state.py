@@ -84,8 +84,9 @@ class CAState:
         self.changing = changing
 
     def stored_configuration(self) -> CAConfiguration | None:
-        """The configuration; None in a new cluster."""
-        return self._store.tables.ca_config.rows.get("")
+        """The configuration; None in a new cluster. An old Consul without a mesh has a blank one in its snapshots."""
+        configuration = self._store.tables.ca_config.rows.get("")
+        return configuration if configuration is not None and configuration.provider else None
 
     def configuration(self) -> CAConfiguration:
         """@raise NotInitialized: there is none yet."""

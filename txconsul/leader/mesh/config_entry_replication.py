@@ -21,10 +21,10 @@ from txconsul.connect.chain_config_entries import CHAIN_KINDS
 from txconsul.door.long_reads import in_steps
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.server_context import ServerContext
-from txconsul.endpoints.mesh import config_entries
+from txconsul.endpoints.mesh import config_entries, intentions
 from txconsul.endpoints.replicated_writes import NOT_REPLICATED, is_same_entry
 from txconsul.errors import InvalidRequest
-from txconsul.leader.replication import Change, call_datacenter, may_read
+from txconsul.leader.replication import REQUESTS_AT_ONCE, Change, Replicator, call_datacenter, is_anonymous, may_read
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
@@ -33,6 +33,7 @@ from txconsul.records.config_entry.kinds import KINDS
 from txconsul.records.config_entry.mesh import MeshConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryListAllRequest, ConfigEntryQuery, ConfigEntryRequest
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
+from txconsul.records.mesh.intentions import IntentionListRequest
 from txconsul.records.query import QueryOptions
 from txconsul.serf.server_members import UNCHECKED_ENTRIES
 from txconsul.state.machine import StateMachine
@@ -100,6 +101,19 @@ class ReplicatedConfigEntries:
     def _commands(self, requests: Iterable[ConfigEntryRequest]) -> list[Change]:
         datacenter = self._server.status.datacenter
         return [(Command.CONFIG_ENTRY, replace(request, datacenter=datacenter)) for request in requests]
+
+
+async def has_primary_intentions(server: ServerContext, replicator: Replicator[ConfigEntry]) -> bool:
+    """Return whether the primary has converted its intentions from before Consul 1.9, and their entries are here."""
+    request = IntentionListRequest(datacenter=server.primary, legacy=True)
+    response = await call_datacenter(server, intentions.list_, request)
+    if response.value or response.hidden or replicator.omission or replicator.index < max(response.index, 1):
+        return False
+    old = server.store.tables.old_intentions.all() if is_anonymous(server) else []
+    for start in range(0, len(old), REQUESTS_AT_ONCE):
+        if not all(await ReplicatedConfigEntries(server).readable(old[start : start + REQUESTS_AT_ONCE])):
+            return False
+    return True
 
 
 def _upsert_request(entry: ConfigEntry) -> ConfigEntryRequest:

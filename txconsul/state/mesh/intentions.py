@@ -3,7 +3,8 @@ Intentions, which allow or deny connections between services. They are read from
 time.
 
 All intentions for a destination are one C{service-intentions} entry, with one source for each. An intention created
-with the legacy API has an id, which is removed when its entry is written with the config entry API.
+with the legacy API has an id, which is removed when its entry is written with the config entry API. Reads also have
+the intentions from before Consul 1.9 that are not converted yet. Writes see only the stored entries.
 
 Source: Consul's documentation of intentions, their precedence and matching. The error messages are Consul's.
 """
@@ -28,6 +29,7 @@ from txconsul.records.mesh.intentions import ANY, DEFAULT_NAMESPACE, Intention, 
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.ui import IntentionDecision
 from txconsul.state.db.uuid_keys import digits, uuid_key
+from txconsul.state.schema.old_intentions import in_effect
 
 if TYPE_CHECKING:
     from txconsul.state.mesh.config_entries import ConfigEntries
@@ -51,7 +53,7 @@ class Intentions:
 
     @property
     def in_entries(self) -> bool:
-        """Whether intentions are config entries. The format used before that is not supported."""
+        """Whether intentions are config entries. Before that they cannot be changed one at a time."""
         fact = self._tables.metadata.rows.get(FORMAT)
         return fact is not None and fact.value == FORMAT_OF_ENTRIES
 
@@ -59,7 +61,20 @@ class Intentions:
 
     def each(self) -> Iterator[Intention]:
         """All intentions, in no order. They are made as they are needed, from the present state."""
-        return chain.from_iterable(map(_intentions_of, self._entries.list(KIND)))
+        return chain.from_iterable(map(_intentions_of, self.with_old(self._entries.list(KIND))))
+
+    def with_old(self, entries: Iterable[ConfigEntry]) -> Iterable[ConfigEntry]:
+        """Return stored entries, with those for the old intentions as they will be after their conversion."""
+        old = self._tables.old_intentions
+        converted = old.all()
+        if not converted:
+            return entries
+        others = (entry for entry in entries if entry.KIND != KIND or old.of(entry.entry_name) is None)
+        return chain(others, (in_effect(self.entry(entry.name), entry) for entry in converted))
+
+    def old(self) -> Iterator[Intention]:
+        """Return the intentions from before Consul 1.9, until they are converted."""
+        return chain.from_iterable(map(_intentions_of, self._tables.old_intentions.all()))
 
     def with_id(self, id: str) -> Intention | None:
         """
@@ -69,9 +84,11 @@ class Intentions:
         """
         key = uuid_key(id, _LOOKUP)
         entry = self._entry_with_id(key)
-        if entry is None:
-            return None
-        return _intention(entry, next(source for source in _sources(entry) if digits(source.legacy_id) == key))
+        for candidate in self._tables.old_intentions.all() if entry is None else [entry]:
+            for source in _sources(candidate):
+                if digits(source.legacy_id) == key:
+                    return _intention(candidate, source)
+        return None
 
     def _entry_with_id(self, id: str) -> ServiceIntentionsConfigEntry | None:
         keys = self._tables.intentions_by_id.keys(id)
@@ -79,24 +96,27 @@ class Intentions:
 
     def of(self, source: str, destination: str, peer: str = "") -> Intention | None:
         """The intention for exactly these names."""
-        entry = self.entry(destination)
-        if entry is None:
-            return None
+        entry = self._entry_in_effect(destination)
         return next((_intention(entry, one) for one in _sources(entry) if (one.name, one.peer) == (source, peer)), None)
 
     def entry(self, destination: str) -> ServiceIntentionsConfigEntry | None:
-        """The entry for exactly this destination."""
+        """The stored entry for exactly this destination."""
         return as_kind(self._entries.get(KIND, destination), ServiceIntentionsConfigEntry)
+
+    def _entry_in_effect(self, destination: str) -> ServiceIntentionsConfigEntry:
+        """Return the entry of a destination with its old intentions, or an empty one."""
+        old = self._tables.old_intentions.of(destination)
+        return self._entry_of(destination) if old is None else in_effect(self.entry(destination), old)
 
     def for_destination(self, name: str) -> list[Intention]:
         """All intentions that match a destination, sorted by precedence."""
-        entries = [self.entry(destination) for destination in dict.fromkeys((name, ANY))]
+        entries = [self._entry_in_effect(destination) for destination in dict.fromkeys((name, ANY))]
         return _sort_by_precedence(intention for entry in entries for intention in _intentions_of(entry))
 
     def for_source(self, name: str) -> list[Intention]:
         """All intentions that match a source, sorted by precedence."""
         keys = {key for source in (name, ANY) for key in self._tables.intentions_by_source.keys(source)}
-        entries = [self._tables.config_entries.rows[key] for key in keys]
+        entries = self.with_old([self._tables.config_entries.rows[key] for key in keys])
         return _sort_by_precedence(
             _intention(entry, source)
             for entry in entries
@@ -121,7 +141,7 @@ class Intentions:
 
         @cache
         def sources_of(destination: str) -> tuple[ServiceIntentionsConfigEntry, dict[str, SourceIntention]]:
-            entry = self._entry_of(destination)
+            entry = self._entry_in_effect(destination)
             return entry, {source.name: source for source in reversed(_sources(entry)) if not source.peer}
 
         def decide(source: str, destination: str) -> IntentionDecision:

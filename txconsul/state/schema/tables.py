@@ -40,6 +40,7 @@ from txconsul.state.schema.expiring_keys import ExpiringKeys
 from txconsul.state.schema.gateway_kinds import ANY, TERMINATING, linked_services, routed_services
 from txconsul.state.schema.gateways import Gateways
 from txconsul.state.schema.names import PEER, mesh_name, reaches_all, upstream_names
+from txconsul.state.schema.old_intentions import OldIntentions
 from txconsul.state.schema.service_tags import ServiceTags
 from txconsul.state.schema.upstream_names import UpstreamNames
 from txconsul.state.schema.usage import Usage
@@ -71,6 +72,7 @@ class Tables:
     @ivar peer: the peer, in lower case, from which this data was imported; empty for the cluster's own data.
     @ivar imported: the tables of imported data, by peer: a separate catalog for each.
     @ivar preserved: unsupported snapshot records, unchanged: type byte -> values.
+    @ivar old_intentions: the intentions among them, converted.
     """
 
     def __init__(self, around: Tables | None = None, peer: str = "") -> None:
@@ -83,6 +85,7 @@ class Tables:
         self.imported: dict[str, Tables] = {}
         self.chunks = Chunks()
         self.preserved: dict[int, list[object]] = {}
+        self.old_intentions = OldIntentions(self.note)
 
         #: Consul's index table: name of a table, or of a part of one, in lower case -> index of its last change.
         self.indexes: Table[str, int] = Table("index", journal)

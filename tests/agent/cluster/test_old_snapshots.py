@@ -1,0 +1,118 @@
+"""A snapshot of an older Consul is restored under a running leader."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import slow
+from tests.agent.cluster.job_statuses import statuses
+from tests.leader.old_data import OLD_KEY_IDS, add_default_protocol, add_intentions, move_key
+from tests.state.driving import rows
+from txconsul.records.command import Command
+from txconsul.records.mesh.ca import CAConfiguration
+from txconsul.state.store import Store
+from txconsul.testing import MemoryAgent, MemoryCluster
+
+
+def store_of(server: MemoryAgent) -> Store:
+    agent: Any = server.agent
+    store: Store = agent.delegate.server.store
+    return store
+
+
+def is_allowed(agent: MemoryAgent, source: str = "web") -> bool:
+    response = agent.ask("GET", f"/v1/connect/intentions/check?source={source}&destination=db&stale")
+    allowed: bool = response.json()["Allowed"]
+    return allowed
+
+
+class OldSnapshotTests(SynchronousTestCase):
+    def start(self, *sizes: int, **more: Any) -> None:
+        self.cluster = MemoryCluster(*sizes, **more).start()
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(2)
+
+    def leader(self, datacenter: str = "dc1") -> MemoryAgent:
+        leader = self.cluster.leader(datacenter)
+        assert leader is not None
+        return leader
+
+    def restore(self, make_old: Callable[[Store], object], datacenter: str = "dc1") -> None:
+        """Change the leader's tables, and restore their snapshot."""
+        leader = self.leader(datacenter)
+        make_old(store_of(leader))
+        self.assertEqual(leader.ask("PUT", "/v1/snapshot", leader.ask("GET", "/v1/snapshot").body).status, 200)
+
+    def is_converted(self, server: MemoryAgent) -> bool:
+        return Command.INTENTION not in store_of(server).tables.preserved
+
+    @slow
+    def test_mesh(self) -> None:
+        """The mesh has its protocol, intentions and certificates, and all servers have the same state."""
+
+        def make_old(store: Store) -> None:
+            add_default_protocol(store)
+            add_intentions(store, "web db deny")
+            move_key(store, OLD_KEY_IDS[0])
+
+        self.start(3)
+        self.restore(make_old)
+        self.cluster.advance(3)
+        for server in self.cluster.servers:
+            self.assertEqual(server.ask("GET", "/v1/discovery-chain/db").json()["Chain"]["Protocol"], "http")
+            self.assertEqual(server.ask("GET", "/v1/agent/connect/ca/leaf/web").status, 200)
+            self.assertFalse(is_allowed(server))
+            self.assertTrue(self.is_converted(server))
+        self.cluster.advance(1)
+        for server in self.cluster.servers:
+            self.assertEqual(rows(store_of(server)), rows(store_of(self.leader())))
+
+    def test_blankAuthority(self) -> None:
+        """A blank configuration of the CA counts as none."""
+
+        def make_old(store: Store) -> None:
+            store.tables.ca_config.put("", CAConfiguration())
+            for id in [*store.tables.ca_roots.rows]:
+                store.tables.ca_roots.remove(id)
+
+        self.start(1)
+        self.restore(make_old)
+        self.assertEqual(self.leader().ask("GET", "/v1/agent/connect/ca/leaf/web").status, 200)
+
+    def test_secondRestore(self) -> None:
+        """No command of the repairs is proposed while a restore runs, since it would apply to the new state."""
+        self.start(1)
+        agent: Any = self.leader().agent
+        restoring = self.patch(type(agent.delegate.server.context.consensus), "is_restoring", True)
+        self.restore(lambda store: add_intentions(store, "web db deny"))
+        self.cluster.advance(2)
+        self.assertFalse(self.is_converted(self.leader()))
+        self.assertFalse(is_allowed(self.leader()))
+        restoring.restore()
+        self.cluster.until(lambda: self.is_converted(self.leader()))
+
+    @slow
+    def test_secondary(self) -> None:
+        """A secondary keeps its old intentions until the primary has converted its own, and it has the entries."""
+        self.start(1, datacenters=("dc1", "dc2"), configuration={"primary_datacenter": "dc1"})
+        primary, secondary = self.leader(), self.leader("dc2")
+        agent: Any = primary.agent
+        duty = next(
+            one for one in agent.delegate.server.duties if getattr(getattr(one, "_duty", None), "name", "") == "repairs"
+        )
+        waiting = self.patch(duty._duty, "_check", lambda: None)
+        self.restore(lambda store: (add_default_protocol(store), add_intentions(store, "web db deny")))
+        self.cluster.until(lambda: not is_allowed(secondary))
+        self.restore(lambda store: add_intentions(store, "web db deny", "api db deny"), "dc2")
+        self.cluster.advance(10)
+        self.assertFalse(is_allowed(secondary, "api"))
+        self.assertTrue(statuses(secondary)["repairs", ""].is_failing)
+        waiting.restore()
+        duty._duty._check()
+        self.cluster.until(lambda: is_allowed(secondary) or self.is_converted(secondary))
+        self.assertEqual((is_allowed(secondary), is_allowed(secondary, "api")), (False, True))
+        self.assertEqual(secondary.ask("GET", "/v1/discovery-chain/db").json()["Chain"]["Protocol"], "http")
+        self.assertFalse(statuses(secondary)["repairs", ""].is_failing)

@@ -1,0 +1,106 @@
+"""Proposes the commands of L{txconsul.leader.repairs}, on a new leader and after each restore."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from twisted.internet.defer import CancelledError, Deferred
+from twisted.python.failure import Failure
+
+from txconsul.backoff import Backoff
+from txconsul.door.server_context import ServerContext
+from txconsul.errors import InvalidRequest, Unavailable
+from txconsul.leader.repairs import DELETE_OLD_INTENTIONS, RepairCommand, Repairs, repairs
+from txconsul.leader.state_watcher import StateWatcher
+from txconsul.metrics.jobs import Job
+from txconsul.records.command import Command
+from txconsul.serf.server_members import UNCHECKED_ENTRIES
+from txconsul.state.commands import encode_command
+from txconsul.state.schema.tables import Tables
+from txconsul.steps import Steps
+
+#: The pauses after a repair that failed, or that waits for the primary datacenter.
+RETRY = Backoff(1.0, 60.0)
+
+
+class RepairDuty(StateWatcher):
+    """While leading: repair what an older Consul has stored, until nothing is left."""
+
+    name = "repairs"
+
+    def __init__(self, server: ServerContext, has_primary_intentions: Callable[[], Awaitable[bool]] | None) -> None:
+        """
+        @param has_primary_intentions: returns whether this datacenter has copies of all config entries that replace
+            the old intentions; None in the primary datacenter.
+        """
+        super().__init__(server.store, server.clock)
+        self._server = server
+        self._has_primary_intentions = has_primary_intentions
+        self._job = Job("repairs", server.clock.seconds)
+        self.jobs = [self._job]
+        self._repairing: Deferred[None] | None = None
+        self._failures = 0
+
+    def stopService(self) -> object:
+        """Leadership was lost, or a snapshot was restored."""
+        super().stopService()
+        self._failures = 0
+        if self._repairing is not None:
+            self._repairing.cancel()
+        return None
+
+    def _check(self) -> None:
+        self._repairing = Deferred.fromCoroutine(self._repair_all(self._store.tables))
+        self._repairing.addCallbacks(lambda _: self._job.succeeded(), self._on_failure)
+
+    def _on_failure(self, reason: Failure) -> None:
+        if self.running and not reason.check(CancelledError):
+            self._failures += 1
+            # The first attempt often comes before the primary datacenter is known.
+            if self._failures > 1:
+                self._log.warn("Cannot repair data of an older Consul yet: {error}", error=reason.getErrorMessage())
+            self._job.failed(reason.getErrorMessage().partition(":")[0])  # the rest may name services
+            self._check_in(RETRY.pause(self._failures))
+
+    async def _repair_all(self, tables: Tables) -> None:
+        """@raise InvalidRequest: a command had no effect. The others were proposed nevertheless."""
+        server, is_copied = self._server, self._has_primary_intentions
+        here = f".{server.status.datacenter}"
+        may_skip = not any(name.endswith(here) for name in server.leader.servers_without(UNCHECKED_ENTRIES))
+        commands = repairs(self._store, is_primary=is_copied is None, may_skip_validation=may_skip)
+        problem, subject = "", ""
+        while repair := await server.slices.run(self._next_repair(commands, tables)):
+            if repair.subject != subject:
+                subject = repair.subject
+                self._log.info("Repairing stored data: {subject}", subject=subject)
+            problem = await self._propose(repair, tables) or problem
+        if is_copied is not None and Command.INTENTION in tables.preserved:
+            if not await is_copied():
+                raise Unavailable(f"{DELETE_OLD_INTENTIONS.subject} wait for the entries of the primary datacenter")
+            problem = await self._propose(DELETE_OLD_INTENTIONS, tables) or problem
+        if problem:
+            raise InvalidRequest(problem)
+
+    def _next_repair(self, commands: Repairs, tables: Tables) -> Steps[RepairCommand | None]:
+        for repair in commands:
+            if repair is not None:
+                return repair
+            yield
+            self._require_same_state(tables)
+        return None
+
+    async def _propose(self, repair: RepairCommand, tables: Tables) -> str:
+        """Commit a command. @return: why it had no effect; empty if it had."""
+        self._require_same_state(tables)
+        try:
+            result = await self._server.consensus.propose(
+                encode_command(repair.command, repair.request), repair.request
+            )
+        except InvalidRequest as refusal:
+            result = refusal
+        return repair.problem(result)
+
+    def _require_same_state(self, tables: Tables) -> None:
+        """@raise Unavailable: a command would be applied to a restored state, whose intentions it could delete."""
+        if self._server.consensus.is_restoring or tables is not self._store.tables:
+            raise Unavailable("the restore of a snapshot has interrupted the repairs")
