@@ -9,16 +9,15 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import signal
-import subprocess
 from base64 import b64encode
 from pathlib import Path
 from typing import Any
 from unittest import SkipTest
 
+from tests.cli.invoking import invoke
 from tests.real.cluster import PATIENT
-from tests.real.process import COMMAND, PATIENT_GOSSIP, ROOT, Process, ProcessTestCase, environment, fetch
+from tests.real.process import COMMAND, PATIENT_GOSSIP, Process, ProcessTestCase, fetch
 
 Program = tuple[str, ...]
 
@@ -40,12 +39,6 @@ CONFIGURATION = {
     "ports": {"dns": -1, "grpc_tls": -1},
     "disable_update_check": True,
 }
-
-
-def copy_files(old: Path, new: Path) -> None:
-    """Run the script of the documentation, for these directories."""
-    (script,) = re.findall(r"```sh\nold=.*?\n(.*?)```", Path(ROOT, "docs", "migrating.md").read_text(), re.DOTALL)
-    subprocess.run(["sh", "-ec", script], env=environment(old=str(old), new=str(new)), check=True)
 
 
 class Node:
@@ -72,10 +65,16 @@ class Node:
 
     def replace(self, program: Program) -> None:
         """Start another agent with the files of the one that has ended."""
-        self.process.wait()
-        old, self.data = self.data, Path(f"{self.data}-next")
-        copy_files(old, self.data)
+        new = Path(f"{self.data}-next")
+        self.copy_files(new)
+        self.data = new
         self.start(program)
+
+    def copy_files(self, new: Path) -> None:
+        """Wait until the agent has ended, and copy its files."""
+        self.process.wait()
+        outcome = invoke("migrate", "copy", str(self.data), str(new))
+        self._case.assertEqual(outcome.status, 0, outcome.err)
 
     def start_command(self, *words: str) -> Process:
         """Start a command of the agent's program."""
@@ -149,6 +148,8 @@ class MigrationTestCase(ProcessTestCase):
 
     def replace_client(self, program: Program) -> None:
         """Replace the client agent."""
+        refused = invoke("migrate", "copy", str(self.client.data), f"{self.client.data}-early")
+        self.assertIn("An agent runs on", refused.err)
         self.client.process.signal(signal.SIGTERM)
         self.client.replace(program)
 
@@ -156,13 +157,13 @@ class MigrationTestCase(ProcessTestCase):
         """Move a cluster with one server to a new server with the name and files of the old one."""
         (old,) = self.servers
         new = Node(self, old.name, server=True, bootstrap_expect=1)
-        copy_files(old.data, new.data)
-        new.start(program)
-        new.put("kv/started", "yes")
         archive = f"{new.data}.snap"
         old.run("snapshot", "save", archive)
-        new.run("snapshot", "restore", archive)
         old.process.kill()
+        old.copy_files(new.data)
+        new.start(program)
+        new.put("kv/started", "yes")
+        new.run("snapshot", "restore", archive)
         self.servers = [new]
         self.client.settings["retry_join"] = [new.host]
         self.replace_client(program)

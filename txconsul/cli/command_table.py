@@ -142,6 +142,9 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
     ("maint",): CommandRow("Switch maintenance mode of a node or service", ".commands.agent_control:maint"),
     ("members",): CommandRow("List the members of the cluster", ".commands.members:members"),
     ("migrate",): CommandRow("Move from Consul to txconsul, or back"),
+    ("migrate", "check"): CommandRow(
+        "Show what would fail or differ after a move from Consul", ".commands.migrate.check:run", on_windows=False
+    ),
     ("migrate", "copy"): CommandRow(
         "Copy a stopped agent's files to a new data directory", ".commands.migrate.copy:run", on_windows=False
     ),

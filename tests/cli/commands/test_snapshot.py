@@ -384,7 +384,8 @@ class RestoreTests(FileTestCase):
         """The file is sent unchanged, with its length."""
         agent = FakeAgent({"PUT /v1/snapshot": answer()})
         outcome = invoke("snapshot", "restore", self.file(b"\x00" * 300_000), agent=agent)
-        self.assertEqual((outcome.status, outcome.out, outcome.err), (0, b"Restored snapshot\n", ""))
+        self.assertEqual((outcome.status, outcome.out), (0, b"Restored snapshot\n"))
+        self.assertRegex(outcome.err, "^Warning: the restored objects were not checked: .*invalid header\n$")
         self.assertEqual(agent.requests[0].headers["Content-Length"], "300000")
         self.assertEqual(agent.bodies, [b"\x00" * 300_000])
 

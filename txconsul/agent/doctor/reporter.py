@@ -61,6 +61,7 @@ from txconsul.swim.messages import MemberState
 
 if TYPE_CHECKING:
     from txconsul.agent.doctor.client_reports import ClientReports
+    from txconsul.agent.object_check.after_restore import RestoredObjects
 
 #: Older syncs of the Raft log are ignored: they say nothing about the disk's current speed.
 _SYNC_AGE_SECONDS = 600.0
@@ -109,6 +110,7 @@ class Reporter:
         stored: StoredItems,
         clients: ClientReports | None,
         warnings: AgentWarnings,
+        restored: RestoredObjects | None,
     ) -> None:
         """
         @param listener_certificates: returns those that nothing renews by itself.
@@ -133,6 +135,7 @@ class Reporter:
         self._jobs = jobs
         self._stored = stored
         self._warnings = warnings
+        self._restored = restored
         self.clients = clients
         self._announcer = CopyAnnouncer(pools.lan)
         self.history = MemberHistory(pools.lan, wall_ns, self._group, self._zone_tag, directory, writer)
@@ -214,6 +217,7 @@ class Reporter:
             members=members,
             obstacle=obstacle,
             warnings=self._warnings.codes,
+            broken_objects=None if self._restored is None else self._restored.report(authorizer),
         )
         return self._with_raft(self.with_stored_data(report))
 
@@ -275,6 +279,7 @@ class Reporter:
             "obstacle": server.consensus.obstacle,
             "hanging disk": self._unfinished(),
             "refused": self._refused,
+            "restored objects": self._restored is not None and self._restored.has_failures,
             "disk": self.outcomes.unfinished(),
             "probe": any(gauge.value for gauge in self.outcomes.gauges()),
             "pings": self._pools.lan.core.swim.unanswered,

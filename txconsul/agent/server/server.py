@@ -106,7 +106,7 @@ class ServerService(ReportingMultiService, Observer):
     @ivar guards: those of a secured or an open cluster.
     @ivar mesh: its parts for the service mesh and for cluster peers.
     @ivar duties: what it does only while it is the leader.
-    @ivar restored: called when an operator has restored a snapshot through this leader.
+    @ivar on_restore: these are called when an operator has restored a snapshot through this leader.
     @ivar ready: fires when there is a leader for the first time.
     @ivar before_leading: if it is set, a new leader waits for its result before it begins its duties.
     """
@@ -309,7 +309,8 @@ class ServerService(ReportingMultiService, Observer):
         )
         RaftSamples(self.consensus, self.machine, environment.busy_seconds, clock, metrics).setServiceParent(self)
         self.ready: Deferred[None] = Deferred()
-        self.restored: Callable[[], object] = lambda: None
+        self.on_restore: list[Callable[[], object]] = []
+        self.ca_plugins = ca_plugins
 
     def _other_jobs(self) -> Iterator[Job]:
         yield self.consensus.snapshot_job
@@ -433,7 +434,8 @@ class ServerService(ReportingMultiService, Observer):
 
     def _on_restore(self) -> None:
         """Restart the duties after an operator has restored a snapshot."""
-        self.restored()
+        for listener in self.on_restore:
+            listener()
         here = self._settings.datacenter
         origins = {node.datacenter.lower() for node in self.store.catalog.service_nodes(SERVERS_SERVICE)[1]} - {""}
         if origins and here not in origins:

@@ -27,6 +27,12 @@ BATCH_COMMANDS = 100
 Commands = list[tuple[Command, Record]]
 
 
+def rows_of_node(tables: Tables, node: str) -> int:
+    """Count the sessions, services and checks of a node. Its name is in lower case."""
+    indexes = (tables.sessions_by_node, tables.services_by_node, tables.checks_by_node)
+    return sum([index.count(node) for index in indexes])
+
+
 def before_deregistration(store: Store, request: DeregisterRequest) -> Commands:
     """The next commands that make a deregistration smaller; none if it is small enough."""
     tables, node = store.tables, request.node.lower()
@@ -34,8 +40,7 @@ def before_deregistration(store: Store, request: DeregisterRequest) -> Commands:
         return _end_sessions_of_checks(tables, tables.checks_by_instance.keys((node, request.service_id.lower())))
     if request.check_id:
         return _end_sessions_of_checks(tables, [(node, request.check_id.lower())])
-    indexes = (tables.sessions_by_node, tables.services_by_node, tables.checks_by_node)
-    if sum([index.count(node) for index in indexes]) <= ROWS_MAX:
+    if rows_of_node(tables, node) <= ROWS_MAX:
         return []
     # Sessions go first, since one check may end them all. Checks go last, or a failing service would seem healthy.
     if node in tables.sessions_by_node:

@@ -101,6 +101,12 @@ class MeshConfigEntry(ConfigEntry, frozen=True):
         """The fixed name of the only C{mesh} entry."""
         return "mesh"
 
+    @property
+    def request_normalization(self) -> RequestNormalizationMeshConfig | None:
+        """The rules for the paths of incoming requests, if there are any."""
+        incoming = self.http and self.http.incoming
+        return incoming.request_normalization if incoming else None
+
     def validate(self) -> None:
         """@raise InvalidRequest: Envoy does not support the TLS or normalization settings."""
         super().validate()
@@ -109,9 +115,7 @@ class MeshConfigEntry(ConfigEntry, frozen=True):
                 where = f"error in {name} TLS configuration: "
                 check_tls(tls.tls_min_version, tls.tls_max_version, tls.cipher_suites, where)
                 check_curves(tls.tls_min_version, tls.tls_max_version, tls.ecdh_curves, where)
-        incoming = self.http and self.http.incoming
-        rules = incoming and incoming.request_normalization
-        if rules:
+        if rules := self.request_normalization:
             _check_choice("PathWithEscapedSlashesAction", rules.path_with_escaped_slashes_action, _ESCAPED_SLASHES)
             _check_choice("HeadersWithUnderscoresAction", rules.headers_with_underscores_action, _UNDERSCORES)
 

@@ -10,6 +10,7 @@ from txconsul.records.operator.checks_not_run import ChecksNotRun
 from txconsul.records.operator.client_problems import MemberProblems
 from txconsul.records.operator.datacenter_links import DatacenterLink
 from txconsul.records.operator.jobs import JobStatus
+from txconsul.records.operator.object_problems import BrokenObjects
 from txconsul.records.operator.probes import ProbeResult, ProbeSummary, UnfinishedWork
 from txconsul.records.raft.log import NO_TIME
 
@@ -200,6 +201,7 @@ class AgentReport(Record, frozen=True):
     @ivar members: what a server knows of the other members; None if it takes no reports.
     @ivar obstacle: the code for why gossip with the servers fails, if they refuse this agent's key or certificate.
     @ivar warnings: the codes of what it warns of.
+    @ivar broken_objects: at a server that has restored a snapshot.
     """
 
     node: str = ""
@@ -249,6 +251,7 @@ class AgentReport(Record, frozen=True):
     unimplemented_gates: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
     not_run: Annotated[ChecksNotRun | None, OMIT_JSON, OMIT_WIRE] = None
     warnings: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
+    broken_objects: Annotated[BrokenObjects | None, OMIT_JSON, OMIT_WIRE] = None
 
 
 class SilentServer(Record, frozen=True):

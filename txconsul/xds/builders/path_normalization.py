@@ -32,8 +32,7 @@ _DENY_DOT_SEGMENTS = {
 
 def mesh_normalization(out: Output) -> RequestNormalizationMeshConfig:
     """The rules of the C{mesh} entry for incoming requests."""
-    http = out.options.mesh.http
-    return (http and http.incoming and http.incoming.request_normalization) or RequestNormalizationMeshConfig()
+    return out.options.mesh.request_normalization or RequestNormalizationMeshConfig()
 
 
 def dot_segment_filters(rules: RequestNormalizationMeshConfig | None) -> list[Message]:

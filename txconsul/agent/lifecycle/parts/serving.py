@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from txconsul.agent.doctor.client_reports import ClientReports
     from txconsul.agent.mesh.registered_proxies import RegisteredProxies
     from txconsul.agent.mesh.xds_server import XDSServer
+    from txconsul.agent.object_check.after_restore import RestoredObjects
 
 
 class ServingParts:
@@ -242,10 +243,22 @@ class ServingParts:
             stored=basic.stored,
             clients=self._make_client_reports(),
             warnings=basic.warnings,
+            restored=self._make_restored_objects(),
         )
         if server is None:
             self._send_problems(reporter)
         return Examiner(reporter, cluster.pools, cluster.routing, context, basic.environment.wall_ns, basic.tokens)
+
+    def _make_restored_objects(self) -> RestoredObjects | None:
+        server = self._requests.server
+        if server is None:
+            return None
+        from txconsul.agent.object_check.after_restore import RestoredObjects  # client agents do not load it
+
+        restored = RestoredObjects(server.context, server.ca_plugins, self._basic.environment.now_utc)
+        restored.setServiceParent(server)
+        server.on_restore.append(restored.snapshot_restored)
+        return restored
 
     def _make_client_reports(self) -> ClientReports | None:
         """Only a server loads this code."""
@@ -279,7 +292,7 @@ class ServingParts:
                 server.context, server.consensus, cluster.pools.lan, examiner.signs, examiner.examine_alone
             )
             recorder.setServiceParent(server)
-            server.restored = recorder.snapshot_restored
+            server.on_restore.append(recorder.snapshot_restored)
             cluster.pools.listen(recorder.on_event)
             basic.telemetry.listeners.append(recorder.on_interval)
         context = self._requests.context

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import BinaryIO
 
+from txconsul.cli.api_client import APIResponse
 from txconsul.cli.command_call import Call, Failed, failing
 from txconsul.cli.files import temporary_file
 from txconsul.errors import Corrupt, TxconsulError
@@ -51,6 +52,19 @@ def open_snapshot(name: str) -> Iterator[tuple[SnapshotMeta, BinaryIO]]:
             return
         with temporary_file() as spool:
             yield _read(file, spool, "Error reading snapshot: "), spool
+
+
+@contextmanager
+def open_download(response: APIResponse) -> Iterator[tuple[SnapshotMeta, BinaryIO]]:
+    """Like L{open_snapshot}, for the response to C{GET /v1/snapshot}. Its files have no names, since it has secrets."""
+    with temporary_file() as archive, temporary_file() as spool:
+        try:
+            while piece := response.read(_PIECE_BYTES):
+                archive.write(piece)
+            archive.seek(0)
+        except OSError as error:
+            raise Failed(f"Error saving snapshot: {system_error(error)}") from None
+        yield _read(archive, spool, "Error reading snapshot: "), spool
 
 
 def verify_snapshot(name: str) -> int:

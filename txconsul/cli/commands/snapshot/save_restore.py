@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import os
 import stat
+import sys
 from collections.abc import Iterator
 from typing import BinaryIO
 
 from txconsul.cli.api_client import APIClient, APIResponse
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.snapshot.file import datacenter_of, file_argument, verify_snapshot
+from txconsul.cli.commands.snapshot.object_problems import warn_of_broken_objects
 from txconsul.cli.files import replace_file, sync_folder
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
@@ -138,7 +140,8 @@ def restore(call: Call) -> None:
       and sessions and locks are those of the snapshot.
 
       Use it for new servers after a disaster. No server should fail while it runs.
-      Where ACLs are enabled the token needs management rights.
+      Where ACLs are enabled the token needs management rights. Afterwards it warns
+      of restored objects that do not work: see 'txconsul migrate check'.
 
           $ txconsul snapshot restore monday.snap
     """
@@ -156,6 +159,8 @@ def restore(call: Call) -> None:
     except OSError as error:
         raise Failed(f"Error opening snapshot file: {file_error(error, name)}") from None
     call.print("Restored snapshot")
+    if stat.S_ISREG(status.st_mode) and sys.platform != "win32":  # a server's code does not run there
+        warn_of_broken_objects(call, name)
 
 
 def _warn_if_foreign(call: Call, client: APIClient, origin: str) -> None:

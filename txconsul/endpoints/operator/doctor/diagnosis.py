@@ -29,6 +29,7 @@ from txconsul.endpoints.operator.doctor.network import check_datacenters, check_
 from txconsul.endpoints.operator.doctor.primaries import check_primaries
 from txconsul.endpoints.operator.doctor.probes import check_probes, commits_nothing, summarize_probes, verdict
 from txconsul.endpoints.operator.doctor.request_limits import check_request_limits
+from txconsul.endpoints.operator.doctor.restored_objects import check_restored_objects
 from txconsul.endpoints.operator.doctor.server_summary import failure_tolerance, summarize_servers
 from txconsul.endpoints.operator.doctor.servers import START_MISSING_SERVERS, START_SERVERS, check_servers
 from txconsul.endpoints.operator.doctor.warnings import check_warnings
@@ -77,6 +78,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_request_limits(examination),
         *check_external_checks(examination),
         *check_feature_gates(examination),
+        *check_restored_objects(examination),
         *check_probes(examination, summary),
     ]
     findings = with_member_findings(findings, examination, datacenter)

@@ -1,0 +1,272 @@
+"""C{migrate check} names what fails or differs, and nothing else."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from msgspec.structs import replace
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.agent.object_check.states import ID, State
+from tests.cli.invoking import FakeAgent, answer, invoke
+from txconsul.codec.config_entry import entry_from
+from txconsul.codec.gomsgpack import pack
+from txconsul.records.catalog.prepared_queries import PreparedQuery, QueryTemplateOptions, ServiceQuery
+from txconsul.records.command import Command
+from txconsul.state.db.uuid_keys import query_key
+
+JWKS = {"JWKSURL": "https://keys.example.com/"}
+SECRET = "s3cr3t-0123456789"
+OIDC = {"OIDCDiscoveryURL": "https://a.example.com", "OIDCClientID": "a", "AllowedRedirectURIs": ["https://b/"]}
+VAULT = {"Address": "https://vault.example.com", "RootPKIPath": "root", "IntermediatePKIPath": "next"}
+HTTP = {"Protocol": "http"}
+TO_B = [{"Match": {"HTTP": {"PathPrefix": "/"}}, "Destination": {"Service": "b"}}]
+
+
+def authority(state, provider, **config):
+    state.tables.ca_config.put("", replace(state.tables.ca_config.rows[""], provider=provider, config=config))
+    return state
+
+
+def without_key(state):
+    state.tables.ca_builtin.remove(next(iter(state.tables.ca_builtin.rows)))
+    return state
+
+
+def template(state, name, regexp):
+    options = QueryTemplateOptions(type="name_prefix_match", regexp=regexp)
+    query = PreparedQuery(id=ID, name=name, token=SECRET, template=options, service=ServiceQuery(service="web"))
+    state.tables.prepared_queries.put(query_key(ID), query)
+    return state
+
+
+def many_services(state, count):
+    for number in range(count):
+        state.service(f"s{number}")
+    return state
+
+
+def permission(state, **fields):
+    sources = [{"Name": "a", "Permissions": [fields]}]
+    return state.entry("service-defaults", "web", **HTTP).entry("service-intentions", "web", Sources=sources)
+
+
+def inverted(state, action):
+    return permission(state, Action=action, HTTP={"Header": [{"Name": "a", "Exact": "b", "Invert": True}]})
+
+
+def extension(state, name, service="db", **fields):
+    return state.entry("service-defaults", service, EnvoyExtensions=[{"Name": name, "Arguments": {}, **fields}])
+
+
+def ingress(state, protocol):
+    listeners = [{"Port": 80, "Protocol": protocol, "Services": [{"Name": "web"}]}]
+    return state.entry("service-defaults", "web", Protocol=protocol).entry("ingress-gateway", "in", Listeners=listeners)
+
+
+def unnormalized(state):
+    rules = {"RequestNormalization": {"InsecureDisablePathNormalization": True}}
+    ingress(state, "http")
+    state.tables.config_entries.put(("mesh", "mesh"), entry_from({"Kind": "mesh", "HTTP": {"Incoming": rules}}))
+    return state
+
+
+#: For each case: what changes an ordinary state, and the beginnings of its findings.
+CASES = {
+    "ordinary": (lambda s: s,),
+    "policy": (lambda s: s.policy('key "a" { policy = "read" }'),),
+    "unreadablePolicy": (lambda s: s.policy("key {{"), "fails policy p: It cannot be read"),
+    "trailingComma": (lambda s: s.policy('{"acl": "read",}'), "differs policy p: It applies"),
+    "ignoredRestriction": (lambda s: s.policy('keys "a" { policy = "deny" }'), "differs policy p: It applies"),
+    "method": (lambda s: s.method(**JWKS, ClockSkewLeeway=5e9).binding_rule(bind_name="web"),),
+    "missingType": (lambda s: s.method("aws-iam").binding_rule(bind_name="web"), "fails auth method m: No login"),
+    "brokenMethod": (lambda s: s.method(JWTValidationPubKeys=["x"]), "fails auth method m"),
+    "bindingRule": (lambda s: s.method(**JWKS).binding_rule(bind_name="${no}"), f"fails binding rule {ID}"),
+    "vault": (lambda s: authority(s, "vault", Token=SECRET, **VAULT),),
+    "vaultWithoutToken": (lambda s: authority(s, "vault", **VAULT), "fails certificate authority vault"),
+    "awsAuthority": (lambda s: authority(s, "aws-pca"), "fails certificate authority aws-pca: the CA provider"),
+    "authorityWithoutKey": (without_key, "fails certificate authority consul: provider not initialized"),
+    "template": (lambda s: template(s, "q", "a+"),),
+    "brokenTemplate": (lambda s: template(s, "q", "("), "fails prepared query q: Bad Regexp"),
+    "unnamedTemplate": (lambda s: template(s, "", "("), "fails prepared query (without a name, for web)"),
+    "node": (lambda s: many_services(s, 400),),
+    "largeNode": (lambda s: many_services(s, 401), "differs node n: It has more than 400"),
+    "chain": (
+        lambda s: (
+            s.entry("proxy-defaults", "global", Config={"protocol": "http"})
+            .entry("service-router", "db", Routes=TO_B)
+            .sidecar()
+        ),
+    ),
+    "brokenChain": (
+        lambda s: s.entry("service-router", "db", Routes=TO_B).sidecar(),
+        "fails discovery chain db",
+        "fails proxy n/proxy: The query for the discovery chain of db fails",
+    ),
+    "rejectedByEnvoy": (
+        lambda s: permission(s, Action="allow", HTTP={"PathRegex": "(?=a)"}),
+        "fails config entry service-intentions/web",
+    ),
+    "invertedAllow": (lambda s: inverted(s, "allow"),),
+    "invertedDeny": (lambda s: inverted(s, "deny"), "differs config entry service-intentions/web: Its 'deny'"),
+    "jwt": (
+        lambda s: permission(s, Action="allow", HTTP={"PathPrefix": "/"}, JWT={"Providers": [{"Name": "a"}]}),
+        "differs config entry service-intentions/web: A request without",
+    ),
+    "wasm": (
+        lambda s: extension(s, "builtin/wasm"),
+        "differs config entry service-defaults/db: A token needs mesh:write",
+        "differs config entry service-defaults/db: Traffic is refused",
+    ),
+    "lambda": (
+        lambda s: extension(s, "builtin/aws/lambda").sidecar(),
+        "fails config entry service-defaults/db: txconsul lacks",
+        "fails proxy n/proxy: A setting has no effect",
+        "differs config entry service-defaults/db: A token needs mesh:write",
+    ),
+    "brokenFilter": (
+        lambda s: extension(s, "builtin/lua", "web").sidecar(),
+        "fails proxy n/proxy: Envoy cannot listen",
+        "differs config entry service-defaults/web: A token needs mesh:write",
+    ),
+    "versionOfEnvoy": (
+        lambda s: extension(s, "builtin/lua", "web", EnvoyVersion="< 1.0").sidecar(),
+        "differs config entry service-defaults/web: A token needs mesh:write",
+    ),
+    "tcpGateway": (lambda s: ingress(s, "tcp").service("in", kind="ingress-gateway"),),
+    "httpGateway": (lambda s: ingress(s, "http"), "differs config entry ingress-gateway/in: The gateway normalizes"),
+    "unnormalizedGateway": (unnormalized,),
+    "gateways": (
+        lambda s: (
+            s.service("mesh-gateway", kind="mesh-gateway")
+            .service("out", kind="terminating-gateway")
+            .service("api", kind="api-gateway")
+        ),
+    ),
+    "namedMeshGateway": (lambda s: s.service("edge", kind="mesh-gateway"), "differs proxy n/edge: A token needs"),
+    "oneInstanceFails": (
+        lambda s: s.sidecar("a", 21001).sidecar("b", 9000).sidecar("c", 21002),
+        "fails proxy n/b: It has an invalid value",
+    ),
+    "ignoredValue": (
+        lambda s: s.sidecar("a", config={"local_connect_timeout_ms": "soon"}).sidecar(
+            "b", config={"local_connect_timeout_ms": "soon"}
+        ),
+        "differs proxy n/a: It has an invalid value",
+        "differs proxy n/b: It has an invalid value",
+    ),
+    "ownJSON": (
+        lambda s: s.sidecar(config={"envoy_tracing_json": "{}"}),
+        "differs proxy n/proxy: A token needs mesh:write",
+    ),
+    "centralJSON": (
+        lambda s: s.entry("proxy-defaults", "global", Config={"envoy_tracing_json": "{}"}).sidecar(
+            config={"envoy_tracing_json": "{}"}
+        ),
+    ),
+}
+#: Configuration files, and the beginnings of their findings.
+FILES = {
+    "": (),
+    "a = {": ("fails configuration",),
+    'retry_join = ["provider=gce tag_value=a"]': ("fails setting retry_join: It finds no agent",),
+    'retry_join_wan = ["provider=aws tag_key=a"]': ("differs setting retry_join_wan: provider=aws",),
+    'retry_join = ["provider=aws instance_role=true", "exec=peers", "a.example.com"]': (),
+    'telemetry { circonus_api_app = "a" }': ("differs setting telemetry.circonus_api_app: It has no effect",),
+}
+
+
+class CheckTests(SynchronousTestCase):
+    def save(self, archive):
+        path = Path(self.mktemp())
+        path.write_bytes(archive)
+        return str(path)
+
+    def assert_findings(self, archive, expected, *flags):
+        outcome = invoke("migrate", "check", "-format=json", *flags, self.save(archive))
+        found = ["{Effect} {Kind} {Name}: {Cause}".format(**one) for one in json.loads(outcome.out)["Findings"]]
+        self.assertEqual(len(found), len(expected), found)
+        self.assertEqual([text[: len(start)] for text, start in zip(found, expected, strict=True)], [*expected])
+        self.assertEqual(outcome.status, 2 if expected else 0)
+
+    def test_files(self):
+        archive, folder = State().archive(), Path(self.mktemp())
+        folder.mkdir()
+        for text, expected in FILES.items():
+            (folder / "a.hcl").write_text(f'server = true\ndata_dir = "data"\nbind_addr = "127.0.0.1"\n{text}')
+            self.assert_findings(archive, expected, f"-config-dir={folder}")
+        self.assertEqual([path.name for path in folder.iterdir()], ["a.hcl"])
+
+    def test_unknownRecord(self):
+        """A snapshot of Consul Enterprise has records of further types."""
+        self.assert_findings(State().archive(pack(65) + pack({})), ["fails snapshot : It cannot be restored"])
+
+    def test_unknownKind(self):
+        state = State()
+        state.tables.preserved[int(Command.CONFIG_ENTRY)] = [pack("newer") + pack({})]
+        self.assert_findings(state.archive(), ["fails kind of config entries newer"])
+
+    def test_noSecret(self):
+        """Each setting with a secret gets values of wrong types and forms, which an error might quote."""
+        for value in ([[SECRET]], {"a": SECRET}, f"{SECRET}\0", SECRET * 50):
+            for state in (
+                State().method("oidc", **OIDC, OIDCClientSecret=value, Unknown=1),
+                State().method("kubernetes", Host="https://a", CACert="a", ServiceAccountJWT=value),
+                authority(State(), "consul", PrivateKey=value),
+                authority(State(), "vault", Token=value),
+                authority(State(), "vault", AuthMethod={"Type": "x", "Params": {"secret_id": value}}, **VAULT),
+                template(State(), "", "("),
+            ):
+                outcome = invoke("migrate", "check", self.save(state.archive()))
+                self.assertEqual(outcome.status, 2, outcome)
+                self.assertNotIn(SECRET[:8], f"{outcome}")
+                self.assertNotIn(ID, f"{outcome}")
+
+    def test_quotedSecretIsCut(self):
+        state = State().sidecar(config={"local_connect_timeout_ms": SECRET, "api_token": SECRET})
+        outcome = invoke("migrate", "check", self.save(state.archive()))
+        self.assertIn(b"is ignored: '(hidden)", outcome.out)
+        self.assertNotIn(SECRET.encode(), outcome.out)
+
+    def test_text(self):
+        """Objects with one cause share a paragraph."""
+        state = State().policy("key {{")
+        for number in range(7):
+            state.sidecar(f"p{number}", config={"local_connect_timeout_ms": "soon"})
+        text = invoke("migrate", "check", self.save(state.archive())).out.decode()
+        self.assertRegex(text, r"^FAILS: policy p\n  It cannot be read(.|\n)*\n  To do: Correct its rules")
+        self.assertIn("DIFFERS: proxy n/p0, n/p1, n/p2, n/p3, n/p4 and 2 more\n", text)
+        self.assertIn("Note: A write needs permission", text)
+        self.assertNotIn("Move by a snapshot", text)
+        self.assertTrue(text.endswith("Objects that fail: 1. Objects that work, but differ: 7.\n"), text)
+
+    def test_otherVersion(self):
+        state = State().service("consul", meta={"version": "1.7.3"})
+        outcome = invoke("migrate", "check", self.save(state.archive()))
+        self.assertIn(b"Note: Servers run 1.7.3. Move by a snapshot", outcome.out)
+        self.assertEqual(outcome.status, 0)
+
+    def test_runningAgent(self):
+        agent = FakeAgent({"GET /v1/snapshot": answer(State().policy("key {{").archive())})
+        outcome = invoke("migrate", "check", agent=agent)
+        self.assertEqual((outcome.status, len(agent.requests)), (2, 1))
+        self.assertIn(b"FAILS: policy p", outcome.out)
+
+    def test_noSnapshot(self):
+        for argument, text in (
+            (self.save(State().archive()[:-50]), "Error reading snapshot"),
+            ("missing.snap", "no such file"),
+            ("http://127.0.0.1:1", "-http-addr=ADDRESS"),
+        ):
+            outcome = invoke("migrate", "check", argument)
+            self.assertEqual((outcome.status, outcome.out), (1, b""))
+            self.assertIn(text, outcome.err)
+
+
+def _add_test(name, change, *expected):
+    setattr(CheckTests, f"test_{name}", lambda self: self.assert_findings(change(State()).archive(), expected))
+
+
+for _name, _case in CASES.items():
+    _add_test(_name, *_case)

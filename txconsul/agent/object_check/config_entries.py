@@ -1,0 +1,99 @@
+"""Validates the config entries, and names those with which the mesh behaves otherwise than Consul's."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from txconsul.agent.object_check.kinds import CheckContext, ObjectKind, Problems, differs, fails
+from txconsul.codec.config_entry import kind_of
+from txconsul.connect.envoy_validation import validate_entry
+from txconsul.endpoints.mesh.envoy_customizations import Customizations, of_entry
+from txconsul.records.catalog.services import EnvoyExtension
+from txconsul.records.command import Command
+from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry
+from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.config_entry.envoy.extensions import LAMBDA
+from txconsul.records.config_entry.ingress_gateway import IngressGatewayConfigEntry
+from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
+from txconsul.records.config_entry.mesh import MeshConfigEntry
+from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
+from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
+from txconsul.records.operator.object_problems import ObjectProblem
+from txconsul.state.store import Store
+
+#: The extensions whose failure refuses traffic here, but not in Consul.
+_REFUSING_EXTENSIONS = ("builtin/ext-authz", "builtin/wasm")
+
+
+def _entries(store: Store) -> Iterator[tuple[str, ConfigEntry]]:
+    for entry in [*store.tables.config_entries.rows.values()]:
+        yield f"{entry.KIND}/{entry.entry_name}", entry
+
+
+async def _check_entry(context: CheckContext, entry: ConfigEntry) -> Problems:
+    await context.run(validate_entry(entry))
+    problems = [*needs_mesh_write(context, of_entry(entry))]
+    if isinstance(entry, ServiceConfigEntry | ProxyConfigEntry):
+        problems += _extension_problems(entry.envoy_extensions or ())
+    elif isinstance(entry, ServiceIntentionsConfigEntry):
+        problems += _intention_differences(entry)
+    elif isinstance(entry, APIGatewayConfigEntry | IngressGatewayConfigEntry):
+        problems += _gateway_differences(entry, context.store)
+    return problems
+
+
+def needs_mesh_write(context: CheckContext, customizations: Customizations) -> Iterator[ObjectProblem]:
+    """Yield the difference for an object with values that Consul lets a service's own token write."""
+    names = [setting[0] for setting in customizations.settings] + ["EnvoyExtensions"] * bool(customizations.extensions)
+    if names and context.uses_acls:
+        cause = f"A token needs mesh:write to set or change {names[0]}."
+        yield differs(cause, 'Add mesh = "write" to the tokens that write it, also for new instances.')
+
+
+def _extension_problems(extensions: Sequence[EnvoyExtension]) -> Iterator[ObjectProblem]:
+    names = {extension.name for extension in extensions}
+    if LAMBDA in names:
+        yield fails(f"txconsul lacks the extension {LAMBDA}.", "Call the function in another way, and remove it.")
+    for name in sorted(names.intersection(_REFUSING_EXTENSIONS)):
+        yield differs(f"Traffic is refused while {name} fails.", "Make sure that its service or module is available.")
+
+
+def _intention_differences(entry: ServiceIntentionsConfigEntry) -> Iterator[ObjectProblem]:
+    permissions = [one for source in entry.sources or () if source for one in source.permissions or () if one]
+    if entry.jwt is not None or any(one.jwt is not None for one in permissions):
+        yield differs("A request without the required JWT is refused.", "Make sure that all its callers send one.")
+    denials = [one.http for one in permissions if one.action == "deny" and one.http is not None]
+    if any(header.invert and not header.present for http in denials for header in http.header or ()):
+        cause = "Its 'deny' with Invert also refuses requests without that header."
+        yield differs(cause, "To let those pass, add a condition with Present = true to that permission.")
+
+
+def _gateway_differences(
+    entry: APIGatewayConfigEntry | IngressGatewayConfigEntry, store: Store
+) -> Iterator[ObjectProblem]:
+    mesh = store.config_entries.get(MeshConfigEntry.KIND, "mesh")
+    rules = mesh.request_normalization if isinstance(mesh, MeshConfigEntry) else None
+    if not (rules and rules.insecure_disable_path_normalization) and any(
+        listener.protocol != "tcp" for listener in entry.listeners or ()
+    ):
+        cause = "The gateway normalizes paths: /a/../b becomes /b."
+        yield differs(cause, "If clients rely on such paths, set RequestNormalization in the mesh entry.")
+
+
+def _unknown_kinds(store: Store) -> list[tuple[str, str]]:
+    kinds = {kind_of(value) for value in store.tables.preserved.get(int(Command.CONFIG_ENTRY), ())}
+    return [(kind, kind) for kind in sorted(kinds)]
+
+
+async def _report_unknown_kind(context: CheckContext, kind: str) -> Problems:
+    cause = "txconsul lacks this kind. Its entries stay in snapshots, but have no effect."
+    return [fails(cause, "Delete them in Consul, and whatever refers to them, before the move.")]
+
+
+CONFIG_ENTRIES = ObjectKind(
+    "config entry",
+    _entries,
+    _check_entry,
+    "Envoy would reject this value, so that part is left out or denies. Correct it with 'config write'.",
+)
+UNKNOWN_KINDS = ObjectKind("kind of config entries", _unknown_kinds, _report_unknown_kind, "")

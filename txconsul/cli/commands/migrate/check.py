@@ -1,0 +1,111 @@
+"""C{txconsul migrate check}. The modules of the server are imported when it runs, since they import Twisted."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager
+from typing import TYPE_CHECKING, BinaryIO
+
+from txconsul.cli.command_call import Call, Failed, command
+from txconsul.cli.commands.snapshot.file import open_download, open_snapshot
+from txconsul.cli.commands.snapshot.object_problems import ProgressLines, format_problems, wrap
+from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
+from txconsul.errors import Corrupt
+from txconsul.language.go.flags import LIST, STRING, Flag
+from txconsul.records.catalog.services import SERVERS_SERVICE
+from txconsul.records.operator.object_problems import DIFFERS, FAILS, ObjectProblem
+from txconsul.records.operator.snapshot import SnapshotMeta
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
+
+#: The exit status if there are findings.
+_HAS_FINDINGS = 2
+
+
+@command(
+    *CLIENT_FLAGS,
+    *SERVER_FLAGS,
+    Flag("config-dir", LIST, "A folder with an agent's configuration files, which are checked too. May be repeated."),
+    Flag("config-file", LIST, "The same for one file."),
+    Flag("format", STRING, "Output format: pretty or json.", "pretty"),
+)
+def run(call: Call) -> int:
+    """
+    Usage: txconsul migrate check [options] [FILE]
+
+      Shows which objects of a Consul cluster would fail or differ in txconsul, and
+      what to do. It loads a snapshot into memory, and builds each policy, auth
+      method, certificate authority, prepared query, discovery chain and proxy.
+      It changes nothing, and shows no secret. The exit status is 0 without
+      findings, 2 with findings, and 1 if the snapshot cannot be read.
+
+          $ txconsul migrate check -config-dir=/etc/consul.d consul.snap
+
+      Without a file, it gets a snapshot from the agent at -http-addr, and contacts
+      nothing else. Where ACLs are enabled the token needs management rights.
+
+          $ txconsul migrate check -http-addr=10.0.0.1:8500
+    """
+    call.limit_arguments(1)
+    wants_json = call.wants_json()
+    with _open(call) as (_, state):
+        problems, notes = _check(call, state)
+    if wants_json:
+        findings = [
+            {"Kind": one.kind, "Name": one.name, "Effect": one.effect, "Cause": one.cause, "Action": one.action}
+            for one in problems
+        ]
+        call.print(json.dumps({"Findings": findings, "Notes": notes}, indent=4))
+    else:
+        call.print_lines(
+            [*format_problems(problems), *(wrap(f"Note: {note}") for note in notes), "", _summary(problems)]
+        )
+    return _HAS_FINDINGS if problems else 0
+
+
+def _open(call: Call) -> AbstractContextManager[tuple[SnapshotMeta, BinaryIO]]:
+    if not call.rest:
+        return open_download(call.client().call("GET", "/v1/snapshot", error_prefix="Error saving snapshot"))
+    if call.rest[0].startswith(("http://", "https://")):
+        raise Failed("Give the address of a running agent as -http-addr=ADDRESS")
+    return open_snapshot(call.rest[0])
+
+
+def _check(call: Call, state: BinaryIO) -> tuple[list[ObjectProblem], list[str]]:
+    """Return the problems, those that fail first, and the notes."""
+    from txconsul.agent.object_check.snapshot_file import load_state, problems_of_state
+    from txconsul.cli.commands.migrate.configuration_files import check_files
+
+    paths, progress = [*call.flags["config-dir"], *call.flags["config-file"]], ProgressLines(call)
+    configuration, problems = check_files(paths) if paths else (None, [])
+    try:
+        store = load_state(state, progress.show)
+    except Corrupt as error:
+        action = "If it is from Consul Enterprise or a later release, move the data through the HTTP API."
+        refusal = ObjectProblem(kind="snapshot", effect=FAILS, cause=f"It cannot be restored: {error}", action=action)
+        return [refusal, *problems], []
+    problems += problems_of_state(store, configuration, progress.show)
+    return sorted(problems, key=lambda problem: problem.effect != FAILS), [*_notes(store, bool(paths))]
+
+
+def _notes(store: Store, has_files: bool) -> Iterator[str]:
+    """Yield the differences that concern the whole cluster, and what was not checked."""
+    servers = store.catalog.service_nodes(SERVERS_SERVICE)[1]
+    versions = {(server.service_meta or {}).get("version", "") for server in servers}
+    yield "Each agent needs a new data directory: see 'txconsul migrate copy'."
+    if others := sorted({version or "an unknown version" for version in versions if not version.startswith("1.21.")}):
+        yield f"Servers run {', '.join(others)}. Move by a snapshot: only Consul 1.21 can be mixed with txconsul."
+    if store.tables.acl.tokens.rows:
+        yield "A write needs permission for all that it changes, such as the sidecar of a service that it deregisters."
+    yield "Requests have limits, such as 8 MiB for a body and 64 KiB for a URL. A snapshot does not show your requests."
+    if not has_files:
+        yield "No configuration files were checked. Name them with -config-dir."
+
+
+def _summary(problems: Sequence[ObjectProblem]) -> str:
+    if not problems:
+        return "No object fails or differs."
+    failing, differing = ({(one.kind, one.name) for one in problems if one.effect == its} for its in (FAILS, DIFFERS))
+    return f"Objects that fail: {len(failing)}. Objects that work, but differ: {len(differing - failing)}."

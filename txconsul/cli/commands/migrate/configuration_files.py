@@ -1,0 +1,50 @@
+"""Finds the settings of Consul's configuration files that txconsul refuses, ignores, or uses otherwise."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from msgspec.structs import replace
+from twisted.internet.task import Clock
+
+from txconsul.agent.joining.auto_join_settings import BadAutoJoinSettings, parse
+from txconsul.agent.joining.discovery import is_discovered
+from txconsul.agent.joining.provider_plugins import find_provider
+from txconsul.agent.lifecycle.startup_validation import load_and_validate
+from txconsul.agent.object_check.kinds import Problems, differs, fails
+from txconsul.agent.unsupported_settings import keys_without_effect
+from txconsul.configuration import AgentConfiguration
+from txconsul.configuration.flags import AgentFlags
+from txconsul.errors import ConfigurationError
+from txconsul.records.operator.object_problems import ObjectProblem
+
+_KIND = "setting"
+
+
+def check_files(paths: Sequence[str]) -> tuple[AgentConfiguration | None, Problems]:
+    """Return an agent's configuration, or None if it is refused, and its problems."""
+    try:
+        configuration = load_and_validate(AgentFlags(config_files=tuple(paths)), Clock(), here=False)
+    except ConfigurationError as error:
+        refusal = fails(f"An agent does not start: {error}", "Correct that, and check again for further problems.")
+        return None, [replace(refusal, kind="configuration", name=" ".join(paths))]
+    ignored = differs("It has no effect in txconsul.", "Make sure that nothing relies on it, and remove it.")
+    keys = keys_without_effect(configuration.origins, configuration.raw)
+    problems = [replace(ignored, kind=_KIND, name=key) for key in keys]
+    for key, entries in (("retry_join", configuration.retry_join), ("retry_join_wan", configuration.retry_join_wan)):
+        for entry in filter(is_discovered, entries):
+            problems += [replace(problem, kind=_KIND, name=key) for problem in _auto_join_problems(entry)]
+    return configuration, problems
+
+
+def _auto_join_problems(entry: str) -> Iterator[ObjectProblem]:
+    with suppress(BadAutoJoinSettings):  # a program, or what Consul cannot use either
+        settings = parse(entry)
+        name = settings.get("provider", "")
+        if name and find_provider(name) is None:
+            cause = f"It finds no agent: txconsul lacks the provider {name}, and no plugin for it is installed here."
+            yield fails(cause, "Use host names, or a program that prints the addresses: exec=PROGRAM.")
+        elif name == "aws" and not {"access_key_id", "instance_role"} & settings.keys():
+            cause = "provider=aws does not use the role of the instance."
+            yield differs(cause, "Add instance_role=true, unless the credentials are in AWS's variables or files.")

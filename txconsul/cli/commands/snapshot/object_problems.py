@@ -1,0 +1,69 @@
+"""Shows the problems of a snapshot's objects, for C{snapshot restore} and C{migrate check}."""
+
+from __future__ import annotations
+
+import textwrap
+import time
+from collections.abc import Iterator, Sequence
+
+from txconsul.cli.command_call import Call, Failed
+from txconsul.cli.commands.snapshot.file import open_snapshot
+from txconsul.errors import Corrupt
+from txconsul.records.operator.object_problems import FAILS, ObjectProblem
+
+#: The most names that the text shows for one cause.
+_NAMES_MAX = 5
+#: Seconds between two lines about the progress.
+_PROGRESS_SECONDS = 2.0
+
+
+def warn_of_broken_objects(call: Call, name: str) -> None:
+    """Warn if a restored snapshot file has objects that do not work."""
+    from txconsul.agent.object_check.snapshot_file import load_state, problems_of_state
+
+    show = ProgressLines(call).show if call.writes_to_terminal else lambda kind, done, total: None
+    try:
+        with open_snapshot(name) as (_, state):
+            problems = problems_of_state(load_state(state, show), None, show)
+    except (Failed, Corrupt) as error:  # the servers may be of a later release
+        call.print_error(f"Warning: the restored objects were not checked: {error}")
+        return
+    if failures := [problem for problem in problems if problem.effect == FAILS]:
+        call.print_error("Warning: the restored state has objects that do not work.\n")
+        call.print_error(
+            "\n".join([*format_problems(failures), "'txconsul operator doctor' shows them until they are repaired."])
+        )
+
+
+class ProgressLines:
+    """Writes a line to standard error now and then."""
+
+    def __init__(self, call: Call) -> None:
+        self._call = call
+        self._last = time.monotonic()
+
+    def show(self, kind: str, done: int, total: int) -> None:
+        """Write a line if one is due; see L{txconsul.agent.object_check.check.Progress}."""
+        if time.monotonic() - self._last >= _PROGRESS_SECONDS:
+            self._last = time.monotonic()
+            self._call.print_error(f"Checking {kind} {done} of {total}" if kind else f"Loading the snapshot: {done} %")
+
+
+def format_problems(problems: Sequence[ObjectProblem]) -> Iterator[str]:
+    """Yield a paragraph for each cause, with the objects that have it."""
+    names: dict[tuple[str, str, str, str], list[str]] = {}
+    for one in problems:
+        names.setdefault((one.effect, one.kind, one.cause, one.action), []).append(one.name)
+    for (effect, kind, cause, action), all_names in names.items():
+        more = f" and {len(all_names) - _NAMES_MAX} more" if len(all_names) > _NAMES_MAX else ""
+        yield wrap(f"{effect.upper()}: {kind} {', '.join(all_names[:_NAMES_MAX])}{more}")
+        yield wrap(cause, "  ")
+        yield wrap(f"To do: {action}", "  ")
+        yield ""
+
+
+def wrap(text: str, indent: str = "") -> str:
+    """Wrap a text. That also replaces the line breaks of users' names by spaces."""
+    return textwrap.fill(
+        text, 100, initial_indent=indent, subsequent_indent="  ", break_on_hyphens=False, break_long_words=False
+    )
