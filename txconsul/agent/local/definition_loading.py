@@ -11,6 +11,7 @@ from txconsul.agent.checks.check_types import runs_as
 from txconsul.agent.local.config_file_definitions import FileDefinitions, convert_in_steps
 from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.persistence import DefinitionFiles, PersistedCheck, PersistedService
+from txconsul.agent.local.registration_rules import tagged_addresses
 from txconsul.agent.local.registration_table import RegisteredCheck, RegisteredService, RegistrationTable
 from txconsul.agent.local.running_checks import RunningChecks
 from txconsul.configuration.definitions.sidecar import SUFFIX
@@ -143,6 +144,7 @@ class DefinitionLoader:
             return
         service = msgspec.structs.replace(
             service,
+            tagged_addresses=tagged_addresses(service),  # Consul stores a proxy without them
             locally_registered_as_sidecar=persisted.locally_registered_as_sidecar,
             create_index=0,
             modify_index=0,

@@ -5,6 +5,8 @@ A damaged file is logged and left as it is, so that it does not affect the other
 error: without it, the agent would deregister the service. The last member of each object is a checksum of everything
 before it. Files of earlier releases and Consul's own have none.
 
+A file's name is the SHA-256 of its ID. Consul 1.10 and earlier used MD5; such files are renamed when they are read.
+
 Source: the layout of Consul's data directory (C{services}, C{checks}, C{checks/state}).
 """
 
@@ -13,6 +15,7 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 from zlib import crc32
@@ -30,6 +33,7 @@ from txconsul.storage.file_writer import Content, FileName, FileWriter
 R = TypeVar("R", bound=Record)
 
 _CHECKSUM = re.compile(rb',"Checksum":"([0-9a-f]{8})"}\s*\Z')
+_OLD_NAME_LENGTH = 32
 
 
 class PersistedService(Record, frozen=True):
@@ -118,11 +122,11 @@ class DefinitionFiles:
 
     def services(self) -> list[PersistedService]:
         """Return all stored services."""
-        return self._read_all("services", PersistedService)
+        return self._read_all("services", PersistedService, lambda persisted: persisted.service.id)
 
     def checks(self) -> list[PersistedCheck]:
         """Return all stored checks."""
-        return self._read_all("checks", PersistedCheck)
+        return self._read_all("checks", PersistedCheck, lambda persisted: persisted.check.check_id)
 
     def state(self, id: str) -> CheckState | None:
         """Return the stored state of a TTL check."""
@@ -130,6 +134,7 @@ class DefinitionFiles:
             return None
         path = Path(self._path("checks/state", id))
         try:
+            self._rename_old_file("checks/state", id)
             return self._read(path, CheckState)
         except OSError as error:
             self._log_ignored(path, error)
@@ -141,13 +146,30 @@ class DefinitionFiles:
         name = hashlib.sha256(id.encode("utf-8", "surrogateescape")).hexdigest()
         return f"{self._root}/{kind}/{name}"
 
+    def _rename_old_file(self, kind: str, id: str) -> None:
+        """Give the file of Consul 1.10 its current name. If a file has that name already, it is newer and stays."""
+        name = hashlib.md5(id.encode("utf-8", "surrogateescape"), usedforsecurity=False).hexdigest()
+        old, new = Path(f"{self._root}/{kind}/{name}"), Path(self._path(kind, id))
+        if not old.exists():
+            return
+        if new.exists():
+            old.unlink()
+        else:
+            old.rename(new)
+
     def _queue_change(self, kind: str, id: str, record: Record | None) -> None:
         if self._root is not None:
             in_place = isinstance(record, CheckState)  # it changes with each heartbeat
             content = None if record is None else Content(_with_checksum(json.encode(record)), in_place=in_place)
             self._changes[self._path(kind, id)] = content
 
-    def _read_all(self, kind: str, record: type[R]) -> list[R]:
+    def _read_all(self, kind: str, record: type[R], id_of: Callable[[R], str]) -> list[R]:
+        for path in self._paths(kind):
+            if len(path.name) == _OLD_NAME_LENGTH and (old := self._read(path, record)) is not None:
+                self._rename_old_file(kind, id_of(old))
+        return [loaded for path in self._paths(kind) if (loaded := self._read(path, record)) is not None]
+
+    def _paths(self, kind: str) -> list[Path]:
         if self._root is None:
             return []
         # What cannot be read is an error, which glob() and is_dir() would hide.
@@ -156,8 +178,7 @@ class DefinitionFiles:
                 names = sorted(entry.name for entry in entries if entry.is_file())
         except FileNotFoundError:
             return []
-        paths = [self._root / kind / name for name in names if not name.endswith(".tmp")]
-        return [loaded for path in paths if (loaded := self._read(path, record)) is not None]
+        return [self._root / kind / name for name in names if not name.endswith(".tmp")]
 
     def _read(self, path: Path, record: type[R]) -> R | None:
         try:
