@@ -13,9 +13,11 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.leader.old_data import OLD_KEY_IDS, add_default_protocol, add_intentions, intention_id
 from tests.state.driving import Driven, rows
 from txconsul.codec.gohash import go_hash
+from txconsul.codec.gomsgpack import pack
 from txconsul.connect.ca_settings import AuthoritySettings, state_id
-from txconsul.leader.repairs import COMMAND_ROWS, RepairCommand, apply_repairs, repairs
-from txconsul.records.acl.objects import ACLToken
+from txconsul.leader.repairs import COMMAND_ROWS, RepairCommand, apply_repairs, repairs, tokens_with_lost_rules
+from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT
+from txconsul.records.acl.objects import ACLLink, ACLToken
 from txconsul.records.catalog.services import NodeService, ServiceConnect
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
@@ -28,6 +30,7 @@ from txconsul.records.mesh.intentions import IntentionMutation, IntentionRequest
 from txconsul.records.mesh.virtual_ip import PeeredServiceName, ServiceName
 from txconsul.records.operator.autopilot import SystemMetadataEntry, SystemMetadataRequest
 from txconsul.state.db import watches
+from txconsul.state.db.uuid_keys import uuid_key
 from txconsul.steps import finish
 
 
@@ -253,6 +256,18 @@ class TokenTests(RepairsTestCase):
         self.store.tables.acl.tokens.remove("secret")
         self.apply(repair)
         self.assertEqual(self.store.tables.acl.tokens.rows, {})
+
+    def test_lostRules(self) -> None:
+        """A token with rules of its own is named, until it has a policy."""
+        records: list[object] = [{"LastIndex": 1}]
+        for number, rules in enumerate(('key "" { policy = "deny" }', "")):
+            token = {"AccessorID": intention_id(number), "SecretID": f"{number}", "Type": "client", "Rules": rules}
+            records += [int(Command.ACL_TOKEN_SET), token]
+        finish(step for step in self.it.machine.restore(BytesIO(b"".join(map(pack, records)))))
+        self.assertEqual([token.secret_id for token in finish(tokens_with_lost_rules(self.store))], ["0"])
+        self.add(0, "0", policies=(ACLLink(id=MANAGEMENT),))
+        self.store.tables.acl.policies.put(uuid_key(MANAGEMENT), BUILTIN_POLICIES[MANAGEMENT])
+        self.assertEqual(finish(tokens_with_lost_rules(self.store)), [])
 
     def test_hiddenSecret(self) -> None:
         """A secondary datacenter deletes a token that it has replicated without its secret."""

@@ -10,7 +10,7 @@ from twisted.python.failure import Failure
 from txconsul.backoff import Backoff
 from txconsul.door.server_context import ServerContext
 from txconsul.errors import InvalidRequest, Unavailable
-from txconsul.leader.repairs import DELETE_OLD_INTENTIONS, RepairCommand, Repairs, repairs
+from txconsul.leader.repairs import DELETE_OLD_INTENTIONS, RepairCommand, Repairs, repairs, tokens_with_lost_rules
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
 from txconsul.records.command import Command
@@ -21,6 +21,8 @@ from txconsul.steps import Steps
 
 #: The pauses after a repair that failed, or that waits for the primary datacenter.
 RETRY = Backoff(1.0, 60.0)
+#: The most tokens that a warning names.
+NAMES_MAX = 10
 
 
 class RepairDuty(StateWatcher):
@@ -74,12 +76,23 @@ class RepairDuty(StateWatcher):
                 subject = repair.subject
                 self._log.info("Repairing stored data: {subject}", subject=subject)
             problem = await self._propose(repair, tables) or problem
+        if not self._failures:
+            await self._warn_of_lost_rules()
         if is_copied is not None and Command.INTENTION in tables.preserved:
             if not await is_copied():
                 raise Unavailable(f"{DELETE_OLD_INTENTIONS.subject} wait for the entries of the primary datacenter")
             problem = await self._propose(DELETE_OLD_INTENTIONS, tables) or problem
         if problem:
             raise InvalidRequest(problem)
+
+    async def _warn_of_lost_rules(self) -> None:
+        if tokens := await self._server.slices.run(tokens_with_lost_rules(self._store)):
+            self._log.warn(
+                "The rules of legacy ACL tokens have no effect, so only the default policy applies to them. Give them"
+                " policies: tokens={count} accessors={accessors}",
+                count=len(tokens),
+                accessors=",".join([token.accessor_id for token in tokens[:NAMES_MAX]]),
+            )
 
     def _next_repair(self, commands: Repairs, tables: Tables) -> Steps[RepairCommand | None]:
         for repair in commands:

@@ -19,7 +19,7 @@ from txconsul.codec.gohash import hash_in_steps
 from txconsul.connect.ca_settings import AuthoritySettings, BadCASettings, old_state_ids, state_id
 from txconsul.door.long_reads import in_steps
 from txconsul.errors import InvalidRequest
-from txconsul.records.acl.objects import ACLTokenBatchDeleteRequest, ACLTokenBatchSetRequest
+from txconsul.records.acl.objects import ACLToken, ACLTokenBatchDeleteRequest, ACLTokenBatchSetRequest
 from txconsul.records.acl.requests import HIDDEN
 from txconsul.records.base import Record
 from txconsul.records.catalog.services import NodeService
@@ -204,6 +204,21 @@ def _token_with_hidden_secret(store: Store) -> Repairs:
     if token is not None:
         request = ACLTokenBatchDeleteRequest(token_ids=(token.accessor_id,))
         yield RepairCommand("a token with a known secret (CVE-2019-8336)", Command.ACL_TOKEN_DELETE, request)
+
+
+def tokens_with_lost_rules(store: Store) -> Steps[list[ACLToken]]:
+    """
+    Find the restored tokens that had only rules of the ACL system before 1.4, and so have the default policy now. They
+    are not repaired: Consul ignores these rules too, so a policy could give back permissions that had ended.
+    """
+    found = []
+    for accessors in in_steps(store.tables.tokens_with_old_rules):
+        for token in filter(None, [store.acl_tokens.of(accessor)[1] for accessor in accessors]):
+            identities = token.service_identities or token.node_identities or token.templated_policies
+            if not (token.policies or token.roles or identities):
+                found.append(token)
+        yield
+    return found
 
 
 def _token_hashes(store: Store, is_primary: bool) -> Repairs:

@@ -17,6 +17,7 @@ from txconsul.codec.config_entry import kind_of, read_request
 from txconsul.codec.gomsgpack import BadMessage, from_wire, stream
 from txconsul.codec.peering import coder
 from txconsul.errors import Corrupt, InvalidRequest
+from txconsul.records.acl.objects import ACLToken
 from txconsul.records.base import Record
 from txconsul.records.catalog.coordinates import Coordinate
 from txconsul.records.catalog.nodes import RegisterRequest, node_of
@@ -192,6 +193,8 @@ def _table_reader(tables: Tables, table: Table[object, Record], stored: StoredTa
         try:
             if isinstance(row, ServiceVirtualIP) and not row.service.service_name.name:
                 return  # from Consul before 1.13; written back without its name, it would stop Consul's restore
+            if isinstance(row, ACLToken) and type(value) is dict and value.get(b"Rules"):
+                tables.tokens_with_old_rules.append(row.accessor_id)
             table.put(stored.key(row), row)
         except InvalidRequest as error:
             raise Corrupt(f"a record of {table.name}: {error}") from None

@@ -73,6 +73,7 @@ class Tables:
     @ivar imported: the tables of imported data, by peer: a separate catalog for each.
     @ivar preserved: unsupported snapshot records, unchanged: type byte -> values.
     @ivar old_intentions: the intentions among them, converted.
+    @ivar tokens_with_old_rules: the accessor IDs of restored tokens that had rules of their own, which are dropped.
     """
 
     def __init__(self, around: Tables | None = None, peer: str = "") -> None:
@@ -86,6 +87,7 @@ class Tables:
         self.chunks = Chunks()
         self.preserved: dict[int, list[object]] = {}
         self.old_intentions = OldIntentions(self.note)
+        self.tokens_with_old_rules: list[str] = []
 
         #: Consul's index table: name of a table, or of a part of one, in lower case -> index of its last change.
         self.indexes: Table[str, int] = Table("index", journal)
