@@ -170,6 +170,17 @@ def settings_for(provider: str, config: Mapping[str, object] | None, primary: bo
     return settings
 
 
+def exceeds_limits(config: Mapping[str, object] | None) -> bool:
+    """Return whether settings can be read, but have lifetimes or a key that L{AuthoritySettings.check} refuses."""
+    settings = None
+    try:
+        settings = AuthoritySettings.read(config)
+        settings.check()
+    except BadCASettings:
+        return settings is not None
+    return False
+
+
 def state_id(settings: AuthoritySettings, is_primary: bool) -> str:
     """Return the ID of the built-in authority's key in the state. It is Consul's, whose servers read that state."""
     return _hashed_id(settings, f"{settings.private_key_type},{settings.private_key_bits},{str(is_primary).lower()}")

@@ -6,6 +6,7 @@ from random import Random
 from typing import Any
 
 from cryptography import x509
+from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -169,6 +170,16 @@ class AuthorityTests(SynchronousTestCase):
         agent = self.successResultOf(self.served.call("ConnectCA.Sign", CASignRequest(csr=csr)))
         self.assertEqual((agent.agent, agent.service), ("n1", ""))
         self.assertIn(f"{CLUSTER}.consul/agent/client/dc/dc1/id/n1", agent.agent_uri)
+
+    def test_oldLimits(self) -> None:
+        """Stored lifetimes that only an older Consul accepts keep working. New settings must be within the limits."""
+        self.authority.startService()
+        table = self.served.store.tables.ca_config
+        old = {"LeafCertTTL": "8760h", "IntermediateCertTTL": "8760h"}
+        table.put("", replace(table.rows[""], config=old))
+        self.successResultOf(self.sign())
+        self.failureResultOf(self.configure(**old, RootCertTTL="90000h"), InvalidRequest)
+        self.successResultOf(self.configure(LeafCertTTL="72h"))
 
     def test_refusesRequests(self) -> None:
         """An invalid request is refused."""

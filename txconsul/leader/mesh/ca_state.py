@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TypeVar
 
+from msgspec.structs import replace
 from twisted.internet.defer import Deferred, DeferredLock, fail
 
+from txconsul.connect.ca_settings import exceeds_limits
 from txconsul.connect.root_records import intermediate_of, is_of_secondary
 from txconsul.connect.spiffe import trust_domain
 from txconsul.endpoints.mesh.ca import NotInitialized
-from txconsul.errors import Unavailable
+from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.interfaces import ICAProvider
 from txconsul.leader.proposals import Propose
 from txconsul.providers.ca_providers import CAProviders
@@ -121,10 +124,19 @@ class CAState:
         @param is_primary: its role; by default the one that this server's configuration gives the datacenter.
         @raise InvalidRequest: there is none, or its settings are invalid.
         """
-        root, is_stored = root or self.active_root(), configuration.provider == self.configuration().provider
-        return await self._providers.create(
-            configuration, root.root_cert if root else "", is_stored=is_stored, is_primary=is_primary
+        active, stored = self.active_root(), self.configuration()
+        root, is_stored = root or active, configuration.provider == stored.provider
+        create = partial(
+            self._providers.create, root=root.root_cert if root else "", is_stored=is_stored, is_primary=is_primary
         )
+        try:
+            return await create(configuration)
+        except InvalidRequest:
+            is_in_use = active is not None and is_stored and configuration.config == stored.config
+            if not (is_in_use and exceeds_limits(configuration.config)):
+                raise
+        # An older Consul had other limits. They apply to new settings only.
+        return await create(replace(configuration, config={**(configuration.config or {}), "SkipValidate": True}))
 
     async def signer(self, configuration: CAConfiguration) -> ICAProvider:
         """
