@@ -59,7 +59,8 @@ class State:
         return self
 
     def service(self, id, **fields):
-        self.tables.services.put(("n", id), NodeService(**{"id": id, "service": id, "port": 21000, **fields}))
+        fields = {"id": id, "service": id, "port": 21000, "create_index": 5, "modify_index": 5, **fields}
+        self.tables.services.put(("n", id), NodeService(**fields))
         return self
 
     def sidecar(self, id="proxy", port=21000, **fields):

@@ -12,8 +12,10 @@ from tests.agent.object_check.states import ID, State
 from tests.cli.invoking import FakeAgent, answer, invoke
 from txconsul.codec.config_entry import entry_from
 from txconsul.codec.gomsgpack import pack
+from txconsul.records.acl.objects import ACLLink, ACLToken
 from txconsul.records.catalog.prepared_queries import PreparedQuery, QueryTemplateOptions, ServiceQuery
 from txconsul.records.command import Command
+from txconsul.records.kv.keys import DirEntry
 from txconsul.state.db.uuid_keys import query_key
 
 JWKS = {"JWKSURL": "https://keys.example.com/"}
@@ -44,6 +46,26 @@ def template(state, name, regexp):
 def many_services(state, count):
     for number in range(count):
         state.service(f"s{number}")
+    return state
+
+
+def with_token(state, *services):
+    token = ACLToken(accessor_id=ID, secret_id=SECRET, policies=(ACLLink(id=ID),))
+    state.tables.acl.tokens.put(SECRET, token)
+    rules = "\n".join(f'service "{name}" {{ policy = "write" }}' for name in services)
+    return state.policy(rules).sidecar("web1-sidecar-proxy", destination_service_id="web1")
+
+
+def with_keys(state, *keys):
+    for key in keys:
+        state.store.kv.set(50, DirEntry(key=key))
+    return state
+
+
+def without_protocol(state):
+    """Before 1.15.8, Consul had the protocol only in the Config."""
+    entries = state.entry("proxy-defaults", "global", Config={"protocol": "http"}).tables.config_entries
+    entries.put(("proxy-defaults", "global"), replace(entries.rows["proxy-defaults", "global"], protocol=""))
     return state
 
 
@@ -82,6 +104,19 @@ CASES = {
     "method": (lambda s: s.method(**JWKS, ClockSkewLeeway=5e9).binding_rule(bind_name="web"),),
     "missingType": (lambda s: s.method("aws-iam").binding_rule(bind_name="web"), "fails auth method m: No login"),
     "brokenMethod": (lambda s: s.method(JWTValidationPubKeys=["x"]), "fails auth method m"),
+    "algorithms": (lambda s: s.method(**JWKS, JWTSupportedAlgs=["ES256"]), "differs auth method m: JWTSupportedAlgs"),
+    "unknownSetting": (lambda s: s.sidecar(config={"own": 1}),),
+    "lostMethod": (lambda s: s.binding_rule(bind_name="web"), "fails auth method m: Only its binding rules"),
+    "token": (lambda s: with_token(s, "web", "web-proxy"),),
+    "tokenOfSidecar": (lambda s: with_token(s, "web-proxy"),),
+    "tokenWithoutSidecar": (lambda s: with_token(s, "web"), f"differs token {ID}: It cannot deregister"),
+    "keys": (
+        lambda s: with_keys(s, b"a.b/..c", b"b/../c", b"c\a", b"d" * 60_000, b"e" * 70_000),
+        'fails key "eee',
+        'differs key "b/../c": It cannot be written again',
+        'differs key "c\\a": It cannot be written again',
+    ),
+    "oldDefaults": (lambda s: without_protocol(s).entry("service-router", "db", Routes=TO_B),),
     "bindingRule": (lambda s: s.method(**JWKS).binding_rule(bind_name="${no}"), f"fails binding rule {ID}"),
     "vault": (lambda s: authority(s, "vault", Token=SECRET, **VAULT),),
     "vaultWithoutToken": (lambda s: authority(s, "vault", **VAULT), "fails certificate authority vault"),
@@ -194,13 +229,18 @@ class CheckTests(SynchronousTestCase):
         archive, folder = State().archive(), Path(self.mktemp())
         folder.mkdir()
         for text, expected in FILES.items():
-            (folder / "a.hcl").write_text(f'server = true\ndata_dir = "data"\nbind_addr = "127.0.0.1"\n{text}')
+            (folder / "a.hcl").write_text(f'server = true\nbind_addr = "127.0.0.1"\n{text}')
             self.assert_findings(archive, expected, f"-config-dir={folder}")
         self.assertEqual([path.name for path in folder.iterdir()], ["a.hcl"])
 
     def test_unknownRecord(self):
         """A snapshot of Consul Enterprise has records of further types."""
         self.assert_findings(State().archive(pack(65) + pack({})), ["fails snapshot : It cannot be restored"])
+
+    def test_legacyToken(self):
+        token = {"AccessorID": ID, "SecretID": SECRET, "Type": "client", "Rules": 'operator = "read"'}
+        archive = State().archive(pack(int(Command.ACL_TOKEN_SET)) + pack(token))
+        self.assert_findings(archive, [f"fails legacy token {ID}"])
 
     def test_unknownKind(self):
         state = State()

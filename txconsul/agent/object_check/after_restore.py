@@ -14,8 +14,10 @@ from twisted.logger import Logger
 
 from txconsul.agent.timers import cancel, in_background
 from txconsul.language.go.quote import quote
+from txconsul.leader.repairs import repairs
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.object_problems import FAILS, BrokenObjects, ObjectProblem
+from txconsul.steps import Steps
 
 if TYPE_CHECKING:
     from txconsul.door.authorizer import Authorizer
@@ -24,6 +26,8 @@ if TYPE_CHECKING:
 
 #: Seconds after a restore in which the leader repairs old data, and starts its certificate authority.
 DELAY_SECONDS = 3.0
+#: How often the check is delayed at most, while repairs are left.
+DELAYS_MAX = 20
 #: Seconds between two checks of the objects that have failed.
 REPEAT_SECONDS = 10.0
 #: The most problems in the log, and in a report for the doctor.
@@ -74,7 +78,10 @@ class RestoredObjects(Service):
 
     async def _check(self) -> None:
         server = self._server
-        await deferLater(server.clock, DELAY_SECONDS)
+        for _ in range(DELAYS_MAX):
+            await deferLater(server.clock, DELAY_SECONDS)
+            if not await server.slices.queue(self._needs_repairs()):
+                break
         find_problems = await self._plugins.worker.run(self._load)
         index, broken = server.consensus.applied_index, self._keep(await find_problems())
         for problem in self._failures[:LOGGED_MAX]:
@@ -84,6 +91,13 @@ class RestoredObjects(Service):
             await deferLater(server.clock, REPEAT_SECONDS)
             if index != server.consensus.applied_index:
                 index, broken = server.consensus.applied_index, self._keep(await find_problems(only=broken))
+
+    def _needs_repairs(self) -> Steps[bool]:
+        for repair in repairs(self._server.store, is_primary=not self._server.primary, may_skip_validation=False):
+            if repair is not None:
+                return True
+            yield
+        return False
 
     def _keep(self, problems: list[ObjectProblem]) -> set[tuple[str, str]]:
         """Keep the failures, and return the kinds and names of their objects."""

@@ -52,7 +52,7 @@ async def _refuse_change(request: CARequest) -> None:
 
 AUTHORITY = ObjectKind(
     "certificate authority",
-    lambda store: [(row.provider, row) for row in store.tables.ca_config.rows.values()],
+    lambda context: [(row.provider, row) for row in context.store.tables.ca_config.rows.values() if row.provider],
     _check_authority,
     "It signs nothing, so the mesh gets no certificates. Give it another configuration with 'connect ca set-config'.",
 )

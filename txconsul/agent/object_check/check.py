@@ -10,26 +10,26 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 from twisted.internet.defer import CancelledError
 
-from txconsul.agent.object_check.access_control import AUTH_METHODS, BINDING_RULES, POLICIES
+from txconsul.agent.object_check.access_control import AUTH_METHODS, BINDING_RULES, LEGACY_TOKENS, POLICIES, TOKENS
 from txconsul.agent.object_check.authority import AUTHORITY
-from txconsul.agent.object_check.catalog import NODES, PREPARED_QUERIES
+from txconsul.agent.object_check.catalog import KEYS, NODES, PREPARED_QUERIES
 from txconsul.agent.object_check.config_entries import CONFIG_ENTRIES, UNKNOWN_KINDS
 from txconsul.agent.object_check.kinds import CheckContext, ObjectKind, Problems, fails, own_fault
 from txconsul.agent.object_check.proxies import DISCOVERY_CHAINS, ProxyBuilder
 from txconsul.door.long_reads import in_steps
 from txconsul.errors import TxconsulError
-from txconsul.state.store import Store
 from txconsul.steps import Steps
 
 _KINDS: tuple[ObjectKind[Any], ...] = (
-    *(POLICIES, AUTH_METHODS, BINDING_RULES, AUTHORITY, PREPARED_QUERIES, NODES),
-    *(CONFIG_ENTRIES, UNKNOWN_KINDS, DISCOVERY_CHAINS),
+    *(POLICIES, TOKENS, LEGACY_TOKENS, AUTH_METHODS, BINDING_RULES),
+    *(KEYS, PREPARED_QUERIES, NODES),
+    *(AUTHORITY, CONFIG_ENTRIES, UNKNOWN_KINDS, DISCOVERY_CHAINS),
 )
 #: The names of the fields and settings that have secrets.
 _SECRET_NAME = re.compile(r"token|secret|password|private_?key|jwt$|credential", re.IGNORECASE)
 #: So many characters at the start of a secret are enough to recognize it, also in an error that shortens it.
 _SECRET_START = 8
-_CAUSE_CHARACTERS_MAX = 500
+_NAME_CHARACTERS_MAX, _CAUSE_CHARACTERS_MAX = 200, 500
 
 #: Called with the name of a kind, the number of its objects that are checked, and the number of all. While a snapshot
 #: is loaded, the name is empty and the numbers are percentages.
@@ -50,23 +50,27 @@ async def find_problems(
     problems: Problems = []
     proxies = ProxyBuilder(context)
     for kind in (*_KINDS, proxies.kind()):
-        objects = await context.run(_select(context.store, kind, only))
+        objects = await context.run(_select(context, kind, only))
         for done, (name, one) in enumerate(objects, 1):
             await context.run(_no_steps())  # a server does other work between two objects
             for problem in await _problems_of(context, kind, one):
                 cause = _without_secrets(problem.cause, one)[:_CAUSE_CHARACTERS_MAX]
-                problems.append(replace(problem, kind=kind.name, name=name, cause=cause))
+                problems.append(replace(problem, kind=kind.name, name=name[:_NAME_CHARACTERS_MAX], cause=cause))
             progress(kind.name, done, len(objects))
     await context.run(proxies.stop())
     return problems
 
 
 def _select(
-    store: Store, kind: ObjectKind[Any], only: Container[tuple[str, str]] | None
+    context: CheckContext, kind: ObjectKind[Any], only: Container[tuple[str, str]] | None
 ) -> Steps[list[tuple[str, object]]]:
     selected: list[tuple[str, object]] = []
-    for batch in in_steps(kind.objects(store)):
-        selected += [(name, one) for name, one in batch if only is None or (kind.name, name) in only]
+    for batch in in_steps(kind.objects(context)):
+        selected += [
+            (name, one)
+            for name, one in filter(None, batch)
+            if only is None or (kind.name, name[:_NAME_CHARACTERS_MAX]) in only
+        ]
         yield
     return selected
 

@@ -25,8 +25,8 @@ from txconsul.state.store import Store
 _REFUSING_EXTENSIONS = ("builtin/ext-authz", "builtin/wasm")
 
 
-def _entries(store: Store) -> Iterator[tuple[str, ConfigEntry]]:
-    for entry in [*store.tables.config_entries.rows.values()]:
+def _entries(context: CheckContext) -> Iterator[tuple[str, ConfigEntry]]:
+    for entry in [*context.store.tables.config_entries.rows.values()]:
         yield f"{entry.KIND}/{entry.entry_name}", entry
 
 
@@ -80,8 +80,8 @@ def _gateway_differences(
         yield differs(cause, "If clients rely on such paths, set RequestNormalization in the mesh entry.")
 
 
-def _unknown_kinds(store: Store) -> list[tuple[str, str]]:
-    kinds = {kind_of(value) for value in store.tables.preserved.get(int(Command.CONFIG_ENTRY), ())}
+def _unknown_kinds(context: CheckContext) -> list[tuple[str, str]]:
+    kinds = {kind_of(value) for value in context.store.tables.preserved.get(int(Command.CONFIG_ENTRY), ())}
     return [(kind, kind) for kind in sorted(kinds)]
 
 

@@ -54,13 +54,14 @@ class ObjectKind(Generic[T]):
     """
     One kind of objects.
 
-    @ivar objects: returns them, with names that are no secrets. The state may change while the result is iterated.
+    @ivar objects: returns them, with names that are no secrets, and None for a row that needs no check. The state may
+        change while the result is iterated.
     @ivar check: builds one, and returns its problems. An error means that the object fails.
     @ivar action: what an operator can do after such an error.
     """
 
     name: str
-    objects: Callable[[Store], Iterable[tuple[str, T]]]
+    objects: Callable[[CheckContext], Iterable[tuple[str, T] | None]]
     check: Callable[[CheckContext, T], Awaitable[Problems]]
     action: str
 

@@ -7,6 +7,7 @@ never respond, and no certificate is signed.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from types import GeneratorType
@@ -30,7 +31,6 @@ from txconsul.endpoints.mesh import discovery_chain
 from txconsul.endpoints.mesh.central_config import merge_service
 from txconsul.endpoints.mesh.envoy_customizations import Customizations, of_service, without_customizations
 from txconsul.records.catalog.services import NodeService
-from txconsul.records.config_entry.envoy.extensions import LAMBDA
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.mesh.discovery_chain import DiscoveryChainRequest
 from txconsul.records.operator.object_problems import ObjectProblem
@@ -42,6 +42,8 @@ from txconsul.xds.builders.secrets import KEPT_BY_ENVOY
 from txconsul.xds.output import Output, ProxyResources, SharedParts
 
 _CHAIN_KINDS = ("service-router", "service-splitter", "service-resolver")
+#: A log line about an extension that Consul would apply. One whose constraint on a version is not met is skipped there.
+_LOST_EXTENSION = re.compile(r"extension \S+ is (not supported|skipped: (?!(Consul|Envoy)Version ))")
 _CORRECT_PROXY = "Correct its registration, or the config entries that apply to it."
 
 
@@ -167,16 +169,16 @@ def _problems_in_log(built: ProxyResources) -> Iterator[ObjectProblem]:
     for detail in built.problems:
         yield (differs if " is ignored" in detail else fails)(f"It has an invalid value: {detail}", _CORRECT_PROXY)
     for detail in built.missing:
-        if "is not supported" in detail or ("is skipped" in detail and "Version " not in detail):
-            yield (fails if LAMBDA in detail else differs)(f"A setting has no effect: {detail}", _CORRECT_PROXY)
+        if _LOST_EXTENSION.search(detail):
+            yield fails(f"A setting has no effect: {detail}", _CORRECT_PROXY)
     for subject, error in built.faults.items():
         yield own_fault(subject, error)
 
 
-def _proxies(store: Store) -> Iterator[tuple[str, NodeService]]:
+def _proxies(context: CheckContext) -> Iterator[tuple[str, NodeService]]:
     """Yield the proxies. Without a certificate authority there is no mesh, and no proxy gets a configuration."""
-    if store.tables.ca_roots.rows:
-        for (node, _), service in [*store.tables.services.rows.items()]:
+    if context.store.tables.ca_roots.rows:
+        for (node, _), service in [*context.store.tables.services.rows.items()]:
             if service.kind in KINDS:
                 yield f"{node}/{service.id}", service
 
@@ -207,8 +209,8 @@ def _differences(context: CheckContext, service: NodeService) -> Problems:
     return problems
 
 
-def _chains(store: Store) -> list[tuple[str, str]]:
-    names = {entry.entry_name for kind in _CHAIN_KINDS for entry in store.config_entries.list(kind)}
+def _chains(context: CheckContext) -> list[tuple[str, str]]:
+    names = {entry.entry_name for kind in _CHAIN_KINDS for entry in context.store.config_entries.list(kind)}
     return [(name, name) for name in sorted(names)]
 
 

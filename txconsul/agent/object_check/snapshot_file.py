@@ -14,6 +14,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.object_check.check import Progress, find_problems
 from txconsul.agent.object_check.kinds import CheckContext, Problems
 from txconsul.configuration import AgentConfiguration
+from txconsul.leader.repairs import apply_repairs
 from txconsul.net.memory import Wire
 from txconsul.providers.auth_methods import AuthMethods
 from txconsul.providers.ca_providers import CAPlugins
@@ -33,6 +34,7 @@ def load_state(state: BinaryIO, progress: Progress) -> Store:
     store = Store()
     for share in load(store, state):
         progress("", round(100 * share), 100)
+    finish(apply_repairs(store))  # what it cannot repair is found with the objects
     return store
 
 

@@ -154,12 +154,17 @@ def check_verb(op: str, entry: DirEntry, authorizer: Authorizer, leader: LeaderC
     return not (op == "lock" and leader is not None and leader.lock_delays.holds(entry.key, leader.now))
 
 
+def has_dot_segments(key: bytes) -> bool:
+    """Whether C{.} or C{..} stands between the slashes of a key."""
+    return not {b".", b".."}.isdisjoint(key.split(b"/"))
+
+
 def _refuse_dot_segments(key: bytes) -> None:
     """
     Refuse keys with dot segments, which a program that joins paths could take for another key. Consul does so since
     1.22 (CVE-2025-11392). Existing keys can still be read and deleted.
     """
-    if not {b".", b".."}.isdisjoint(key.split(b"/")):
+    if has_dot_segments(key):
         raise BadRequest(
             f"Invalid key name {quote(key)}: '.' and '..' may not stand between slashes."
             " See disable_kv_key_validation in the agent configuration."

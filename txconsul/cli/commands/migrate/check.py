@@ -99,7 +99,7 @@ def _notes(store: Store, has_files: bool) -> Iterator[str]:
         yield f"Servers run {', '.join(others)}. Move by a snapshot: only Consul 1.21 can be mixed with txconsul."
     if store.tables.acl.tokens.rows:
         yield "A write needs permission for all that it changes, such as the sidecar of a service that it deregisters."
-    yield "Requests have limits, such as 8 MiB for a body and 64 KiB for a URL. A snapshot does not show your requests."
+    yield "A snapshot does not show your requests. Large ones are refused, and so are durations of a few nanoseconds."
     if not has_files:
         yield "No configuration files were checked. Name them with -config-dir."
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
@@ -24,8 +25,10 @@ _KIND = "setting"
 
 def check_files(paths: Sequence[str]) -> tuple[AgentConfiguration | None, Problems]:
     """Return an agent's configuration, or None if it is refused, and its problems."""
+    # Many agents get their data directory by a flag, and each one gets a new one.
+    flags = AgentFlags(values={"data_dir": os.path.join(os.devnull, "new")}, config_files=tuple(paths))
     try:
-        configuration = load_and_validate(AgentFlags(config_files=tuple(paths)), Clock(), here=False)
+        configuration = load_and_validate(flags, Clock(), here=False)
     except ConfigurationError as error:
         refusal = fails(f"An agent does not start: {error}", "Correct that, and check again for further problems.")
         return None, [replace(refusal, kind="configuration", name=" ".join(paths))]
