@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from io import BytesIO
 from itertools import combinations, product
+from types import SimpleNamespace
 from typing import Any
 
 from msgspec.structs import replace
+from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.leader.old_data import OLD_KEY_IDS, add_default_protocol, add_intentions, intention_id
@@ -15,6 +17,7 @@ from tests.state.driving import Driven, rows
 from txconsul.codec.gohash import go_hash
 from txconsul.codec.gomsgpack import pack
 from txconsul.connect.ca_settings import AuthoritySettings, state_id
+from txconsul.leader.mesh import config_entry_replication
 from txconsul.leader.repairs import COMMAND_ROWS, RepairCommand, apply_repairs, repairs, tokens_with_lost_rules
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.acl.objects import ACLLink, ACLToken
@@ -206,6 +209,29 @@ class IntentionTests(RepairsTestCase):
         self.it.apply(Command.INTENTION, IntentionRequest(op="delete-all"))
         self.assertTrue(all(woken))
         self.assertEqual(self.sources("db"), [])
+
+
+class SecondaryTests(RepairsTestCase):
+    def test_waits(self) -> None:
+        """The old intentions of a secondary are replaced only if nothing can be missing from its copies."""
+        add_intentions(self.store, "web db deny")
+        self.restore()
+        complete = {"left": [], "hidden": False, "omission": "", "copied": 7, "token": "", "is_readable": True}
+        faults = {"left": [object()], "hidden": True, "omission": "hidden", "copied": 6, "is_readable": False}
+        self.assertTrue(self.is_copied(**complete))
+        for name, value in faults.items():
+            self.assertFalse(self.is_copied(**{**complete, name: value}), name)
+
+    def is_copied(self, **facts: Any) -> bool:
+        listed = SimpleNamespace(value=facts["left"], hidden=facts["hidden"], index=7)
+        self.patch(config_entry_replication, "call_datacenter", lambda *_: succeed(listed))
+        self.patch(config_entry_replication, "may_read", lambda *_: succeed([facts["is_readable"]]))
+        acl = SimpleNamespace(replication_token=lambda: facts["token"])
+        server: Any = SimpleNamespace(primary="dc1", store=self.store, acl=acl)
+        replicator: Any = SimpleNamespace(omission=facts["omission"], index=facts["copied"])
+        asking = config_entry_replication.has_primary_intentions(server, replicator)
+        is_copied: bool = self.successResultOf(Deferred.fromCoroutine(asking))
+        return is_copied
 
 
 class AuthorityTests(RepairsTestCase):
