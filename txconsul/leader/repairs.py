@@ -112,11 +112,12 @@ def _in_commands(
     rows: Iterable[R], is_faulty: Callable[[R], bool], repair: Callable[[list[R]], RepairCommand]
 ) -> Repairs:
     """Search a copy of the rows in steps. The commands must compare indexes, since the rows may have changed."""
-    for some in in_steps([*rows]):
+    for number, some in enumerate(in_steps([*rows])):
+        if number:
+            yield None
         faulty = [*filter(is_faulty, some)]
         for start in range(0, len(faulty), COMMAND_ROWS):
             yield repair(faulty[start : start + COMMAND_ROWS])
-        yield None
 
 
 # ---- config entries ----
