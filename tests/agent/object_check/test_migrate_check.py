@@ -22,6 +22,7 @@ JWKS = {"JWKSURL": "https://keys.example.com/"}
 SECRET = "s3cr3t-0123456789"
 OIDC = {"OIDCDiscoveryURL": "https://a.example.com", "OIDCClientID": "a", "AllowedRedirectURIs": ["https://b/"]}
 VAULT = {"Address": "https://vault.example.com", "RootPKIPath": "root", "IntermediatePKIPath": "next"}
+OVERRIDES = "differs config entry service-intentions/web: Its source * overrides intentions such as admin => *"
 HTTP = {"Protocol": "http"}
 TO_B = [{"Match": {"HTTP": {"PathPrefix": "/"}}, "Destination": {"Service": "b"}}]
 
@@ -76,6 +77,12 @@ def permission(state, **fields):
 
 def inverted(state, action):
     return permission(state, Action=action, HTTP={"Header": [{"Name": "a", "Exact": "b", "Invert": True}]})
+
+
+def wildcards(state, for_web, for_all, *more):
+    """Write the intentions * => web and admin => *, with these actions."""
+    state.entry("service-intentions", "*", Sources=[{"Name": "admin", "Action": for_all}])
+    return state.entry("service-intentions", "web", Sources=[{"Name": "*", "Action": for_web}, *more])
 
 
 def extension(state, name, service="db", **fields):
@@ -145,6 +152,12 @@ CASES = {
     ),
     "invertedAllow": (lambda s: inverted(s, "allow"),),
     "invertedDeny": (lambda s: inverted(s, "deny"), "differs config entry service-intentions/web: Its 'deny'"),
+    "overriddenAllow": (lambda s: wildcards(s, "deny", "allow"), OVERRIDES),
+    "overriddenDeny": (lambda s: wildcards(s, "allow", "deny"), OVERRIDES),
+    "equalWildcards": (lambda s: wildcards(s, "allow", "allow"),),
+    "exactSource": (lambda s: wildcards(s, "deny", "allow", {"Name": "admin", "Action": "deny"}),),
+    "noWildcardSource": (lambda s: inverted(wildcards(s, "deny", "allow"), "allow"),),
+    "overriddenInOldConsul": (lambda s: wildcards(s, "deny", "allow").service("consul", meta={"version": "1.8.4"}),),
     "jwt": (
         lambda s: permission(s, Action="allow", HTTP={"PathPrefix": "/"}, JWT={"Providers": [{"Name": "a"}]}),
         "differs config entry service-intentions/web: A request without",
@@ -232,6 +245,14 @@ class CheckTests(SynchronousTestCase):
             (folder / "a.hcl").write_text(f'server = true\nbind_addr = "127.0.0.1"\n{text}')
             self.assert_findings(archive, expected, f"-config-dir={folder}")
         self.assertEqual([path.name for path in folder.iterdir()], ["a.hcl"])
+
+    def test_overriddenDefault(self):
+        """An overridden intention makes no difference if its action is that of the default policy."""
+        archive = wildcards(State(), "deny", "allow").archive()
+        path = Path(self.mktemp() + ".hcl")
+        for text, expected in (("", ()), ('default_intention_policy = "deny"', (OVERRIDES,))):
+            path.write_text(f'server = true\nbind_addr = "127.0.0.1"\n{text}')
+            self.assert_findings(archive, expected, f"-config-file={path}")
 
     def test_unknownRecord(self):
         """A snapshot of Consul Enterprise has records of further types."""

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 
 from txconsul.agent.object_check.kinds import CheckContext, ObjectKind, Problems, differs, fails
 from txconsul.codec.config_entry import kind_of
 from txconsul.connect.envoy_validation import validate_entry
 from txconsul.endpoints.mesh.envoy_customizations import Customizations, of_entry
-from txconsul.records.catalog.services import EnvoyExtension
+from txconsul.records.catalog.services import SERVERS_SERVICE, EnvoyExtension
 from txconsul.records.command import Command
 from txconsul.records.config_entry.api_gateway import APIGatewayConfigEntry
 from txconsul.records.config_entry.base import ConfigEntry
@@ -23,6 +24,8 @@ from txconsul.state.store import Store
 
 #: The extensions whose failure refuses traffic here, but not in Consul.
 _REFUSING_EXTENSIONS = ("builtin/ext-authz", "builtin/wasm")
+#: The releases of Consul whose Envoys ask their agent about each connection.
+_BEFORE_1_9 = re.compile(r"1\.[0-8]\.")
 
 
 def _entries(context: CheckContext) -> Iterator[tuple[str, ConfigEntry]]:
@@ -37,6 +40,7 @@ async def _check_entry(context: CheckContext, entry: ConfigEntry) -> Problems:
         problems += _extension_problems(entry.envoy_extensions or ())
     elif isinstance(entry, ServiceIntentionsConfigEntry):
         problems += _intention_differences(entry)
+        problems += _precedence_differences(entry, context)
     elif isinstance(entry, APIGatewayConfigEntry | IngressGatewayConfigEntry):
         problems += _gateway_differences(entry, context.store)
     return problems
@@ -66,6 +70,30 @@ def _intention_differences(entry: ServiceIntentionsConfigEntry) -> Iterator[Obje
     if any(header.invert and not header.present for http in denials for header in http.header or ()):
         cause = "Its 'deny' with Invert also refuses requests without that header."
         yield differs(cause, "To let those pass, add a condition with Present = true to that permission.")
+
+
+def _precedence_differences(entry: ServiceIntentionsConfigEntry, context: CheckContext) -> Iterator[ObjectProblem]:
+    """
+    Yield a difference if the source C{*} of an entry overrides intentions for the destination C{*}. Against its own
+    precedence, Consul's Envoy follows the latter, unless their action is that of the default policy.
+    """
+    own = {(source.peer, source.name): source.action for source in entry.sources or () if source}
+    for_all = context.store.config_entries.get(entry.KIND, "*")
+    if not isinstance(for_all, ServiceIntentionsConfigEntry):
+        return
+    overridden = {
+        source.action: source.name
+        for source in for_all.sources or ()
+        if source
+        and (source.peer, source.name) not in own
+        and source.action not in (own.get((source.peer, "*"), source.action), context.intention_policy)
+    }
+    servers = context.store.catalog.service_nodes(SERVERS_SERVICE)[1] if overridden else ()
+    if any(_BEFORE_1_9.match((server.service_meta or {}).get("version", "")) for server in servers):
+        return
+    for action, name in sorted(overridden.items()):
+        cause = f"Its source * overrides intentions such as {name} => * ({action}). Consul's Envoy follows those."
+        yield differs(cause, f"To keep that, add those sources to this entry, with the action {action}.")
 
 
 def _gateway_differences(

@@ -25,6 +25,7 @@ class CheckContext:
 
     @ivar is_primary: whether the state is that of the primary datacenter; None if that is not known.
     @ivar default_allow: whether a request is allowed if no ACL rule applies.
+    @ivar intention_policy: C{allow} or C{deny}, for connections without an intention; empty if that is not known.
     @ivar now: returns the time of day, in seconds since 1970.
     @ivar run: runs steps. A server lets other work run before them, and between them.
     """
@@ -33,6 +34,7 @@ class CheckContext:
     datacenter: str
     is_primary: bool | None
     default_allow: bool
+    intention_policy: str = ""
     auth_methods: AuthMethodTypes
     ca_plugins: CAPlugins
     now: Callable[[], float]

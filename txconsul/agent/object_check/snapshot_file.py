@@ -52,6 +52,9 @@ def problems_of_state(store: Store, configuration: AgentConfiguration | None, pr
         datacenter=datacenter,
         is_primary=None if configuration is None else configuration.datacenter == configuration.primary_datacenter,
         default_allow=configuration is not None and configuration.acl.default_policy == "allow",
+        intention_policy=(configuration.default_intention_policy or configuration.acl.default_policy)
+        if configuration
+        else "",
         auth_methods=AuthMethods(network, time.time, worker),
         ca_plugins=CAPlugins(network, worker, environment=os.environ),
         now=time.time,
