@@ -204,6 +204,12 @@ CASES = {
         "differs proxy n/a: It has an invalid value",
         "differs proxy n/b: It has an invalid value",
     ),
+    "oneSpelling": (lambda s: s.sidecar(config={"Protocol": "tcp"}),),
+    "equalSpellings": (lambda s: s.sidecar(config={"Protocol": "tcp", "protocol": "tcp"}),),
+    "twoSpellings": (
+        lambda s: s.sidecar(config={"Protocol": "tcp", "protocol": "http"}),
+        "differs proxy n/proxy: Its own setting Protocol overrides protocol",
+    ),
     "ownJSON": (
         lambda s: s.sidecar(config={"envoy_tracing_json": "{}"}),
         "differs proxy n/proxy: A token needs mesh:write",

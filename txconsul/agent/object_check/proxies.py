@@ -202,11 +202,24 @@ def _differences(context: CheckContext, service: NodeService) -> Problems:
         central = of_service(merge_service(without_customizations(service), context.store.config_entries.get))
         extensions = [one for one in own.extensions if one.name not in {other.name for other in central.extensions}]
         own = Customizations(extensions, [one for one in own.settings if one not in central.settings])
-    problems = [*needs_mesh_write(context, own)]
+    problems = [*needs_mesh_write(context, own), *_overriding_spellings(service)]
     if context.uses_acls and service.kind == "mesh-gateway" and service.service != "mesh-gateway":
         cause = "A token needs mesh:write to register a new mesh gateway that is not named mesh-gateway."
         problems.append(differs(cause, 'Add mesh = "write" to its token.'))
     return problems
+
+
+def _overriding_spellings(service: NodeService) -> Iterator[ObjectProblem]:
+    """
+    Yield a difference for each own setting that Consul ignores. Its agents add the keys of config entries beside those
+    in another letter case, and use the key in lower case.
+    """
+    configs = [service.proxy.config, *[upstream.config for upstream in service.proxy.upstreams or ()]]
+    for config in filter(None, configs):
+        for key, value in config.items():
+            if config.get(key.lower(), value) != value:
+                cause = f"Its own setting {key} overrides {key.lower()} of a config entry. Consul uses the latter."
+                yield differs(cause, "To keep the value of the config entry, remove the proxy's own.")
 
 
 def _chains(context: CheckContext) -> list[tuple[str, str]]:
