@@ -215,11 +215,10 @@ def _overriding_spellings(service: NodeService) -> Iterator[ObjectProblem]:
     in another letter case, and use the key in lower case.
     """
     configs = [service.proxy.config, *[upstream.config for upstream in service.proxy.upstreams or ()]]
-    for config in filter(None, configs):
-        for key, value in config.items():
-            if config.get(key.lower(), value) != value:
-                cause = f"Its own setting {key} overrides {key.lower()} of a config entry. Consul uses the latter."
-                yield differs(cause, "To keep the value of the config entry, remove the proxy's own.")
+    keys = {key for one in filter(None, configs) for key, value in one.items() if one.get(key.lower(), value) != value}
+    for key in sorted(keys):
+        cause = f"Its own setting {key} overrides {key.lower()} of a config entry. Consul uses the latter."
+        yield differs(cause, "To keep the value of the config entry, remove the proxy's own.")
 
 
 def _chains(context: CheckContext) -> list[tuple[str, str]]:
