@@ -231,7 +231,7 @@ class InvalidValueTests(MeshTestCase):
         """An invalid address closes its listener, and no other."""
         self.sidecar("db")
         envoy, _ = self.connect()
-        for config in ({"bind_port": "x"}, {"bind_address": ["127.0.0.1"]}):
+        for config in ({"bind_port": "x"}, {"bind_address": ["127.0.0.1", "::1"]}):
             self.sidecar("db", **config)
             self.cluster.advance(3)
             self.assertEqual([*envoy.has[LISTENER]], ["db:127.0.0.1:9000"])

@@ -71,7 +71,8 @@ class ReleasedTests(ProcessTestCase):
         for archive in archives:
             shutil.rmtree(self.data, ignore_errors=True)
             with tarfile.open(archive) as packed:
-                packed.extractall(self.data, filter="data")
+                packed.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
+                packed.extractall(self.data)
             process = self.started(**SETTINGS)
             for question, answer in json.loads((self.data / "answers.json").read_text()).items():
                 self.assertEqual(read(self.ask("GET", f"/v1/{question}")), answer, f"{archive.name}: {question}")
