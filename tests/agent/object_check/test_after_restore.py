@@ -50,6 +50,13 @@ class RestoreTests(FaultTestCase):
         self.restore(State().policy('{"acl": "read",}').sidecar())
         self.assertIsNone(self.finding())
 
+    def test_checkComesFirst(self):
+        """The command ends right after the restore. Only then does it warn."""
+        path = Path(self.mktemp())
+        path.write_bytes(State().method("aws-iam").archive())
+        agent = FakeAgent({"PUT /v1/snapshot": lambda request: path.unlink() or answer()})
+        self.assertIn("FAILS: auth method m", invoke("snapshot", "restore", str(path), agent=agent).err)
+
     def test_command(self):
         path = Path(self.mktemp())
         for state, warning in (

@@ -6,9 +6,8 @@ import textwrap
 import time
 from collections.abc import Iterator, Sequence
 
-from txconsul.cli.command_call import Call, Failed
+from txconsul.cli.command_call import Call
 from txconsul.cli.commands.snapshot.file import open_snapshot
-from txconsul.errors import Corrupt
 from txconsul.records.operator.object_problems import FAILS, ObjectProblem
 
 #: The most names that the text shows for one cause.
@@ -17,22 +16,20 @@ _NAMES_MAX = 5
 _PROGRESS_SECONDS = 2.0
 
 
-def warn_of_broken_objects(call: Call, name: str) -> None:
-    """Warn if a restored snapshot file has objects that do not work."""
+def warning_of_broken_objects(call: Call, name: str) -> str:
+    """Return the warning for after the restore of a snapshot file; empty if all its objects work."""
     from txconsul.agent.object_check.snapshot_file import load_state, problems_of_state
 
     show = ProgressLines(call).show if call.writes_to_terminal else lambda kind, done, total: None
     try:
         with open_snapshot(name) as (_, state):
             problems = problems_of_state(load_state(state, show), None, show)
-    except (Failed, Corrupt) as error:  # the servers may be of a later release
-        call.print_error(f"Warning: the restored objects were not checked: {error}")
-        return
-    if failures := [problem for problem in problems if problem.effect == FAILS]:
-        call.print_error("Warning: the restored state has objects that do not work.\n")
-        call.print_error(
-            "\n".join([*format_problems(failures), "'txconsul operator doctor' shows them until they are repaired."])
-        )
+    except Exception as error:  # nothing here may prevent a restore; the servers may be of a later release
+        return f"Warning: the restored objects were not checked: {error}"
+    lines = [*format_problems([problem for problem in problems if problem.effect == FAILS])]
+    first = "Warning: the restored state has objects that do not work."
+    last = "'txconsul operator doctor' shows them until they are repaired."
+    return "\n".join([first, "", *lines, last]) if lines else ""
 
 
 class ProgressLines:

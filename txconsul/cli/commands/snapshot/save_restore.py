@@ -11,7 +11,7 @@ from typing import BinaryIO
 from txconsul.cli.api_client import APIClient, APIResponse
 from txconsul.cli.command_call import Call, Failed, command
 from txconsul.cli.commands.snapshot.file import datacenter_of, file_argument, verify_snapshot
-from txconsul.cli.commands.snapshot.object_problems import warn_of_broken_objects
+from txconsul.cli.commands.snapshot.object_problems import warning_of_broken_objects
 from txconsul.cli.files import replace_file, sync_folder
 from txconsul.cli.go_error_messages import go_quoted
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS, SERVER_WRITE_FLAGS
@@ -146,7 +146,7 @@ def restore(call: Call) -> None:
           $ txconsul snapshot restore monday.snap
     """
     name = file_argument(call)
-    client = call.client()
+    client, warning = call.client(), ""
     try:
         with open(os.fsencode(name), "rb") as file:
             headers = {"Content-Type": "application/octet-stream"}
@@ -154,13 +154,16 @@ def restore(call: Call) -> None:
             if stat.S_ISREG(status.st_mode):  # a pipe is sent in chunks
                 headers["Content-Length"] = str(status.st_size)
                 _warn_if_foreign(call, client, datacenter_of(name))
+                # Before the restore, so that a script can read the restored catalog before the agents change it.
+                if sys.platform != "win32":  # a server's code does not run there
+                    warning = warning_of_broken_objects(call, name)
             error_prefix = "Error restoring snapshot"
             client.call("PUT", "/v1/snapshot", body=_chunks(file), headers=headers, error_prefix=error_prefix).read()
     except OSError as error:
         raise Failed(f"Error opening snapshot file: {file_error(error, name)}") from None
     call.print("Restored snapshot")
-    if stat.S_ISREG(status.st_mode) and sys.platform != "win32":  # a server's code does not run there
-        warn_of_broken_objects(call, name)
+    if warning:
+        call.print_error(warning)
 
 
 def _warn_if_foreign(call: Call, client: APIClient, origin: str) -> None:
