@@ -51,6 +51,7 @@ class RetryJoinTests(SynchronousTestCase):
             lambda: self.lost,
             self.clock,
             self.ended.append,
+            is_found=lambda: False,
         )
         service.startService()
         self.addCleanup(service.stopService)

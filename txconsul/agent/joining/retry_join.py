@@ -79,6 +79,8 @@ class RetryJoin(Service):
         clock: IReactorTime,
         exhausted: Callable[[Failure], object],
         missing: Callable[[], str] | None = None,
+        *,
+        is_found: Callable[[], bool],
     ) -> None:
         """
         @param find: returns the addresses for an entry; see L{Discovery.find
@@ -89,6 +91,7 @@ class RetryJoin(Service):
         @param exhausted: called once with L{RetriesExhausted}.
         @param missing: returns what must still be found in the pool, in words; empty if nothing. Without it, any agent
             that responds is enough.
+        @param is_found: returns whether this agent has the servers, whichever side has joined the other.
         """
         self._settings = settings
         self._find = find
@@ -97,6 +100,7 @@ class RetryJoin(Service):
         self._clock = clock
         self._exhausted = exhausted
         self._missing = missing
+        self._is_found = is_found
         self._is_searching = False
         self._was_complete = False
         self._joining: Deferred[None] | None = None
@@ -117,10 +121,17 @@ class RetryJoin(Service):
         cancel(self._joining)
 
     def pool_changed(self) -> None:
-        """Stop searching if nothing is missing any more: the missing servers may have joined this one."""
-        if self._is_searching and self.joined and self._missing is not None and not self._missing():
+        """
+        Stop searching if the missing servers have joined this agent. If no address has ever responded, the attempts go
+        on, since they may lead to other members. But their failure is no fault.
+        """
+        if not (self._is_searching and self._is_found()):
+            return
+        if self.joined:
             self._log.info("The {pool} pool has the missing servers now", pool=self._settings.pool)
             self._succeeded()
+        else:
+            self._job.idle()
 
     def retry_now(self) -> None:
         """End the pause after a failed attempt, since one of the addresses has responded."""
@@ -177,6 +188,7 @@ class RetryJoin(Service):
                     interval=format_duration(int(pause * SECOND)),
                     error=text,
                 )
+                self.pool_changed()  # an election is no event of the pool
             else:
                 self.joined = True
                 missing = "" if self._missing is None else self._missing()

@@ -71,6 +71,10 @@ def configured_joins(
     def is_lost() -> bool:
         return pools.is_lost() or not has_leader()
 
+    def is_found() -> bool:
+        others = (server for server in pools.lan.core.members.servers() if server.name != configuration.node_name)
+        return any(server.status is MemberStatus.ALIVE for server in others) and not is_lost()
+
     def join_lan(addresses: list[str]) -> Deferred[int]:
         """The stored addresses of C{auto_config} may be outdated, which is no fault if the servers were found."""
         if configuration.auto_config.enabled and not pools.is_lost():
@@ -79,8 +83,9 @@ def configured_joins(
             addresses = list(dict.fromkeys([*known, *addresses]))
         return pools.join(addresses)
 
-    lan_join = RetryJoin(settings, find, join_lan, is_lost, clock, exhausted)
+    lan_join = RetryJoin(settings, find, join_lan, is_lost, clock, exhausted, is_found=is_found)
     lan_join.setServiceParent(joins)
+    pools.listen(lambda pool, event: lan_join.pool_changed() if pool is pools.lan else None)
     entries = configuration.retry_join if configuration.retry_interval <= SEARCH_INTERVAL_MAX else ()
     sources = [
         *(entry_source(entry, configuration.serf_lan_bind.port, network, find) for entry in entries),
@@ -96,7 +101,16 @@ def configured_joins(
             retries_max=max(configuration.retry_max_wan, 0),
         )
         join, missing = partial(pools.join, wan=True), partial(_missing_in_wan, pools.wan, configuration)
-        wan_join = RetryJoin(settings, find, join, lambda: bool(missing()), clock, exhausted, missing)
+        wan_join = RetryJoin(
+            settings,
+            find,
+            join,
+            lambda: bool(missing()),
+            clock,
+            exhausted,
+            missing,
+            is_found=lambda: pools.wan is not None and not missing(),
+        )
         wan_join.setServiceParent(joins)
         pools.listen(lambda pool, event: wan_join.pool_changed() if pool is pools.wan else None)
     return joins

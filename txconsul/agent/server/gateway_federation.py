@@ -181,7 +181,13 @@ class GatewayFederation(ReportingMultiService):
             return not wan.core.is_leaving and all(member.tags.get("dc") != self._primary for member in alive)
 
         return RetryJoin(
-            settings, self._find, lambda _: Deferred.fromCoroutine(join()), is_lost, self._clock, self._exhausted
+            settings,
+            self._find,
+            lambda _: Deferred.fromCoroutine(join()),
+            is_lost,
+            self._clock,
+            self._exhausted,
+            is_found=lambda: not is_lost(),
         )
 
 
