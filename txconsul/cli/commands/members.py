@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from txconsul.cli.api_client import ApiError
 from txconsul.cli.command_call import Call, Failed, command, failing
@@ -24,6 +24,7 @@ _STATUSES = ("none", "alive", "leaving", "left", "failed")
 _DEFAULT = "default"
 #: The tag C{role}, and the type that is shown for it.
 _TYPES = {"consul": "server", "node": "client"}
+_NOT_PERMITTED = "The token may not see any member. It needs the permission node:read."
 
 
 class _Member(NamedTuple):
@@ -61,7 +62,7 @@ def members(call: Call) -> int | None:
     member_list = _fetch_members(call)
     if not member_list:
         if call.flags["status"] == _ANY and not call.flags["filter"]:  # the agent itself is always a member
-            call.print_error("The token may not see any member. It needs the permission node:read.")
+            call.print_error(_why_no_wan_members(call) if call.flags["wan"] else _NOT_PERMITTED)
         return _NONE_FOUND
     member_list.sort(key=_sort_key)
     detailed = call.flags["detailed"]
@@ -69,6 +70,19 @@ def members(call: Call) -> int | None:
     header += ["Tags"] if detailed else ["Type", "Build", "Protocol", "DC", "Partition", "Segment"]
     call.print(table([header, *(_table_row(member, detailed) for member in member_list)]))
     return None
+
+
+def _why_no_wan_members(call: Call) -> str:
+    """Ask the agent whether it is in the WAN pool, and return why it lists no member of it."""
+    try:
+        agent: Any = call.client().call("GET", "/v1/agent/self").fields()
+    except ApiError:
+        return "Only servers are in the WAN pool. If this agent is one, the token needs the permission node:read."
+    if not agent.get("Config", {}).get("Server"):
+        return "This is a client agent, and only servers are in the WAN pool. Ask a server: -http-addr"
+    if "serf_wan" not in agent.get("Stats", {}):
+        return "This server is not in the WAN pool: its ports.serf_wan is -1."
+    return _NOT_PERMITTED
 
 
 def _fetch_members(call: Call) -> list[_Member]:
