@@ -278,6 +278,12 @@ class SerfNode:
                 self.swim.ping_again(member, now)
         self._handle_swim_outputs(now)
 
+    def ping_members(self, members: Iterable[Member], until: float, responded: set[Address], now: float) -> None:
+        """See L{txconsul.swim.probing.Prober.ping_address}."""
+        for member in members:
+            self.swim.ping_address(member.address, member.name, until, responded)
+        self._handle_swim_outputs(now)
+
     # ---- events and queries ----
 
     def event(self, name: str, payload: bytes, now: float, *, coalesce: bool = True) -> int:

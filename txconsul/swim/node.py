@@ -61,7 +61,7 @@ class SwimNode:
     @ivar members: all known members, including this node and those recently gone. Read-only for others.
     @ivar membership: what this node knows about their states.
     @ivar alarms: its timers.
-    @ivar unanswered, unanswered_since, ping_again: see L{Prober<txconsul.swim.probing.Prober>}.
+    @ivar unanswered, unanswered_since, ping_again, ping_address: see L{Prober<txconsul.swim.probing.Prober>}.
     """
 
     def __init__(
@@ -101,6 +101,7 @@ class SwimNode:
         self.unanswered = self._prober.unanswered
         self.unanswered_since = self._prober.unanswered_since
         self.ping_again = self._prober.ping_again
+        self.ping_address = self._prober.ping_address
         self._requests = 0
         self._exchanges: dict[int, tuple[Address, bool]] = {}
         #: The merges of large states that have not ended, and the time of the present step.

@@ -9,7 +9,10 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.agent.cluster.connected import Connected
+from tests.cli.invoking import invoke
 from tests.net.tls.issued import CA, SERVER, certificate_pem, key_pem
+from txconsul.cli.commands.operator import agents, rotate_gossip_key
 from txconsul.testing import MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
 
@@ -36,8 +39,30 @@ def expired():
     return builder.sign(CA[1], hashes.SHA256()), key
 
 
-class FaultTestCase(SynchronousTestCase):
+class Operator:
+    """Runs commands in C{cluster} with C{token}, and waits for what C{findings} returns."""
+
+    def command(self, agent, *words):
+        """Run a command that must succeed, and return all that it prints."""
+        for module in (agents, rotate_gossip_key):
+            self.patch(module, "sleep", self.cluster.advance)
+        outcome = invoke(*words, agent=Connected(agent), environment={"CONSUL_HTTP_TOKEN": self.token})
+        self.assertEqual(outcome.status, 0, (words, outcome))
+        return outcome.out.decode() + outcome.err
+
+    def until_found(self, agent, problem, seconds=60):
+        """Wait until this is the first finding, or with None until there is none. Return it."""
+        end = self.cluster.clock.now + seconds
+        while (first := next(iter(self.findings(agent)), {})).get("Problem") != problem:
+            self.assertLess(self.cluster.clock.now, end, first)
+            self.cluster.advance(5)
+        return first
+
+
+class FaultTestCase(Operator, SynchronousTestCase):
     """Each agent has certificate files of its own."""
+
+    token = ROOT
 
     def start(self, servers=3, clients=1, datacenters=("dc1",), **more):
         self.folder = Path(self.mktemp()).absolute()
@@ -68,18 +93,27 @@ class FaultTestCase(SynchronousTestCase):
         self.give(agent, pair)
         agent.start()
 
-    def do(self, agent, method, path, body=b"", token=ROOT):
-        response = agent.ask(method, f"/v1/{path}", body, {"X-Consul-Token": token})
+    def do(self, agent, method, path, body=b"", token=None):
+        response = agent.ask(method, f"/v1/{path}", body, {"X-Consul-Token": self.token if token is None else token})
         self.assertEqual(response.status, 200, response.text)
         return response.json() if response.text else None
 
     def findings(self, agent):
         return self.do(agent, "GET", "txconsul/diagnosis")["Findings"] or []
 
-    def until_found(self, agent, problem, seconds=60):
-        """Wait until this is the first finding, or with None until there is none. Return it."""
-        end = self.cluster.clock.now + seconds
-        while (first := next(iter(self.findings(agent)), {})).get("Problem") != problem:
-            self.assertLess(self.cluster.clock.now, end, first)
-            self.cluster.advance(5)
-        return first
+
+class SecuredFaultTestCase(FaultTestCase):
+    """The same in a secured cluster."""
+
+    def start(self, servers=3, clients=1, datacenters=("dc1",), **more):
+        self.folder = Path(self.mktemp()).absolute()
+        self.folder.mkdir(parents=True)
+        more["autopilot"] = {"server_stabilization_time": "1s", **more.get("autopilot", {})}
+        self.cluster = cluster = MemoryCluster(
+            servers, clients, datacenters=datacenters, configuration=more, secure=True
+        )
+        self.addCleanup(lambda: [agent.kill() for agent in cluster.agents.values()])
+        cluster.start().advance(3)
+        self.token = cluster.management_token
+        self.leader, self.client = cluster.leader(), cluster.agents.get("client1")
+        self.followers = [server for server in cluster.servers if not server.leads]

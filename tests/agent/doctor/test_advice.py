@@ -7,24 +7,28 @@ import json
 import re
 import shlex
 from base64 import b64decode
+from itertools import product
 from pathlib import Path
 
+from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.cluster.connected import Connected
-from tests.agent.doctor.faults import KEY, ROOT, UNKNOWN, FaultTestCase, expired
+from tests.agent.cluster.job_statuses import statuses
+from tests.agent.doctor.faults import KEY, ROOT, UNKNOWN, FaultTestCase, SecuredFaultTestCase, expired
 from tests.cli.invoking import invoke
 from tests.net.tls.issued import SERVER, STRANGER
+from txconsul.agent.secure.operator_parts import UnadmittedMembers
+from txconsul.agent.secure.renewal import CredentialsRenewal
 from txconsul.endpoints.operator import doctor
+from txconsul.state.secure import secure_state
 
 OTHER_KEY = "A" * 43 + "="
 #: The findings whose commands are not run here, and why.
 NOT_RUN = {
-    "failed-node, of many agents": "its command only lists them",
     "server-down, without a member in gossip": "the leader removes such a server before remove-peer can",
     "failing-job": "its commands are in the text; tests/leader/test_replication_sources runs confirm-primary",
-    "unadmitted-member": "it needs a secured cluster and a member with its key; tests/agent/secure tests the rotation",
-    "two-voters": "its command only lists the servers; test_doctor_outages starts a third one",
 }
 
 
@@ -75,11 +79,11 @@ def expired_certificate(test):
 
 
 def expired_root(test):
-    test.start(1, 0, acl={})
+    test.start(1, 0)
     configuration = test.do(test.leader, "GET", "connect/ca/configuration")
     test.do(test.leader, "PUT", "connect/ca/configuration", configuration)
     test.leader.kill()
-    del test.leader.configuration["tls"]
+    test.leader.configuration.pop("tls", None)
     test.leader.wall_offset += 3640 * 86400
     test.leader.start()
     configuration["Config"]["PrivateKeyBits"] = 384
@@ -121,13 +125,13 @@ def deleted_replication_token(test):
     secondary = test.cluster["dc2-server1"]
     test.do(secondary, "PUT", "agent/token/replication", {"Token": UNKNOWN})
     test.do(test.leader, "PUT", "acl/policy", {"Name": "new"})
-    return test.leader, {"SECRET_ID": ROOT, "at": secondary}
+    return test.leader, {"SECRET_ID": test.token, "at": secondary}
 
 
 def limit_of_zero(test):
     test.start(1)
     entry = {"Kind": "rate-limit", "Name": "global", "Config": {"Priority": True, "ReadRate": 0, "WriteRate": 0}}
-    test.leader.ask("PUT", "/v1/config", entry, {"X-Consul-Token": ROOT})
+    test.leader.ask("PUT", "/v1/config", entry, {"X-Consul-Token": test.token})
     return test.client, {}
 
 
@@ -137,54 +141,219 @@ def enabled_gate(test):
     return test.client, {}
 
 
-#: Each makes a fault. It returns the agent to ask, and what an operator fills in; "at" is where the commands run.
+def two_voters(test):
+    test.start(3, 0)
+    test.do(test.followers[0], "PUT", "agent/leave")
+    test.cluster.until(lambda: not test.followers[0].is_up)
+    return test.leader, {"then": test.cluster.start}
+
+
+def many_failed_clients(test):
+    test.start(1, 6)
+    for client in test.cluster.clients:
+        client.kill()
+    test.cluster.until(lambda: len(test.leader.agent.pools.lan.core.members.failed) == 6, 120)
+    return test.leader, {"NAME": [client.name for client in test.cluster.clients]}
+
+
+def unadmitted_member(test):
+    """A removed agent that does not leave gossip."""
+    test.patch(CredentialsRenewal, "_on_error", lambda self, error: True)
+    test.start(1)
+    test.do(test.leader, "DELETE", "operator/agent/client1")
+    test.cluster.advance(3)
+    test.cluster.result(test.client.agent.pools.join([test.leader.address]))
+    return test.leader, {}
+
+
+#: Each makes a fault. It returns the agent to ask, and what an operator fills in; with a list, the command runs for
+#: each value. "at" is where the commands run, and "then" does what the advice says in words.
 FAULTS = {
     enabled_gate: "unimplemented-feature",
     limit_of_zero: "rate-limited",
     failed_server: "server-down",
     removed_server: "removed-server",
+    two_voters: "two-voters",
     lost_zone: "lost-zone",
     failed_client: "failed-node",
+    many_failed_clients: "failed-node",
     failed_datacenter: "failed-datacenter",
-    refused_certificate: "tls-refused",
-    expired_certificate: "expiring-certificate",
     expired_root: "expiring-certificate",
     deleted_agent_token: "refused-agent-token",
     deleted_server_token: "missing-permission",
-    missing_gossip_key: "missing-gossip-key",
     deleted_service_token: "missing-permission",
     deleted_replication_token: "not-replicating",
 }
+#: A secured cluster makes its own certificates and keys.
+PLAIN_FAULTS = {
+    refused_certificate: "tls-refused",
+    expired_certificate: "expiring-certificate",
+    missing_gossip_key: "missing-gossip-key",
+}
+SECURED_FAULTS = {unadmitted_member: "unadmitted-member"}
 
 
-class AdviceTests(FaultTestCase):
-    """One test for each of L{FAULTS}."""
+class CommonAdvice:
+    """The tests for both kinds of clusters."""
 
-    def repair(self, fault):
+    def repair(self, fault, problem):
         agent, values = fault(self)
-        finding = self.until_found(agent, FAULTS[fault], 120)
+        finding = self.until_found(agent, problem, 120)
         self.assertTrue(finding["Commands"])
         for command in finding["Commands"]:
+            self.assertIn(command, finding["Action"])
             words = [values.get(word, word) for word in shlex.split(command)[1:]]
-            outcome = invoke(*words, agent=Connected(values.get("at", agent)), environment={"CONSUL_HTTP_TOKEN": ROOT})
-            self.assertEqual(outcome.status, 0, (command, outcome))
-            if secret := re.search(r"SecretID: +(\S+)", outcome.out.decode()):
-                values["SECRET_ID"] = secret[1]
+            for each in product(*[word if isinstance(word, list) else [word] for word in words]):
+                if secret := re.search(r"SecretID: +(\S+)", self.command(values.get("at", agent), *each)):
+                    values["SECRET_ID"] = secret[1]
+        values.get("then", list)()
         self.until_found(agent, None)
+        self.check_repair()
+
+    def check_repair(self):
+        """Check what the doctor cannot see."""
+
+    def test_wrongAddress(self):
+        """An agent that advertises a wrong address says so, and the servers name that address."""
+        self.start(1)
+        self.client.kill()
+        self.cluster.advance(45)
+        self.client.configuration["advertise_addr"] = "10.9.9.9"
+        self.client.start()
+        self.cluster.advance(8)
+        [finding] = self.findings(self.client)
+        self.assertEqual((finding["Problem"], finding["Nodes"]), ("wrong-address", ["client1"]))
+        self.assertRegex(self.until_found(self.leader, "failed-node")["Action"], "10.9.9.9:8301.*advertise_addr")
+        self.client.kill()
+        del self.client.configuration["advertise_addr"]
+        self.client.start()
+        self.until_found(self.leader, None, 120)
+        self.until_found(self.client, None)
 
 
-for _fault in FAULTS:
-    setattr(AdviceTests, f"test_{_fault.__name__}", lambda self, fault=_fault: self.repair(fault))
+class AdviceTests(CommonAdvice, FaultTestCase):
+    """One test for each of L{FAULTS} and L{PLAIN_FAULTS}."""
+
+    def test_addressOfNAT(self):
+        """An agent that does not reach its own address is not blamed, while some member's packets reach it."""
+        self.start(1, 2)
+        pool = self.client.agent.pools.lan
+        locate = pool.locate
+        pool.locate = lambda address, name, seconds: succeed(None) if name == "client1" else locate(address, name, 1)
+        self.cluster.wire.block("client1", "client2", "UDP", 8301)
+        self.until_found(self.client, "blocked-udp")
+
+    def test_foundByNewServer(self):
+        """A join does not count as failing after a new server has found the agent, also if it has never worked."""
+        self.start(1, 2)
+        self.leader.kill()
+        never = self.cluster["client2"]
+        never.kill()
+        never.start()
+        self.cluster.until(lambda: all(_fails_at_joining(client) for client in self.cluster.clients), 120)
+        self.leader.rebuild(UNKNOWN)
+        self.leader.configuration["node_name"] = "new"
+        self.leader.start("10.0.0.9")
+        self.cluster.advance(3)
+        for client in self.cluster.clients:
+            self.command(self.leader, "join", client.address)
+        for _ in range(3):
+            self.cluster.advance(1)
+            self.assertFalse(any(map(_fails_at_joining, self.cluster.clients)))
+            self.cluster.advance(30)
+
+    def test_membersOfWAN(self):
+        """C{members -wan} blames the token only if that may be the cause."""
+        self.start(1)
+        for agent, token, text in (
+            (self.client, ROOT, "This is a client agent"),
+            (self.leader, ROOT, "ports.serf_wan is -1"),
+            (self.client, "", "Only servers are in the WAN pool. If this agent is one, the token"),
+        ):
+            outcome = invoke("members", "-wan", f"-token={token}", agent=Connected(agent))
+            self.assertEqual(outcome.status, 2)
+            self.assertIn(text, outcome.err)
+
+
+def _fails_at_joining(agent):
+    return any(job.name == "retry_join" and job.is_failing for job in statuses(agent).values())
+
+
+@slow
+class SecuredAdviceTests(CommonAdvice, SecuredFaultTestCase):
+    """One test for each of L{FAULTS} and L{SECURED_FAULTS}."""
+
+    def check_repair(self):
+        """No machine that was given up keeps its credentials."""
+        admitted = {agent["Name"] for agent in self.do(self.cluster.leader(), "GET", "operator/agents")}
+        self.assertEqual([name for name in admitted if not self.cluster[name].is_up], [])
+        known = secure_state(self.cluster.leader().agent.server.store).cluster.datacenters
+        self.assertEqual([one.name for one in known if self.cluster.leader(one.name) is None], [])
+
+    def test_stoppedWithoutLeader(self):
+        """A member without a record is not missed, also if it has failed while there was no leader."""
+        unadmitted_member(self)
+        duties = self.leader.agent.server.duties
+        [duty] = [duty for duty in duties if isinstance(duty, UnadmittedMembers)]
+        duty.stopService()
+        self.client.kill()
+        self.until_found(self.leader, "failed-node")
+        duty.startService()
+        self.until_found(self.leader, None, 5)
+
+    def test_removedAgent(self):
+        """A removed agent says so to any token, also after a restart. With an invitation, it returns."""
+        self.start(1)
+        self.command(self.leader, "operator", "remove-agent", "client1")
+        for token in (self.token, ""):
+            self.cluster.advance(1)
+            [finding] = self.do(self.client, "GET", "txconsul/diagnosis", token=token)["Findings"]
+            self.assertEqual(finding["Problem"], "removed-agent")
+            self.assertNotIn("client1", str(finding))
+            self.client.kill()
+            self.client.start()
+        self.invite_again()
+
+    def test_deletedOwnToken(self):
+        """Only the token of its invitation renews an agent's certificate."""
+        self.start(1)
+        own = self.do(self.leader, "GET", "acl/token/self", token=self.client.agent.secured.credentials.agent_token)
+        self.do(self.leader, "DELETE", f"acl/token/{own['AccessorID']}")
+        for agent, problem in ((self.leader, "refused-agent-token"), (self.client, "missing-permission")):
+            self.assertIn("remove-agent", self.until_found(agent, problem)["Action"])
+        self.command(self.leader, "operator", "remove-agent", "client1")
+        self.invite_again()
+        self.command(self.leader, "operator", "rotate-authority")
+        self.cluster.advance(30)
+        self.assertEqual(self.findings(self.client), [])
+
+    def invite_again(self):
+        self.client.kill()
+        self.client.rebuild(UNKNOWN)
+        self.client.invitation = self.command(self.leader, "invite", "create").split()[0]
+        self.client.start()
+        self.cluster.advance(3)
+        self.until_found(self.client, None)
+
+
+def _add_tests(case, faults):
+    for row in faults.items():
+        setattr(case, f"test_{row[0].__name__}", lambda self, row=row: self.repair(*row))
+
+
+_add_tests(AdviceTests, FAULTS | PLAIN_FAULTS)
+_add_tests(SecuredAdviceTests, FAULTS | SECURED_FAULTS)
+del SecuredAdviceTests.test_lost_zone, SecuredAdviceTests.test_removed_server  # remove-agent does not end these
 
 
 class TableTests(SynchronousTestCase):
     def test_complete(self):
-        """Each kind of finding with commands is in L{FAULTS} or L{NOT_RUN}."""
+        """Each kind of finding with commands has a fault, or is in L{NOT_RUN}."""
         problems = set()
-        for path in Path(doctor.__file__).parent.glob("*.py"):
+        for path in Path(doctor.__file__).parent.rglob("*.py"):
             for node in ast.walk(ast.parse(path.read_text())):
                 fields = {one.arg: one.value for one in node.keywords} if isinstance(node, ast.Call) else {}
                 if "commands" in fields and isinstance(fields.get("problem"), ast.Constant):
                     problems.add(fields["problem"].value)
         self.assertIn("failed-node", problems)
-        self.assertEqual(problems - {*FAULTS.values(), *NOT_RUN}, set())
+        self.assertEqual(problems - {*(FAULTS | PLAIN_FAULTS | SECURED_FAULTS).values(), *NOT_RUN}, set())

@@ -112,7 +112,7 @@ class ReportTests(SynchronousTestCase):
     def test_failedClients(self):
         """A failed client is named only to a token that may read its node. All are counted."""
         self.patch(reporter_module, "find_obstacle", AsyncMock())
-        reporter = MagicMock(clients=None, _with_raft=lambda report: report, with_stored_data=lambda report: report)
+        reporter = MagicMock(clients=None, _with_raft=lambda report: report, with_public_facts=lambda report: report)
         for owner, names in (
             (reporter, "_ping_again _flapping _not_run"),
             (reporter._disk_usage, "measure"),
@@ -176,7 +176,7 @@ class TokenTests(EndpointTestCase):
         for number, secret in enumerate(("operator", "agent", "recovery"), 2):
             self.served.token(secret, number, policies=(2,) if secret == "operator" else ())
         tokens = SimpleNamespace(agent="agent", recovery="recovery")
-        examiner = Examiner(Mock(), Mock(), Mock(), self.server, int, tokens)
+        examiner = Examiner(Mock(is_removed=False), Mock(), Mock(), self.server, int, tokens)
         limited = Mock(findings=[Finding()])
         examiner._examine, examiner._diagnose_without_token = (
             AsyncMock(return_value="whole"),

@@ -347,7 +347,7 @@ class RenewalTests(_AgentTestCase):
             is_due=is_due,
         )
         self.renewal = CredentialsRenewal(
-            self.secured, configuration, self.pools, self.network, self.environment, Inline(), Mock()
+            self.secured, configuration, self.pools, self.network, self.environment, Inline(), Mock(), Mock()
         )
         self.responses[self.S2.rpc], self.own = SetupResponse(), str(configuration.rpc_advertise)
         if version:

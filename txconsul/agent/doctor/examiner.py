@@ -37,6 +37,7 @@ from txconsul.endpoints.operator.cluster import diagnose_datacenter, dismiss_ser
 from txconsul.endpoints.operator.doctor.diagnosis import (
     UNCHECKED_TOKEN,
     diagnose,
+    diagnose_removed,
     diagnose_unreachable,
     diagnose_without_token,
 )
@@ -121,6 +122,12 @@ class Examiner:
         return await self._examine(None, ALLOW_ALL)
 
     async def diagnose(self, datacenter: str, token: str) -> Diagnosis:
+        if not self._reporter.is_removed:
+            diagnosis = await self._diagnose(datacenter, token)
+        # An idle agent learns of its removal by the calls of this diagnosis.
+        return diagnose_removed(self._datacenter, self._wall_ns()) if self._reporter.is_removed else diagnosis
+
+    async def _diagnose(self, datacenter: str, token: str) -> Diagnosis:
         if datacenter not in ("", self._datacenter):
             return await self._diagnose_remote(datacenter, token)
         authorizer = await permissions_of(token, self._context, self._server_calls)
@@ -224,7 +231,7 @@ class Examiner:
             own = replace(own, obstacle=obstacle_in(errors + [error_message(reason) for _, reason in replies]))
         if (server := as_server(self._context)) is not None:
             leaders.append(server.consensus.leader_address)
-        own = self._reporter.with_stored_data(own)
+        own = self._reporter.with_public_facts(own)
         diagnosis = diagnose_without_token(leaders, self._datacenter, self._wall_ns(), own)
         return self._start_times.add_to(diagnosis, self._clock.seconds())
 

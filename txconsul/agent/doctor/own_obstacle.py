@@ -1,20 +1,26 @@
-"""Finds out why the servers do not accept this agent."""
+"""Finds out why the servers do not accept this agent, or cannot reach it."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import islice
 
 from twisted.internet.defer import gatherResults
+from twisted.internet.task import deferLater
 
 from txconsul.agent.pools.pools import Pools
+from txconsul.gossip.pool import GossipPool
 from txconsul.gossip.protocol import is_key_error
-from txconsul.records.operator.client_problems import REFUSED_CERTIFICATE, WRONG_GOSSIP_KEY
+from txconsul.records.operator.client_problems import REFUSED_CERTIFICATE, WRONG_ADDRESS, WRONG_GOSSIP_KEY
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import server_of
+from txconsul.swim.members import Address
 
 #: Seconds for the response to a ping.
 PING_SECONDS = 1.0
-#: The most servers that are pinged.
+#: Seconds by which the response to a packet may come after that over a stream.
+_PACKET_SECONDS = 0.3
+#: The most members that are pinged.
 _SERVERS_MAX = 5
 
 
@@ -28,16 +34,36 @@ def obstacle_in(errors: Iterable[str]) -> str:
 
 async def find_obstacle(pools: Pools) -> str:
     """
-    If gossip has no living server, ping those that have failed, and the addresses that have refused a join.
+    If gossip has no living server, ping those that have failed, and the addresses that have refused a join. Otherwise
+    check this agent's own address.
 
     @return: the code that their errors show, or empty.
     """
     pool = pools.lan
     if not pools.is_lost():
-        return ""
+        return WRONG_ADDRESS if await _has_wrong_address(pool) else ""
     members = {member.address: member for member in pool.core.members}
     failed = [member for member in members.values() if member.status is MemberStatus.FAILED and server_of(member)]
     targets = [(member.address, member.name) for member in failed]
     targets += [(address, "") for address in reversed(pool.refused_by) if address not in members]
     pings = [pool.ping(address, name, PING_SECONDS) for address, name in targets[:_SERVERS_MAX]]
     return obstacle_in(await gatherResults(pings))
+
+
+async def _has_wrong_address(pool: GossipPool) -> bool:
+    """
+    Return whether other members respond over a stream, but none by a packet, and this agent is not at its advertised
+    address. Packets are answered to that address. The last alone shows nothing: a NAT may not lead back to its sender.
+    """
+    core = pool.core
+    if not core.swim.unanswered or core.is_leaving:
+        return False
+    living = (member for member in core.members if member.status is MemberStatus.ALIVE and member.name != core.name)
+    members, responded = list(islice(living, _SERVERS_MAX)), set[Address]()
+    pool.do(lambda node, now: node.ping_members(members, now + PING_SECONDS + _PACKET_SECONDS, responded, now))
+    targets = [(core.swim.me.address, core.name), *[(member.address, member.name) for member in members]]
+    own, *others = await gatherResults([pool.locate(*target, PING_SECONDS) for target in targets])
+    if own is not None or not any(others):
+        return False
+    await deferLater(pool.clock, _PACKET_SECONDS)
+    return not responded

@@ -35,11 +35,14 @@ from txconsul.endpoints.operator.doctor.datacenters import replication_of_jobs
 from txconsul.endpoints.operator.doctor.links import PINGS_MIN
 from txconsul.endpoints.operator.feature_gates import unimplemented_gates
 from txconsul.errors import NO_SPACE
+from txconsul.gossip.protocol import host_of
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
+from txconsul.language.host_port import join_address
 from txconsul.records.catalog.check_changes import ChangedChecks
 from txconsul.records.catalog.failing import FailingRequest
 from txconsul.records.operator.checks_not_run import ChecksNotRun
+from txconsul.records.operator.client_problems import REMOVED_AGENT
 from txconsul.records.operator.datacenter_links import NOTHING_TO_COPY, ReplicationState
 from txconsul.records.operator.doctor import (
     ISSUED_CERTIFICATE,
@@ -146,6 +149,11 @@ class Reporter:
         """The primary datacenter, as configured."""
         return self._configuration.primary_datacenter or self._configuration.datacenter
 
+    @property
+    def is_removed(self) -> bool:
+        """Whether this agent was removed from a secured cluster."""
+        return REMOVED_AGENT in self._warnings.codes
+
     def replication(self) -> ReplicationState:
         """At the leader: whether this datacenter copies from the primary."""
         if self.primary == self._configuration.datacenter:
@@ -198,7 +206,7 @@ class Reporter:
             jobs=tuple([self._readable_job(job, authorizer) for job in self._jobs()]),
             failed_clients=tuple(
                 [
-                    FailedClient(node=node, failed_at=failed[node])
+                    FailedClient(node=node, failed_at=failed[node], address=self._address_of(node))
                     for node in islice(failed, ROWS_MAX)
                     if authorizer.may("read", "node", node)
                 ]
@@ -219,7 +227,7 @@ class Reporter:
             warnings=self._warnings.codes,
             broken_objects=None if self._restored is None else self._restored.report(authorizer),
         )
-        return self._with_raft(self.with_stored_data(report))
+        return self._with_raft(self.with_public_facts(report))
 
     async def report_alone(self) -> AgentReport:
         """What may keep this agent from the servers. It needs none of them."""
@@ -236,13 +244,17 @@ class Reporter:
             warnings=self._warnings.codes,
         )
 
-    def with_stored_data(self, report: AgentReport) -> AgentReport:
-        """Add whether this agent runs on stored data. That needs no permission."""
-        stored = self._stored
+    def with_public_facts(self, report: AgentReport) -> AgentReport:
+        """Add whether this agent is secured, and whether it runs on stored data. That needs no permission."""
+        stored, report = self._stored, replace(report, is_secured=self._configuration.is_secured)
         if not stored.in_use:
             return report
         age, max_age = round(stored.age() * SECOND), round(stored.max_age * SECOND)
         return replace(report, stored_items=stored.in_use, stored_age=age, stored_max_age=max_age)
+
+    def _address_of(self, node: str) -> str:
+        member = self._pools.lan.core.members.get(node)
+        return "" if member is None else join_address(host_of(member.addr), member.port)
 
     def _unadmitted(self, authorizer: Authorizer) -> Iterator[str]:
         server = self._server

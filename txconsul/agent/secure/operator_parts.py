@@ -4,19 +4,25 @@ from __future__ import annotations
 
 from functools import partial
 
+from twisted.application.service import Service
+
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.tags import wan_name_of
 from txconsul.agent.secure.guards import SecuredGuards
 from txconsul.agent.secure.renewal import VERSION_TAG
 from txconsul.agent.secure.setup_service import SetupService
 from txconsul.agent.server.server import ServerService
+from txconsul.gossip.pool import GossipPool
 from txconsul.leader.catalog.member_index import node_id_of
 from txconsul.leader.guards import Admission
 from txconsul.leader.secure.removal import AgentRemoval
 from txconsul.leader.secure.root_rotation import RootRotation
+from txconsul.metrics.jobs import NoJob
 from txconsul.records.secure.cluster import AgentRecord
+from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.node import SerfNode
+from txconsul.serf.outputs import Event, EventKind, MemberEvent
 
 
 def add_operator_parts(server: ServerService, guards: SecuredGuards, setup: SetupService, pools: Pools) -> None:
@@ -27,6 +33,36 @@ def add_operator_parts(server: ServerService, guards: SecuredGuards, setup: Setu
     writer.rotation = rotation = RootRotation(writer, partial(_outdated_agents, pools, guards.admission))
     setup.add_duty(removal)
     setup.add_duty(rotation)
+    unadmitted = UnadmittedMembers(pools.lan, guards.admission)
+    pools.listen(unadmitted.on_event)
+    setup.add_duty(unadmitted)
+
+
+class UnadmittedMembers(Service):
+    """While leading: marks failed members without a record as left. Nobody misses them, and none can be removed."""
+
+    jobs = NoJob("it only sends gossip messages, which cannot fail")
+
+    def __init__(self, lan: GossipPool, admission: Admission) -> None:
+        self._lan = lan
+        self._admission = admission
+
+    def startService(self) -> None:
+        """Check the members that have failed before this server became the leader."""
+        super().startService()
+        if self._lan.node is not None:
+            members = self._lan.core.members
+            for name in [*members.failed]:
+                self._check(members.get(name))
+
+    def on_event(self, pool: GossipPool, event: Event) -> None:
+        """Check a member that has failed."""
+        if self.running and pool is self._lan and isinstance(event, MemberEvent) and event.kind is EventKind.FAILED:
+            self._check(event.member)
+
+    def _check(self, member: Member | None) -> None:
+        if member is not None and not self._admission.is_admitted(member):
+            self._lan.do(partial(_expel, member.name))
 
 
 def _force_leave(pools: Pools, datacenter: str, agent: AgentRecord) -> None:

@@ -9,6 +9,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
+from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.environment import Environment
 from txconsul.agent.joining.server_search import HostPort
 from txconsul.agent.pools.pools import Pools
@@ -26,6 +27,7 @@ from txconsul.gossip.pool import GossipPool
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import join_address
 from txconsul.metrics.jobs import Job
+from txconsul.records.operator.client_problems import REMOVED_AGENT
 from txconsul.records.secure.cluster import ServerAddresses
 from txconsul.records.secure.setup import RENEW, SetupRefused, SetupRequest
 from txconsul.rpc.dialer import Peer
@@ -69,6 +71,7 @@ class CredentialsRenewal(Service):
         environment: Environment,
         worker: Worker,
         tls: InternalTLS,
+        warnings: AgentWarnings,
     ) -> None:
         """
         @param network: reaches the server ports.
@@ -76,6 +79,7 @@ class CredentialsRenewal(Service):
         """
         self._secured, self._configuration, self._pools = secured, configuration, pools
         self._network, self._environment, self._worker = network, environment, worker
+        self._warnings = warnings
         self._clock = network.clock
         self._rng = environment.fork_random()
         self._calls = SetupCalls(network, secured.file.private_key, configuration, environment, tls)
@@ -245,6 +249,7 @@ class CredentialsRenewal(Service):
             )
         if isinstance(error, SetupRefused) and error.is_removed:
             self.is_removed = True
+            self._warnings.add(REMOVED_AGENT, "This agent was removed, and serves no requests for the cluster. Stop it")
             self._joining = in_background(self._pools.leave(), _log, "Leaving the gossip pools failed")
         return is_final
 

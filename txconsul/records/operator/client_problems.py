@@ -22,6 +22,8 @@ MANAGEMENT_BY_DEFAULT = "management-by-default"
 WEAKER_ACLS, WEAKER_TLS, WEAKER_GOSSIP = "weaker-acls", "weaker-tls", "weaker-gossip"
 NEW_AUTHORITY, NEW_MANAGEMENT_TOKEN, FOREIGN_INVITATION = "new-authority", "new-management-token", "foreign-invitation"
 LOST_RAFT_DATA, FORMER_SERVER = "lost-raft-data", "former-server"
+#: The codes that an agent finds only of itself, since no server takes its report.
+REMOVED_AGENT, WRONG_ADDRESS = "removed-agent", "wrong-address"
 #: The codes that only servers find.
 WRONG_GOSSIP_KEY, MISSING_GOSSIP_KEY, UNSYNCED_NODE = "wrong-gossip-key", "missing-gossip-key", "unsynced-node"
 DUPLICATE_AGENT = "duplicate-agent"

@@ -95,10 +95,11 @@ class GroupMember(Record, frozen=True):
 
 
 class FailedClient(Record, frozen=True):
-    """A client agent that gossip has marked as failed."""
+    """A client agent that gossip has marked as failed. @ivar address: the one that it advertises for gossip."""
 
     node: str = ""
     failed_at: Time = NO_TIME
+    address: Annotated[str, HIDE_JSON, OMIT_WIRE] = ""
 
 
 class KnownServer(Record, frozen=True):
@@ -191,6 +192,7 @@ class AgentReport(Record, frozen=True):
     @ivar datacenters: the other ones that this server knows, without the results of its probes.
     @ivar primaries: those of the servers in the WAN pool, if they are not all the same.
     @ivar unadmitted: at a secured leader: some alive members without a record, that the token may read.
+    @ivar is_secured: it is in a secured cluster.
     @ivar flapping: some checks of the catalog, of C{flapping_count} that the token may read.
     @ivar unimplemented_gates: the feature gates that are enabled without effect.
     @ivar not_run: at the leader: the checks of external nodes that nothing runs, if the token may read any.
@@ -199,7 +201,7 @@ class AgentReport(Record, frozen=True):
     @ivar stored_items: how many stored items a client agent uses that no server has confirmed.
     @ivar stored_age: the time since its last contact with a server then, and C{stored_max_age} the limit for that.
     @ivar members: what a server knows of the other members; None if it takes no reports.
-    @ivar obstacle: the code for why gossip with the servers fails, if they refuse this agent's key or certificate.
+    @ivar obstacle: the code for why gossip fails, if the cause is this agent's key, certificate or address.
     @ivar warnings: the codes of what it warns of.
     @ivar broken_objects: at a server that has restored a snapshot.
     """
@@ -243,6 +245,7 @@ class AgentReport(Record, frozen=True):
     stored_age: Annotated[Duration, OMIT_JSON, OMIT_WIRE] = 0
     stored_max_age: Annotated[Duration, OMIT_JSON, OMIT_WIRE] = 0
     unadmitted: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
+    is_secured: Annotated[bool, HIDE_JSON, OMIT_WIRE] = False
     members: Annotated[MemberProblems | None, OMIT_JSON, OMIT_WIRE] = None
     obstacle: Annotated[str, OMIT_JSON, OMIT_WIRE] = ""
     flapping: Annotated[tuple[FlappingCheck, ...], OMIT_JSON, OMIT_WIRE] = ()

@@ -61,6 +61,7 @@ class SecuredParts:
             basic.environment,
             basic.stores.configuration,
             cluster.tls,
+            basic.warnings,
         )
         self.renewal.setServiceParent(basic.parent)
         cluster.dialer.on_tls_error = self.renewal.on_tls_error

@@ -43,8 +43,8 @@ That machine also knew the following. If it is lost, replace them:
     remove the agent and invite it again.
   - The gossip keys of {datacenter} and of the WAN:
         txconsul operator rotate-gossip-key
-  - The key of the mesh's certificate authority, unless a provider such as Vault has it. Set a new PrivateKey:
-        txconsul connect ca set-config
+  - The key of the mesh's certificate authority, unless a provider such as Vault has it. See "Replace the key" in the
+    documentation of the certificate authority.
   - All other data of {datacenter}, such as secrets in the key-value store and those of cluster peerings."""
 
 

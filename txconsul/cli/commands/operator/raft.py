@@ -115,17 +115,25 @@ Nothing was changed. Compare this with the other servers that are left: the
 newest data has the one whose newest entry is of the highest term and, of those
 with the same term, has the highest index. Have that one go on with -alone.
 Data that no server which is left has, is lost."""
-_NEXT = """\
+_STEPS = """\
 When its agent is started, this server leads a group of its own, with all data
 that it has. Then, for each other server, whether it was left or is new:
 
   1. Make sure that its agent does not run.
   2. Move its data directory to a safe place. Servers that still have their old
      data could elect a leader among themselves.
-  3. Start its agent, which must join this one (retry_join). It is given the
-     data, and a vote when it was well for a while.
+{}
 
+It is given the data, and a vote when it was well for a while.
 'txconsul operator raft list-peers' shows how far that is."""
+_JOIN = "  3. Start its agent, which must join this one (retry_join)."
+_INVITE = """\
+  3. Remove it, if 'txconsul operator list-agents' has it. A removal deletes
+     all open invitations, so remove all of these servers before you go on:
+         txconsul operator remove-agent NAME
+  4. Create an invitation, and start its agent with -server and
+     -invitation-file, but without -secure:
+         txconsul invite create -server"""
 
 
 @command(
@@ -149,11 +157,13 @@ def recover(call: Call) -> None:
           $ txconsul operator raft recover -data-dir=/var/lib/txconsul -alone
 
       Then move the data directories of all other servers to a safe place, and start
-      their agents. They join the first one.
+      their agents. They join the first one. In a secured cluster, remove them first
+      with 'txconsul operator remove-agent', and invite them again.
     """
     path = call.required_flag("data-dir", "Must specify -data-dir")
     if call.flags["address"] and not call.flags["alone"]:
         raise Failed("-address is of use with -alone only")
+    from txconsul.configuration.own_files import SECURED_AGENT_FILE
     from txconsul.storage.directory import DataDirectory, load_node_id
 
     directory = DataDirectory(path)
@@ -170,7 +180,8 @@ def recover(call: Call) -> None:
             directory.close()
     except TxconsulError as error:
         raise Failed(str(error)) from None
-    call.print(_NEXT if call.flags["alone"] else _COMPARE)
+    is_secured = (directory.path / SECURED_AGENT_FILE).exists()
+    call.print(_STEPS.format(_INVITE if is_secured else _JOIN) if call.flags["alone"] else _COMPARE)
 
 
 def _show_data(call: Call, directory: DataDirectory, node_id: str) -> Configuration:

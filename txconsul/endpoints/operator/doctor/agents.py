@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from txconsul.endpoints.operator.doctor import conditions
 from txconsul.endpoints.operator.doctor.wording import (
     NODES_MAX,
+    SET_AGENT_TOKEN,
     format_age,
     format_size,
     join_names,
@@ -199,7 +200,7 @@ def _check_permissions(report: AgentReport, datacenter: str) -> Iterator[Finding
 
 def _agent_token_advice(report: AgentReport, datacenter: str, error: str) -> tuple[str, tuple[str, ...]]:
     """What to do, and its commands."""
-    use = "txconsul acl set-agent-token agent SECRET_ID"
+    use = SET_AGENT_TOKEN
     if _UNKNOWN_TOKEN not in error and not error.partition(": ")[2].startswith("anonymous token"):
         return f"Give the agent's token this permission, or the agent another token: {use}", (use,)
     create = f"txconsul acl token create -node-identity {shlex.quote(f'{report.node}:{datacenter}')}"

@@ -16,7 +16,7 @@ from txconsul.endpoints.operator.doctor.agents import service_token_advice
 from txconsul.endpoints.operator.doctor.certificates import check_certificates
 from txconsul.endpoints.operator.doctor.network import witnesses_of_clients
 from txconsul.endpoints.operator.doctor.warnings import WARNINGS, warning_finding
-from txconsul.endpoints.operator.doctor.wording import format_size, join_names
+from txconsul.endpoints.operator.doctor.wording import SET_AGENT_TOKEN, format_size, join_names
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.metrics.jobs import KINDS
@@ -46,7 +46,6 @@ CERTIFICATE_NAMES = {
     **{f"{protocol.lower()}-authority": LISTENER_AUTHORITY.format(protocol) for protocol in ("HTTPS", "gRPC")},
 }
 _OF_CERTIFICATES = (codes.EXPIRING_CERTIFICATE, codes.EXPIRED_CERTIFICATE)
-_USE_TOKEN = "txconsul acl set-agent-token agent SECRET_ID"
 _RENEW = (
     "The agent renews it by itself. Check its clock, and read in its log why the renewal fails. In a secured cluster, "
     "it may need a new invitation."
@@ -87,12 +86,20 @@ _WORDS = {
         "Stop the agent, delete serf/*.keyring in its data directory, set encrypt to the key that the servers use, and "
         "start it.",
     ),
+    codes.WRONG_ADDRESS: (
+        "The advertised address of {} is wrong",
+        "{} reaches other members, but cannot be reached at the address that it advertises, not even by itself. So "
+        "its gossip pings get no response, and the others take it for failed.",
+        "Correct advertise_addr there, and restart the agent. If txconsul members shows the right address, forward "
+        "and allow TCP and UDP from it to the agent's gossip port (8301 by default).",
+    ),
 }
 #: The condition that each of them breaks at its agent, unless that is C{registers}.
 _BROKEN = {
     codes.HANGING_DISK: conditions.disk,
     codes.REFUSED_CERTIFICATE: conditions.reachable,
     codes.WRONG_GOSSIP_KEY: conditions.reachable,
+    codes.WRONG_ADDRESS: conditions.reachable,
 }
 
 
@@ -248,8 +255,8 @@ def _token(group: ProblemGroup, who: str, names: str, identity: str) -> Finding:
             title=f"The agent token of {who} is refused",
             cause=f"The agent token of {names} does not exist, or lacks node:write. Changes of services and checks may "
             "not reach the catalog, and other problems are not reported.",
-            action=f"Create a token with {create}, then run on that agent: {_USE_TOKEN}",
-            commands=(create, _USE_TOKEN),
+            action=f"Create a token with {create}, then run on that agent: {SET_AGENT_TOKEN}",
+            commands=(create, SET_AGENT_TOKEN),
             breaks=tuple(map(conditions.token, group.nodes)),
         )
     else:

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from txconsul.endpoints.operator.doctor import conditions
+from txconsul.endpoints.operator.doctor.advice.secured import adapt_advice
 from txconsul.endpoints.operator.doctor.agents import check_agents, check_stored_data
 from txconsul.endpoints.operator.doctor.certificates import (
     agreed_time,
@@ -32,10 +35,12 @@ from txconsul.endpoints.operator.doctor.request_limits import check_request_limi
 from txconsul.endpoints.operator.doctor.restored_objects import check_restored_objects
 from txconsul.endpoints.operator.doctor.server_summary import failure_tolerance, summarize_servers
 from txconsul.endpoints.operator.doctor.servers import START_MISSING_SERVERS, START_SERVERS, check_servers
-from txconsul.endpoints.operator.doctor.warnings import check_warnings
+from txconsul.endpoints.operator.doctor.warnings import check_warnings, warning_finding
 from txconsul.endpoints.operator.doctor.zones import check_zones
 from txconsul.language.go.time import pack_time
+from txconsul.records.operator.client_problems import REMOVED_AGENT
 from txconsul.records.operator.doctor import (
+    AGENT,
     CRITICAL,
     LEADER,
     SERVERS,
@@ -84,7 +89,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     findings = with_member_findings(findings, examination, datacenter)
     findings += [*check_links(examination, findings, summary.failure_tolerance)]
     return Diagnosis(
-        findings=group_by_cause(findings),
+        findings=adapt_advice(group_by_cause(findings), examination.reports),
         examination=examination,
         datacenter=datacenter,
         agent=own.node,
@@ -105,8 +110,8 @@ def diagnose_without_token(
 
     @param leaders: the leader of each server that responds, as C{/v1/status/leader} shows it without a token.
     @param now: in nanoseconds since 1970.
-    @param own: says only whether this agent runs on stored data; for a caller with its own token, also what keeps it
-        from the servers.
+    @param own: says only whether this agent is secured or runs on stored data; for a caller with its own token, also
+        what keeps it from the servers.
     """
     if not leaders:
         problem, title = "no-servers", "No server responds"
@@ -126,7 +131,13 @@ def diagnose_without_token(
         problem=problem, title=title, cause=cause, action=action, severity=CRITICAL, area=SERVERS, needs=needs
     )
     findings = [*check_cut_off_agent(own), finding, *check_warnings([own]), *check_stored_data(own)]
-    return _limited(group_by_cause(findings), datacenter, now)
+    return _limited(adapt_advice(group_by_cause(findings), [own]), datacenter, now)
+
+
+def diagnose_removed(datacenter: str, now: int) -> Diagnosis:
+    """Say that this agent was removed. No server checks a token for it, so anybody may know that."""
+    finding = warning_finding(REMOVED_AGENT, "This agent", "This agent", ())
+    return _limited((replace(finding, area=AGENT),), datacenter, now)
 
 
 def diagnose_unreachable(datacenter: str, now: int) -> Diagnosis:

@@ -170,7 +170,7 @@ def _link_finding(node: str, faults: Sequence[_Fault], calls: Sequence[_Fault], 
         title = f"{'UDP' if is_udp else 'Gossip'} is blocked between {between}"
         cause = f"{title}: {faults[0].text}, but the other side is alive."
         action = f"Allow {'UDP' if is_udp else 'this transport'} in both directions at {_GOSSIP_PORT}."
-        action += " If it is allowed, check the route between them, and look for errors in the logs of both agents."
+        action += " If it is allowed, check advertise_addr of both agents, the route between them, and their logs."
     times = [time for fault in faults if (time := fault.source.unanswered_since.get(fault.target))]
     return Finding(
         problem=problem,

@@ -76,8 +76,8 @@ def _check_clients(examination: Examination) -> Iterator[Finding]:
         problem="failed-node",
         title=title,
         cause=f"{title}: {join_names(names, count)}." if names else f"{title}. Names need the permission node:read.",
-        action=f"Start the agents, or force those to leave that will not come back. This lists them: {command}",
-        commands=(command,),
+        action=f"Start the agents. This lists them: {command}. For each that will not come back: {force_leave('NAME')}",
+        commands=(command, force_leave("NAME")),
         severity=WARNING,
         area=NODES,
         since=min([client.failed_at for client in earliest.values()], key=unpack_time, default=None),
@@ -90,11 +90,13 @@ def _check_clients(examination: Examination) -> Iterator[Finding]:
 def _failed_client(client: FailedClient, observers: tuple[str, ...]) -> Finding:
     """@param observers: what must hold so that the failure is not only the view of an agent that is cut off."""
     command = force_leave(client.node)
+    where = f" at {client.address}, which it advertises (advertise_addr)" if client.address else ""
     return Finding(
         problem="failed-node",
         title=f"Client agent {client.node} has failed",
         cause=f"Client agent {client.node} does not answer gossip, so its services count as critical.",
-        action=f"Check that its agent runs, is not paused, and can be reached. If it will not come back: {command}",
+        action=f"Check that its agent runs, is not paused, and can be reached{where}. If it runs, ask its own doctor. "
+        f"If it will not come back: {command}",
         commands=(command,),
         severity=WARNING,
         area=NODES,

@@ -95,6 +95,13 @@ WARNINGS: Mapping[str, WarningWords] = {
         "To move an agent, remove it here, and start it with an empty data directory. Otherwise restart it without "
         "that invitation.",
     ),
+    codes.REMOVED_AGENT: WarningWords(
+        "{} was removed from the cluster",
+        "{} was removed from the cluster, so the servers refuse its certificate and its tokens.",
+        "Stop it. To bring it back, start it with an empty data directory and a new invitation. Create one at another "
+        "agent with txconsul invite create, for a server with -server.",
+        CRITICAL,
+    ),
     codes.LOST_RAFT_DATA: WarningWords(
         "The Raft data of {} was lost",
         "The Raft data of {} was missing at a start, and no leader has sent it again. A cluster that was founded "

@@ -11,6 +11,8 @@ DAY = 86400
 NAMES_MAX = 5
 #: The most names in the list of a finding's machines.
 NODES_MAX = 100
+#: The command that gives an agent another token of its own.
+SET_AGENT_TOKEN = "txconsul acl set-agent-token agent SECRET_ID"
 #: What each agent that forwards a call puts before its error.
 _HOPS = re.compile(r"rpc error (making call|getting client): |failed to get conn: ")
 
@@ -39,7 +41,12 @@ def force_leave(node: str) -> str:
     >>> force_leave("a; b"), force_leave("-wan")
     ("txconsul force-leave 'a; b'", 'txconsul force-leave -- -wan')
     """
-    return f"txconsul force-leave {'-- ' if node.startswith('-') else ''}{shlex.quote(node)}"
+    return with_name("txconsul force-leave", node)
+
+
+def with_name(command: str, name: str) -> str:
+    """Add a name to a command, so that neither a shell nor the command's flags read it as something else."""
+    return f"{command} {'-- ' if name.startswith('-') else ''}{shlex.quote(name)}"
 
 
 def plain_error(message: str) -> str:

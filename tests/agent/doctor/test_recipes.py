@@ -1,0 +1,199 @@
+"""Follows the recipes of the page on troubleshooting, with the commands that it prints, until nothing is wrong."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import shutil
+from pathlib import Path
+
+from cryptography.hazmat.primitives.asymmetric import ec
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import slow
+from tests.agent.damage.deployment_case import DeploymentTestCase
+from tests.agent.damage.deployments import BY_HAND, INVITATION, KEYS, THREE, Kind
+from tests.agent.doctor.faults import UNKNOWN, FaultTestCase, Operator, SecuredFaultTestCase
+from tests.net.tls.issued import key_pem
+
+DOCS = Path(__file__).parents[3] / "docs"
+#: The test of each section of the page that tells how to repair something.
+RECIPES = {
+    "A server was removed": "test_removed_server",
+    "Damaged files": "test_damagedFiles",
+    "Less protection than before": "test_lessProtection",
+    "Full disk": "test_fullDisk",
+    "Two clusters in one datacenter": "test_twoClusters",
+    "Most servers are lost": "test_mostServersAreLost",
+}
+
+
+def sections(page="troubleshooting.md"):
+    """The text below each heading of a page."""
+    _, *parts = re.split(r"(?m)^#+ (.*)\n", (DOCS / page).read_text())
+    return dict(zip(parts[::2], parts[1::2], strict=True))
+
+
+def commands(heading, page="troubleshooting.md"):
+    """The command lines of a section's examples."""
+    return re.findall(r"(?m)^ *\$ (.*)$", sections(page)[heading])
+
+
+class DiskRecipes(Operator):
+    """Three servers and two client agents with real data directories."""
+
+    def setUp(self):
+        super().setUp()
+        self.token = self.root
+        self.others = [server for server in self.cluster.servers if server is not self.server]
+        self.deployment.start()
+        self.until_healthy()
+
+    def findings(self, agent):
+        return agent.do("GET", "txconsul/diagnosis", token=self.root)["Findings"] or []
+
+    def until_healthy(self):
+        """Wait until all servers vote, no agent has a finding, and each has the data."""
+
+        def all_vote():
+            return all(server.agent and server.agent.server.consensus.has_vote for server in self.cluster.servers)
+
+        self.cluster.until(all_vote, 120)
+        for agent in (self.server, self.client):
+            self.until_found(agent, None)
+        for server in self.cluster.servers:
+            self.assertEqual(server.do("GET", "kv/?keys&stale", token=self.root), sorted(KEYS))
+
+    def run_line(self, line, **values):
+        """Run a command line of the page at the first server."""
+        words = shlex.split(line.replace("/var/lib/txconsul", str(self.server.data)))
+        return self.command(self.server, *[values.get(word, word) for word in words[1:]])
+
+    def test_mostServersAreLost(self):
+        compare, go_on, *secured = commands("Most servers are lost")
+        for server in self.others:
+            server.kill()
+        self.until_found(self.server, "lost-quorum")
+        self.cluster.result(self.server.stop())
+        self.assertIn("Newest entry", self.run_line(compare))
+        steps = self.run_line(go_on)
+        is_secured = self.kind.method == INVITATION
+        self.assertEqual([line in steps for line in secured], [is_secured] * 2)
+        self.assertEqual("retry_join" in steps, not is_secured)
+        self.server.start()
+        self.server.do("GET", "kv/late", token=self.root)
+        self.start_empty(self.others)
+        self.until_healthy()
+
+    def test_damagedFiles(self):
+        """A server that cannot start gets everything from the leader."""
+        server = self.others[0]
+        self.cluster.result(server.stop())
+        (server.data / "raft/vote").write_bytes(b"damaged")
+        server.start()
+        self.cluster.until(lambda: server.failure is not None and not server.is_up, 5)
+        self.start_empty([server])
+        self.until_healthy()
+
+
+@slow
+class PlainDiskTests(DiskRecipes, DeploymentTestCase):
+    kind = Kind(BY_HAND, THREE)
+
+    def start_empty(self, servers):
+        for server in servers:
+            shutil.rmtree(server.data)
+            server.start()
+
+    def test_lessProtection(self):
+        """The operator confirms a weaker setting. A secured agent refuses those."""
+        self.edit(self.server, "acl", '"deny"', '"allow"')
+        self.restart(self.server)
+        self.until_found(self.server, "weaker-acls")
+        remove, reload = commands("Less protection than before")
+        (self.server.data / remove.removeprefix("rm /var/lib/txconsul/")).unlink()
+        self.run_line(reload)
+        self.until_healthy()
+
+
+@slow
+class SecuredDiskTests(DiskRecipes, DeploymentTestCase):
+    kind = Kind(INVITATION, THREE)
+
+    def start_empty(self, servers):
+        remove, invite = commands("Most servers are lost")[2:]
+        self.cluster.until(self.cluster.leader, 60)
+        for server in servers:
+            self.run_line(remove, NAME=server.name)
+        for server in servers:
+            shutil.rmtree(server.data)
+            (server.inputs / "invitation").write_text(self.run_line(invite).split()[0])
+            server.start()
+
+
+class MemoryRecipes:
+    """The recipes that need no files."""
+
+    def test_fullDisk(self):
+        """No restart is needed."""
+        self.start(1)
+        self.leader.disk.full = True
+        self.assertEqual(self.client.ask("PUT", f"/v1/kv/a?token={self.token}").status, 500)
+        self.until_found(self.client, "full-disk")
+        self.leader.disk.full = False
+        self.until_found(self.client, None)
+        self.do(self.client, "PUT", "kv/a")
+
+    def test_keyOfMesh(self):
+        """Both datacenters get a root with the new key. Python does what the page does with openssl and jq."""
+        self.start(1, 0, ("dc1", "dc2"))
+        _, read, write, _ = commands("Replace the key", "mesh/certificates.md")
+        configuration = json.loads(self.command(self.leader, *shlex.split(read.partition("|")[0])[1:]))
+        configuration["Config"]["PrivateKey"] = key_pem(ec.derive_private_key(7, ec.SECP256R1())).decode()
+        configuration["Config"].pop("RootCert", None)
+        (self.folder / "ca.json").write_text(json.dumps(configuration))
+        old = self.do(self.leader, "GET", "connect/ca/roots")["ActiveRootID"]
+        self.command(self.leader, *shlex.split(write)[1:-1], str(self.folder / "ca.json"))
+        self.cluster.advance(5)
+        [new] = {self.do(server, "GET", "connect/ca/roots")["ActiveRootID"] for server in self.cluster.servers}
+        self.assertNotEqual(new, old)
+        self.until_found(self.leader, None)
+
+
+class SecuredMemoryTests(MemoryRecipes, SecuredFaultTestCase):
+    """Two secured clusters cannot join each other."""
+
+
+class PlainMemoryTests(MemoryRecipes, FaultTestCase):
+    @slow
+    def test_twoClusters(self):
+        self.start(3, 0)
+        other = self.followers[0]
+        self.do(other, "PUT", "agent/leave")
+        self.cluster.until(lambda: not other.is_up)
+        joins = other.configuration.pop("retry_join")
+        other.rebuild(UNKNOWN)
+        other.configuration["bootstrap_expect"] = 1
+        other.start()
+        self.cluster.until(lambda: other.leads)
+        self.command(self.leader, "join", other.address)
+        self.until_found(self.leader, "separate-clusters")
+        self.cluster.result(other.stop())
+        other.rebuild(UNKNOWN[:-1] + "c")
+        del other.configuration["bootstrap_expect"]
+        other.configuration["retry_join"] = joins
+        other.start()
+        self.until_found(self.leader, None, 120)
+        self.assertTrue(other.agent.server.consensus.has_vote)
+
+
+class TableTests(SynchronousTestCase):
+    def test_complete(self):
+        """Each section with commands or numbered steps has a test."""
+        found = {heading for heading, text in sections().items() if re.search(r"(?m)^( *\$ |1\. )", text)}
+        self.assertEqual(found - {"Ask the doctor", *RECIPES}, set())
+        tests = Path(__file__).read_text() + Path(__file__).with_name("test_advice.py").read_text()
+        for heading, name in RECIPES.items():
+            self.assertIn(heading, sections())
+            self.assertRegex(tests, rf"def (test_)?{name.removeprefix('test_')}\(")

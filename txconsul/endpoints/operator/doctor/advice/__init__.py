@@ -1,0 +1,1 @@
+"""The advice that depends on the kind of cluster."""
