@@ -48,8 +48,15 @@ def several(problems: Sequence[str]) -> str:
 
 
 class TxconsulError(Exception):
-    """The base of all errors that this program raises deliberately."""
+    """
+    The base of all errors that this program raises deliberately.
 
+    @ivar is_fault: the doctor counts a request that fails with it. That is not so for a caller's own mistake, nor for
+        a missing leader, server or datacenter, which its probes find.
+    @ivar is_limit: a limit has refused the request, although its status does not say so.
+    """
+
+    is_fault = is_limit = False
     status = 500
     text = "Internal error"
 
@@ -157,22 +164,30 @@ class InvalidRequest(RequestRefused):
     status = 500
 
 
+class ProviderFailed(InvalidRequest):
+    """The identity provider of an auth method does not respond, or responds with an error."""
+
+
 # ---- temporary errors ----
 
 
 class Unavailable(TxconsulError):
     """The request may succeed later, or on another server."""
 
+    is_fault = True
+
 
 class Cancelled(Unavailable):
     """The work for a request was cancelled, although its client still waits. It may or may not have taken effect."""
 
+    is_fault = False
     text = "the request was cancelled, because the agent or a part of it is stopping"
 
 
 class NoLeader(Unavailable):
     """The group has no leader now. The request was not proposed."""
 
+    is_fault = False
     text = "No cluster leader"
 
 
@@ -193,12 +208,14 @@ class IndexNotReached(NotCaughtUp):
 class NoKnownServers(Unavailable):
     """This agent has found no server of the datacenter."""
 
+    is_fault = False
     text = "No known Consul servers"
 
 
 class StoredDataDropped(Unavailable):
     """No server responds, and what the agent had stored must not be used any more."""
 
+    is_fault = False
     text = "no server responds, and the stored response is too old or of another cluster"
 
 
@@ -207,12 +224,14 @@ class LeadershipLost(Unavailable):
     The leader lost its leadership after it had proposed the write. It is not known whether the write will be committed.
     """
 
+    is_fault = False
     text = "leadership lost while committing log"
 
 
 class NotReadyForConsistentReads(Unavailable):
     """A new leader has not yet committed an entry of its own term."""
 
+    is_fault = False
     text = "Not ready to serve consistent reads"
 
 
@@ -223,22 +242,27 @@ class NotYetWritten(NotReadyForConsistentReads):
 class NotYetUpgraded(Unavailable):
     """This cannot be written while some servers of the group run a release that does not support it."""
 
+    is_fault = False
+
 
 class NoPathToDatacenter(Unavailable):
     """This agent has found no server of the named datacenter."""
 
+    is_fault = False
     text = "No path to datacenter"
 
 
 class ServerUnreachable(Unavailable):
     """No connection to another server could be made. The request was not sent, so it may be sent to another one."""
 
+    is_fault = False
     text = "rpc error getting client: failed to get conn"
 
 
 class CallLost(Unavailable):
     """The connection was lost before the response. It is not known whether the request was executed."""
 
+    is_fault = False
     text = "EOF"
 
 
@@ -251,12 +275,14 @@ class CallTimedOut(Unavailable):
 class DatacenterUnreachable(Unavailable):
     """The named datacenter has known servers, but none of them responds."""
 
+    is_fault = False
     text = "Remote DC has no server currently reachable"
 
 
 class LeaderNotTracked(Unavailable):
     """The group has a leader, but gossip has no member for it."""
 
+    is_fault = False
     text = "Raft leader not found in server lookup mapping"
 
 
@@ -310,6 +336,7 @@ class RemoteError(TxconsulError):
 class Corrupt(TxconsulError):
     """Data that this server wrote, or received from a trusted source, is damaged."""
 
+    is_fault = True
     text = "corrupt data"
 
 
@@ -366,7 +393,8 @@ def invalid_as(prefix: str) -> Iterator[None]:
     try:
         yield
     except InvalidRequest as error:
-        raise InvalidRequest(f"{prefix}: {error}") from None
+        kind = ProviderFailed if isinstance(error, ProviderFailed) else InvalidRequest
+        raise kind(f"{prefix}: {error}") from None
 
 
 def is_outage(error: object) -> bool:

@@ -19,11 +19,14 @@ from tests.net.protocols import Nobody
 from txconsul.errors import CallLost
 from txconsul.http.response import HTTPResponse
 from txconsul.http.server import HTTPFactory
+from txconsul.metrics.entrances import Entrances
+from txconsul.net.connection_limit import ConnectionLimit
 from txconsul.net.direct import ACCEPT_PAUSE_SECONDS, TURN_ACCEPTS_MAX, DirectNetwork, DirectPort
 from txconsul.net.listeners import open_listener
 from txconsul.net.memory import Wire
 from txconsul.net.poller import ReactorPoller
 from txconsul.net.reactor import ReactorNetwork, parse_description
+from txconsul.records.operator.entrances import CONNECTIONS
 from txconsul.testing.contracts.networks import NetworkContract, SocketContract
 from txconsul.testing.contracts.streams import Collector, Echo
 
@@ -199,6 +202,19 @@ class AcceptTests(SynchronousTestCase):
         self.assertEqual(self.readers, {port})
         port.doRead()
         self.assertEqual(self.factory.offered, 1)
+
+    def test_exhaustedForLong(self) -> None:
+        """The agent counts that for the doctor, if it lasts."""
+        entrances = Entrances(self.clock.seconds)
+        limit = ConnectionLimit("HTTP", self.clock, has_spare=lambda: True, entrance=entrances[CONNECTIONS])
+        self.factory = limit.apply_to(self.factory)  # type: ignore[assignment]
+        port = self.port([OSError(errno.EMFILE, "Too many open files")] * 6)
+        for _ in range(6):
+            self.assertEqual(entrances.failures(), [])
+            port.doRead()
+            self.clock.advance(ACCEPT_PAUSE_SECONDS)
+        [failure] = entrances.failures()
+        self.assertEqual((failure.kind, failure.subjects, failure.percentage), ("connections.files", ("HTTP",), 100))
 
     def test_goneBefore(self) -> None:
         """A connection that went away before it was taken does not keep the next one out."""

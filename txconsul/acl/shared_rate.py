@@ -104,6 +104,12 @@ class SharedRate:
         """The number of shares that are remembered."""
         return len(self._shares)
 
+    @property
+    def refuses_all(self) -> bool:
+        """Whether no request fits, however long it waits."""
+        _, burst, each = self.limits
+        return min(burst, each * BURST_SECONDS) < 1.0
+
     def refusal(self, name: str, importance: float, now: float) -> str:
         """
         Count a request of a share, if it fits.

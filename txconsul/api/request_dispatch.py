@@ -30,10 +30,13 @@ from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.interfaces import ICaller
 from txconsul.language.ip_addresses import parse_ip
+from txconsul.metrics.entrances import cause_of
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.config_entry.base import ConfigEntry
+from txconsul.records.operator.entrances import HTTP
 from txconsul.records.query import Context, FromAddress
+from txconsul.records.secrets import same_secret
 from txconsul.sized_cache import Budget
 from txconsul.steps import Steps, finish
 
@@ -94,6 +97,7 @@ class APIDispatcher(API):
         self._compress = responses.Compressor(budget).compress
         metrics = metrics or Metrics()
         self._failed = metrics.counter("requests.failed")
+        self._entrance = metrics.entrances[HTTP]
         resolver = RequestResolver(self, routes, metrics)
         self._resolve = resolver.resolve
         self.path_of = resolver.path_of
@@ -189,6 +193,7 @@ class APIDispatcher(API):
             return responses.no_route_response(error, head, request.method)
         if is_outage(error):
             self._failed.add()
+        self._count_failure(error, call)
         if call is not None and call.errors is not None:
             call.errors.add()
         has_meta = call is not None and call.action.meta_on_error and not isinstance(error, BadCacheControl)
@@ -202,7 +207,7 @@ class APIDispatcher(API):
         if isinstance(reason.value, TxconsulError):
             response = self._refuse(reason.value, call, request)
             return self._compress(response) if call.accepts_gzip else response
-        return self._internal_error(reason, request)
+        return self._internal_error(reason, call, request)
 
     def _fail(self, error: Exception, call: RouteCall | None, request: Request, started: float) -> HTTPResponse:
         """The response to the exception that is being handled."""
@@ -210,9 +215,19 @@ class APIDispatcher(API):
             call.timer.add((self._seconds() - started) * 1000)
         if isinstance(error, TxconsulError):
             return self._refuse(error, call, request)
-        return self._internal_error(Failure(), request)
+        return self._internal_error(Failure(), call, request)
 
-    def _internal_error(self, reason: Failure, request: Request) -> HTTPResponse:
+    def _count_failure(self, error: object, call: RouteCall | None) -> None:
+        """Count a failure for the doctor. Each route is judged apart, so that many reads do not hide failing writes."""
+        if call is None:
+            return
+        token = self._anonymous.token
+        if cause := cause_of(error, has_own_token=bool(token) and same_secret(token, call.context.token)):
+            (_, method), (_, path) = call.timer.identity.labels
+            self._entrance.failed(cause, error, f"{method} /{path.replace('_', '/')}", call.timer.count_all)
+
+    def _internal_error(self, reason: Failure, call: RouteCall | None, request: Request) -> HTTPResponse:
+        self._count_failure(reason.value, call)
         self._failed.add()
         self.log.failure("Request failed: method={method}", reason, method=request.method)
         return responses.error_response(self.settings, TxconsulError())

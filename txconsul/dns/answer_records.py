@@ -122,6 +122,7 @@ class AnswerRecords(msgspec.Struct):
             self.context.log.warn(
                 type(error), "DNS lookup of {name} failed: {error}", name=format_name(self.question.name), error=error
             )
+            self.lookups.count_failure(error)
             return SERVFAIL
         return NOERROR if exists else NXDOMAIN
 

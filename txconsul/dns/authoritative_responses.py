@@ -264,6 +264,7 @@ class Responder:
             self._context.log.warn(
                 type(error), "DNS lookup of {name} failed: {error}", name=format_name(question.name), error=error
             )
+            lookups.count_failure(error)
             return DNSReply(
                 refusal(question, form, SERVFAIL, self._resolve is not None), forward=self._resolve is not None
             )

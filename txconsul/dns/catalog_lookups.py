@@ -12,6 +12,7 @@ import msgspec
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
+from txconsul.dns.query_metrics import QueryMetrics
 from txconsul.dns.query_names import ParsedName
 from txconsul.dns.settings import DNSSettings
 from txconsul.door.method_registry import Method
@@ -21,7 +22,6 @@ from txconsul.endpoints.mesh import gateways
 from txconsul.errors import TxconsulError, UnknownMethod
 from txconsul.language.duration import SECOND
 from txconsul.language.ip_addresses import canonical_address
-from txconsul.metrics.instruments import Counter
 from txconsul.records.base import Record
 from txconsul.records.catalog.dns_lookups import CatalogName, NameSuffixRequest, ReverseLookupRequest
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
@@ -98,9 +98,8 @@ class DNSReader:
     @ivar options: of all reads; C{context} has their token.
     """
 
-    def __init__(self, door: IDoor, settings: DNSSettings, stale_reads: Counter, seconds: Callable[[], float]) -> None:
+    def __init__(self, door: IDoor, settings: DNSSettings, metrics: QueryMetrics, seconds: Callable[[], float]) -> None:
         """
-        @param stale_reads: counts those that are behind the leader, as far as the settings allow.
         @param seconds: returns the time.
         """
         self.door = door
@@ -108,7 +107,7 @@ class DNSReader:
         self.options = _read_options(settings)
         self.context = Context(source=DNS_SOURCE)
         self.missing = MissingMethods(seconds)
-        self._stale_reads = stale_reads
+        self.metrics = metrics
 
     def read(
         self, method: Method[Request, ReadResponse[Value]], request: Request
@@ -131,7 +130,7 @@ class DNSReader:
             request = msgspec.structs.replace(request, options=QueryOptions(filter=request.options.filter))
             return maybeDeferred(self.door.call, method.name, request, self.context)
         if response.last_contact > STALE_SECONDS:
-            self._stale_reads.add()
+            self.metrics.stale.add()
         return response
 
     def instances_request(self, lookup: ParsedName) -> ServiceSpecificRequest:
@@ -176,6 +175,10 @@ class Lookups:
         self.reads: list[Read] = []
         self.is_cacheable = True
         self.is_random = False
+
+    def count_failure(self, error: TxconsulError) -> None:
+        """Count that the query has failed."""
+        self._reader.metrics.count_failure(error, has_own_token=not self._reader.context.token)
 
     async def _read(
         self, method: Method[Request, ReadResponse[Value]], request: Request, expression: str = ""

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from txconsul.metrics.entrances import cause_of
 from txconsul.metrics.instruments import OTHER, Sample
 from txconsul.metrics.metrics import Metrics
+from txconsul.records.operator.entrances import DNS, RECURSORS
 
 _TYPES = {
     1: "A",
@@ -34,6 +36,7 @@ class QueryMetrics:
     Measures queries by their type, without decoding the message.
 
     @ivar stale: counts responses from a state that is behind the leader's.
+    @ivar recursors: counts the queries that are forwarded.
     """
 
     def __init__(self, metrics: Metrics, node: str, seconds: Callable[[], float]) -> None:
@@ -42,6 +45,8 @@ class QueryMetrics:
         @param seconds: a monotonic clock.
         """
         self.seconds = seconds
+        self._entrance = metrics.entrances[DNS]
+        self.recursors = metrics.entrances[RECURSORS]
         self.stale = metrics.counter("dns.stale_queries")
         self._by_type = {
             code.to_bytes(2, "big"): metrics.sample("dns.query", node=node, type=name) for code, name in _TYPES.items()
@@ -51,6 +56,13 @@ class QueryMetrics:
         forward = [sample for sample in (*self._by_type.values(), self._other) if sample is not reverse]
         metrics.together("dns.domain_query", forward, node=node)
         metrics.together("dns.ptr_query", [reverse], node=node)
+
+    def count_failure(self, error: object, has_own_token: bool) -> None:
+        """Count a query that gets SERVFAIL, for the doctor. @param has_own_token: it had the agent's token."""
+        self._entrance.failed(cause_of(error, has_own_token), error, requests=self._count_all)
+
+    def _count_all(self) -> int:
+        return sum([sample.count_all() for sample in (*self._by_type.values(), self._other)])
 
     def measure(self, question: bytes, started: float) -> None:
         """

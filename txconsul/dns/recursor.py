@@ -6,7 +6,9 @@ Each query has its own socket and a random ID, so responses are hard to forge (R
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Sequence
+from math import inf
 from random import Random
 
 from twisted.internet.defer import Deferred
@@ -20,6 +22,7 @@ from txconsul.dns.message import (
     CNAME,
     NOERROR,
     NXDOMAIN,
+    A,
     Malformed,
     Message,
     Name,
@@ -31,10 +34,18 @@ from txconsul.dns.message import (
 )
 from txconsul.dns.settings import DNSSettings
 from txconsul.interfaces import INetwork
+from txconsul.metrics.entrances import Entrance
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.operator.entrances import FAULT, LIMIT, RECURSORS
 
 #: Queries at the same time: each needs a socket. More are refused, which also ends loops between servers.
 RECURSOR_QUERIES_MAX = 256
+#: The most seconds that a probe waits, and those for which a response makes it unnecessary.
+PROBE_SECONDS, EVIDENCE_SECONDS = 2.0, 3.0
+#: Any response to it shows that a server runs. No such name can exist (RFC 6761 6.4).
+_PROBE = Question((b"txconsul-probe", b"invalid"), A)
+#: An error in response to a name counts once, since it may be the fault of that name. So many are remembered.
+_FAILED_NAMES_MAX = 16
 
 
 def _decode_response(packet: bytes, question: Question, id: int) -> Message | None:
@@ -128,9 +139,14 @@ class Recursor:
     Sends queries to the recursors of the settings.
 
     @param rng: for IDs and the order of servers; it must be unpredictable.
+    @param entrance: counts the queries and their failures.
     """
 
-    def __init__(self, network: INetwork, settings: DNSSettings, rng: Random) -> None:
+    def __init__(self, network: INetwork, settings: DNSSettings, rng: Random, entrance: Entrance | None = None) -> None:
+        self._entrance = entrance or Entrance(RECURSORS, network.clock.seconds)
+        self._responded_at = -inf
+        #: The last names for which all servers have responded with an error.
+        self._failed_names: deque[Name] = deque(maxlen=_FAILED_NAMES_MAX)
         self._network = network
         self._servers = settings.recursors
         self._timeout = settings.recursor_timeout
@@ -170,36 +186,69 @@ class Recursor:
     async def _forward(self, packet: bytes, question: Question, udp: bool) -> tuple[bytes, Message] | None:
         if self._running >= RECURSOR_QUERIES_MAX:
             self._log.warn("busy", "too many queries to recursors: count={count}", count=self._running)
+            self._count(LIMIT, f"{self._running} queries wait for a response")
             return None
         servers = [*self._servers]
         if self._random:
             self._rng.shuffle(servers)
         self._running += 1
+        results = []
         try:
             for server in servers:
-                response = await self._forward_to(packet, question, udp, server)
-                if response is not None:
-                    return response
+                results.append(result := await self._forward_to(packet, question, udp, server))
+                if not isinstance(result, str) and result[1].rcode in (NOERROR, NXDOMAIN):
+                    self._count()
+                    return result
         finally:
             self._running -= 1
+        codes = [result[1].rcode for result in results if not isinstance(result, str)]
+        if not codes:
+            self._count(FAULT, "; ".join(map(str, results)))
+        elif (name := lower_name(question.name)) in self._failed_names:
+            self._count()
+        else:
+            self._failed_names.append(name)
+            self._count(FAULT, f"the response code is {codes[-1]}, for different names")
         return None
 
+    def _count(self, cause: str = "", error: str = "") -> None:
+        self._entrance.requests += 1
+        self._entrance.failed(cause, error)
+
+    async def probe(self) -> str:
+        """Return the errors of the servers if none responds. Each gets two queries, since one may be lost."""
+        clock, packet = self._network.clock, encode(Message(recursion_desired=True, questions=[_PROBE]))
+        if clock.seconds() - self._responded_at <= EVIDENCE_SECONDS:
+            return ""
+        seconds = min(self._timeout, PROBE_SECONDS)
+        attempts = [self._forward_to(packet, _PROBE, True, server, seconds) for server in [*self._servers] * 2]
+        errors = []
+        for query in [*map(Deferred.fromCoroutine, attempts)]:
+            if not isinstance(result := await query, str):
+                return ""
+            errors.append(result)
+        return "; ".join(dict.fromkeys(errors))
+
     async def _forward_to(
-        self, packet: bytes, question: Question, udp: bool, server: tuple[str, int]
-    ) -> tuple[bytes, Message] | None:
+        self, packet: bytes, question: Question, udp: bool, server: tuple[str, int], seconds: float = 0.0
+    ) -> tuple[bytes, Message] | str:
+        """Return the response of a server, or why there is none. @param seconds: replaces the timeout."""
         id = self._rng.getrandbits(16)
         packet = id.to_bytes(2, "big") + packet[2:]
         try:
-            response = await (self._send_udp if udp else self._send_tcp)(packet, question, id, server)
+            response = await (self._send_udp if udp else self._send_tcp)(
+                packet, question, id, server, seconds or self._timeout
+            )
         except Exception as error:
             self._log.info(
                 server, "recursor {host}:{port} failed: {error!r}", host=server[0], port=server[1], error=error
             )
-            return None
-        return response if response[1].rcode in (NOERROR, NXDOMAIN) else None
+            return f"no response from {server[0]} port {server[1]} ({type(error).__name__})"
+        self._responded_at = self._network.clock.seconds()
+        return response
 
     async def _send_udp(
-        self, packet: bytes, question: Question, id: int, server: tuple[str, int]
+        self, packet: bytes, question: Question, id: int, server: tuple[str, int], seconds: float
     ) -> tuple[bytes, Message]:
         protocol = _UDPQuery(server, question, id)
         interface = r"\:\:" if ":" in server[0] else "0.0.0.0"
@@ -209,13 +258,13 @@ class Recursor:
             protocol.transport.connect(*server)
             if not protocol.response.called:
                 protocol.transport.write(packet, None)
-            return await protocol.response.addTimeout(self._timeout, self._network.clock)
+            return await protocol.response.addTimeout(seconds, self._network.clock)
         finally:
             protocol.has_ended = True
             port.stopListening()
 
     async def _send_tcp(
-        self, packet: bytes, question: Question, id: int, server: tuple[str, int]
+        self, packet: bytes, question: Question, id: int, server: tuple[str, int], seconds: float
     ) -> tuple[bytes, Message]:
         protocol = _TCPQuery(packet, question, id)
         host = server[0].replace(":", r"\:")
@@ -223,9 +272,9 @@ class Recursor:
         factory.noisy = False
         clock = self._network.clock
         connected: Deferred[object] = self._network.connect(f"tcp:{host}:{server[1]}", factory)
-        await connected.addTimeout(self._timeout, clock)
+        await connected.addTimeout(seconds, clock)
         try:
-            return await protocol.response.addTimeout(self._timeout, clock)
+            return await protocol.response.addTimeout(seconds, clock)
         finally:
             protocol.has_ended = True
             if protocol.transport is not None:

@@ -77,6 +77,7 @@ class DNSServer:
     Responds to queries.
 
     @ivar streams: the factory for TCP.
+    @ivar recursor: None without recursors.
     """
 
     def __init__(
@@ -121,9 +122,11 @@ class DNSServer:
 
     def _configure(self, settings: DNSSettings) -> None:
         self._settings = settings
-        self._recursor = Recursor(self._network, settings, self._secret_rng) if settings.recursors else None
-        resolve = None if self._recursor is None else self._recursor.resolve
-        self._reader = DNSReader(self._door, settings, self.times.stale, self._now_utc)
+        self.recursor = (
+            Recursor(self._network, settings, self._secret_rng, self.times.recursors) if settings.recursors else None
+        )
+        resolve = None if self.recursor is None else self.recursor.resolve
+        self._reader = DNSReader(self._door, settings, self.times, self._now_utc)
         self._responder = Responder(self._reader, self._rng, self._now_utc, resolve, self._log)
         self._watches = settings.allow_stale and settings.max_stale >= MAX_STALE_FOR_CACHING_SECONDS
 
@@ -203,6 +206,7 @@ class DNSServer:
     def _on_failure(self, failure: Failure, query: DNSQuery) -> bytes:
         if not failure.check(CancelledError):
             self._log.failure("unhandled error while answering a DNS query", failure)
+            self.times.count_failure(failure.value, has_own_token=False)
         return query.packet[:2] + encode(refusal(query.decoded, query.form, SERVFAIL))[2:]
 
     def _look_up(self, query: DNSQuery, entry: CachedQuestion | None) -> _Response:
@@ -294,7 +298,7 @@ class DNSServer:
         return response
 
     async def _answer(self, query: DNSQuery, subject: DNSSubject, lookups: Lookups) -> bytes:
-        responder, recursor = self._responder, self._recursor
+        responder, recursor = self._responder, self.recursor
         reply = await responder.answer(query.decoded, query.form, subject, lookups)
         if reply.forward and recursor is not None:
             lookups.is_cacheable = False

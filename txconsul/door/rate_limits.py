@@ -108,6 +108,10 @@ class ClientRateLimit:
     def on(self) -> bool:
         return self._rate.limits[0] != math.inf
 
+    def refusing_all(self) -> list[str]:
+        """Describe the limit if no request fits into it."""
+        return ["limits.rpc_max_burst allows no call at all"] if self.on and self._rate.refuses_all else []
+
     def change(self, rate: float, burst: int) -> None:
         """
         Set a new rate and burst. An unchanged limit keeps its state.
@@ -162,6 +166,11 @@ class ServerRateLimits:
     @property
     def enforced(self) -> bool:
         return self._mode == "enforcing"
+
+    def refusing_all(self) -> list[str]:
+        """Describe the limits into which no request fits."""
+        kinds = [kind for kind, rate in self._rates.items() if self.enforced and rate.refuses_all]
+        return [f"{kind}_rate or token_{kind}_rate of the request limits allows no {kind} at all" for kind in kinds]
 
     def change(
         self,

@@ -21,9 +21,12 @@ from txconsul.http.deadlines import Deadlines
 from txconsul.http.parser import Rules
 from txconsul.http.request import BodySink, Request, RequestUnreadable
 from txconsul.http.response import HTTPResponse, plain, reason_phrase, status_line, unreadable
+from txconsul.metrics.metrics import Metrics
+from txconsul.net.connection_limit import ClientRefusals
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.operator.entrances import CONNECTIONS
 from txconsul.sized_cache import Budget
 from txconsul.steps import SLICE_SECONDS
 
@@ -134,7 +137,11 @@ class HTTPFactory:
         limits: TimeLimits | None = None,
         now_utc: Callable[[], float] = time.time,
         budget: Budget | None = None,
+        metrics: Metrics | None = None,
     ) -> None:
+        self._refusals = ClientRefusals(
+            (metrics or Metrics()).entrances[CONNECTIONS], "limits.http_max_conns_per_client", clock
+        )
         self.application: Application = application
         self.clock = clock
         self.log = ThrottledLog(clock, "txconsul.http")
@@ -184,7 +191,9 @@ class HTTPFactory:
             return self._connect(self, "unix", "")
         limit = self.connections_per_client_max
         if limit > 0 and self._of_client.get(host, 0) >= limit:
+            self._refusals.refused(host, limit)
             return _Refusal(_TOO_MANY_OF_ONE, self.clock)
+        self._refusals.accepted(host)
         return self._connect(self, format_address(address), host)
 
     # ---- for connections ----

@@ -152,6 +152,10 @@ class Sample:
         self.total_sum = 0.0
         self._reset()
 
+    def count_all(self) -> int:
+        """Return the number of values since the start."""
+        return self.total + self.count
+
     def _reset(self) -> None:
         self.count = 0
         self.sum = self.squares = 0.0

@@ -23,6 +23,7 @@ from zope.interface import implementer
 from txconsul.codec.json import PlainMap, to_plain
 from txconsul.deprecation import FormerName
 from txconsul.interfaces import IMetricSink
+from txconsul.metrics.entrances import Entrances
 from txconsul.metrics.instruments import (
     Aggregate,
     CombinedSample,
@@ -117,6 +118,7 @@ class Metrics:
     The instruments.
 
     @ivar rules: which metrics are reported; may be replaced at any time.
+    @ivar entrances: the failures of requests, for the doctor.
     """
 
     def __init__(
@@ -128,6 +130,7 @@ class Metrics:
         retention_seconds: float = 0.0,
         began: float = 0.0,
         keep_values: bool = False,
+        seconds: Callable[[], float] = float,
     ) -> None:
         """
         @param prefix: before every name.
@@ -135,7 +138,9 @@ class Metrics:
         @param retention_seconds: how long idle metrics are reported to Prometheus; 0 without Prometheus.
         @param began: start of the first interval, in seconds since 1970.
         @param keep_values: samples keep their newest values, for statsd.
+        @param seconds: reads the reactor's clock, for C{entrances}.
         """
+        self.entrances = Entrances(seconds)
         self._prefix = f"{prefix}." if prefix else ""
         self._gauge_prefix = f"{self._prefix}{hostname}." if hostname else self._prefix
         self.rules = rules

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
+from math import inf
 
 from twisted.internet.interfaces import (
     IAddress,
@@ -19,13 +20,17 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.metrics.entrances import GAP_SECONDS, Entrance
 from txconsul.net.factory_wrapper import FactoryWrapper
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.operator.entrances import LIMIT, NO_FILES
 
 #: File descriptors that are not for accepted connections: the log, snapshots, listeners, and outgoing connections.
 FILES_RESERVED = 128
 #: Seconds between two warnings about one limit.
 WARNING_SECONDS = 60.0
+#: An address with more connections than this is a noisy client.
+MODEST_CONNECTIONS = 20
 
 _log = Logger()
 
@@ -49,11 +54,22 @@ class ConnectionLimit:
     @param name: of the port, for the log.
     @param refusal: sent to a refused client.
     @param has_spare: whether a connection above the maximum may be accepted now.
+    @param entrance: counts the connections that are not accepted.
     @ivar maximum: may be changed; open connections stay.
     @ivar count: the open connections.
     """
 
-    def __init__(self, name: str, clock: IReactorTime, refusal: bytes = b"", *, has_spare: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        name: str,
+        clock: IReactorTime,
+        refusal: bytes = b"",
+        *,
+        has_spare: Callable[[], bool],
+        entrance: Entrance | None = None,
+    ) -> None:
+        self._entrance = entrance
+        self._arrived = 0
         self.maximum = 0
         self.count = 0
         self._name = name
@@ -73,9 +89,17 @@ class ConnectionLimit:
     def add(self, change: int) -> None:
         """Count a connection that was opened (1) or closed (-1)."""
         self.count += change
+        self._arrived += change > 0
+
+    def count_failure(self, error: str) -> None:
+        """Count a connection that could not be accepted for lack of file descriptors."""
+        self._arrived += 1
+        if self._entrance is not None:
+            self._entrance.failed(NO_FILES, error, self._name, lambda: self._arrived)
 
     def refuse(self) -> Protocol | None:
         """Log that the limit is reached, and return a protocol that sends the refusal; None to close at once."""
+        self.count_failure(f"{self.count} connections are open, and the limit of open files allows no more")
         now = self._clock.seconds()
         if now >= self._warn_at:
             self._warn_at = now + WARNING_SECONDS
@@ -108,6 +132,38 @@ class LimitedFactory(FactoryWrapper):
         return _counted(self._factory.buildProtocol(addr), self.limit.add)
 
 
+class ClientRefusals:
+    """
+    Counts the connections that a limit for each client address refuses.
+
+    An address that holds many connections is a noisy client. Its refusals do not count while others are accepted.
+
+    @param setting: the key of the limit.
+    """
+
+    def __init__(self, entrance: Entrance, setting: str, clock: IReactorTime) -> None:
+        self._entrance = entrance
+        self._setting = setting
+        self._clock = clock
+        self._arrived = 0
+        #: The address that was refused last, and when another one was accepted after that.
+        self._refused_host, self._other_at = "", -inf
+
+    def accepted(self, host: str) -> None:
+        """Count a connection that is accepted."""
+        self._arrived += 1
+        if self._refused_host and host != self._refused_host:
+            self._other_at = self._clock.seconds()
+
+    def refused(self, host: str, maximum: int) -> None:
+        """Count a connection that is refused, since its address has the maximum."""
+        self._arrived += 1
+        self._refused_host = host
+        if maximum <= MODEST_CONNECTIONS or self._clock.seconds() - self._other_at > GAP_SECONDS:
+            error = f"an address already has {maximum} connections"
+            self._entrance.failed(LIMIT, error, self._setting, lambda: self._arrived)
+
+
 class ClientLimit:
     """
     Counts the connections of each client address, and closes those that are too many. Unix sockets are not counted.
@@ -116,7 +172,8 @@ class ClientLimit:
     @ivar maximum: 0 or less for no limit. It may be changed; open connections stay.
     """
 
-    def __init__(self, setting: str, maximum: int, clock: IReactorTime) -> None:
+    def __init__(self, setting: str, maximum: int, clock: IReactorTime, entrance: Entrance) -> None:
+        self._refusals = ClientRefusals(entrance, setting, clock)
         self.maximum = maximum
         self._setting = setting
         self._counts: Counter[str] = Counter()
@@ -131,7 +188,9 @@ class ClientLimit:
         if 0 < self.maximum <= self._counts[host]:
             text = "Refusing a connection: its address has too many ({setting}): from={peer}"
             self._log.warn(host, text, setting=self._setting, peer=host)
+            self._refusals.refused(host, self.maximum)
             return False
+        self._refusals.accepted(host)
         return True
 
     def add(self, host: str, change: int) -> None:

@@ -35,6 +35,7 @@ from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
 from txconsul.net.connecting import ConnectionAttempt, parse_destination
+from txconsul.net.connection_limit import LimitedFactory
 from txconsul.net.datagrams import open_datagrams
 from txconsul.net.inherited import inherited_listener
 from txconsul.net.interfaces import IReactor
@@ -152,6 +153,8 @@ class DirectPort:
 
     def _pause(self, error: OSError) -> None:
         _log.error("accepting no connections for {seconds} s: {error}", seconds=ACCEPT_PAUSE_SECONDS, error=error)
+        if isinstance(self._factory, LimitedFactory):
+            self._factory.limit.count_failure(f"accept: {error.strerror}")
         self._reactor.removeReader(self)
         self._resume = self._reactor.callLater(ACCEPT_PAUSE_SECONDS, self._resume_accepting)
 

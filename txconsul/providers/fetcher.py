@@ -16,7 +16,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.defer import TimeoutError as DeferredTimeout
 
 from txconsul.codec import json
-from txconsul.errors import InvalidRequest, PeerMisbehaved
+from txconsul.errors import InvalidRequest, PeerMisbehaved, ProviderFailed
 from txconsul.interfaces import INetwork
 from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
 from txconsul.net.http.client import HTTPClient, MayFollow
@@ -73,12 +73,12 @@ def _decoded(response: Response) -> Response:
     return response
 
 
-def _failure(method: str, url: str, reason: object) -> InvalidRequest:
+def _failure(method: str, url: str, reason: object) -> ProviderFailed:
     """Return the error of a request. Clients without a token see it, so it has no password."""
-    return InvalidRequest(f'{method.capitalize()} "{without_password(url)}": {reason}')
+    return ProviderFailed(f'{method.capitalize()} "{without_password(url)}": {reason}')
 
 
-class ErrorResponse(InvalidRequest):
+class ErrorResponse(ProviderFailed):
     """
     The server responded with an error.
 

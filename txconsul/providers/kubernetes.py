@@ -15,7 +15,7 @@ import msgspec
 from zope.interface import implementer
 
 from txconsul.codec import json
-from txconsul.errors import InvalidRequest, invalid_as
+from txconsul.errors import InvalidRequest, ProviderFailed, invalid_as
 from txconsul.interfaces import IAuthMethod
 from txconsul.net.http.http1 import Response
 from txconsul.providers.auth_context import AuthMethodContext
@@ -110,7 +110,7 @@ class KubernetesMethod:
         try:
             return await self._fetcher.document(f"{self._host}{path}", method=method, headers=self._headers, body=body)
         except ErrorResponse as error:
-            raise InvalidRequest(_explanation(error.response) or str(error)) from None
+            raise ProviderFailed(_explanation(error.response) or str(error)) from None
 
 
 def _explanation(response: Response) -> str:

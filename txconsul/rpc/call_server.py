@@ -24,11 +24,13 @@ from zope.interface import implementer
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.driver import FairQueue
 from txconsul.errors import Cancelled, NoLeader, RequestRefused, TakesTooLong, TxconsulError, UnknownMethod, is_outage
+from txconsul.metrics.entrances import cause_of
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.fair_quota import FairQuota
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.operator.entrances import FAULT, RPC
 from txconsul.rpc import call
 from txconsul.rpc.call import Body
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
@@ -101,6 +103,7 @@ class CallServer:
         self.requests = metrics.counter("rpc.request")
         self.errors = metrics.counter("rpc.request_error")
         self._failed = metrics.counter("requests.failed")
+        self._entrance = metrics.entrances[RPC]
         self.active: set[object] = set()
         self._pending = 0
 
@@ -143,6 +146,8 @@ class CallServer:
         self.requests.add()
         if is_outage(error):
             self._failed.add()
+        if cause_of(error) == FAULT:  # the caller repeats what a limit refuses, and counts it if it gives up
+            self._entrance.failed(FAULT, error, requests=lambda: self.requests.total + self.requests.count)
         if not isinstance(error, TxconsulError):
             self.warnings.failure("call of {method} failed", failure, method=method)
             return TxconsulError.text

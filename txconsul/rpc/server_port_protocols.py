@@ -19,12 +19,14 @@ from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.connection_limit import ClientRefusals
 from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_connection, tls_error
 from txconsul.net.tls.handshakes import HandshakeQueue
 from txconsul.net.tls.transport import Creator, TLSTransport
+from txconsul.records.operator.entrances import CONNECTIONS
 
 #: Seconds within which a new connection must send its first byte (Consul's C{rpc_handshake_timeout}).
 HANDSHAKE_TIMEOUT = 5.0
@@ -137,14 +139,18 @@ class ServerPort(Factory):
         self.connections_per_client_max = connections_per_client_max
         self.tls = tls
         self.warnings = ThrottledLog(clock)
-        self._accepted = (metrics or Metrics()).counter("rpc.accept_conn")
+        metrics = metrics or Metrics()
+        self._accepted = metrics.counter("rpc.accept_conn")
+        self._refusals = ClientRefusals(metrics.entrances[CONNECTIONS], "limits.rpc_max_conns_per_client", clock)
         self._by_client: Counter[str] = Counter()
 
     def buildProtocol(self, addr: IAddress | None) -> Protocol | None:
         client = getattr(addr, "host", "")
         if client and 0 < self.connections_per_client_max <= self._by_client[client]:
             self.warnings.warn(client, "too many connections from one address: refused peer={peer}", peer=client)
+            self._refusals.refused(client, self.connections_per_client_max)
             return None
+        self._refusals.accepted(client)
         return ServerPortConnection(self, client)
 
     def close_anonymous_connections(self) -> None:

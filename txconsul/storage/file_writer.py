@@ -28,6 +28,8 @@ SECTOR_BYTES = 512
 class WriteFailed(TxconsulError):
     """A file could not be written or deleted. The text has the reason, without the path."""
 
+    is_fault = True
+
 
 class Content(NamedTuple):
     """

@@ -217,6 +217,10 @@ class Deltas:
             return f"{reason.rstrip()}; the listener is sent again without access logs"
         return reason
 
+    def has_rejected(self) -> bool:
+        """Return whether Envoy has rejected a resource of the present configuration."""
+        return any(kind.refused for kind in self._kinds.values())
+
     def _on_rejection(self, url: str, kind: _Kind) -> None:
         """Envoy rejected the latest response."""
         versions = {name: kind.known.get(name) for name in kind.sent}

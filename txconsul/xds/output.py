@@ -29,7 +29,7 @@ SharedParts = WeakValueDictionary[tuple[_Key, int], "Output"]
 
 #: How many parts with one key and different arguments are shared.
 _VARIANTS_MAX = 4
-_CLOSED, _MISSING, _PROBLEM = "closed", "missing", "problem"
+_CLOSED, _MISSING, _PROBLEM, _UNREACHABLE = "closed", "missing", "problem", "unreachable"
 _INVALID = "invalid value: "
 
 
@@ -41,6 +41,7 @@ class ProxyResources(NamedTuple):
     @ivar missing: the settings that are not supported.
     @ivar problems: invalid values, with what is left out because of them.
     @ivar faults: the exceptions that are not a user's mistake, by what was being built.
+    @ivar unreachable: the upstreams that need a part of the mesh which does not exist.
     """
 
     resources: Resources
@@ -48,6 +49,7 @@ class ProxyResources(NamedTuple):
     missing: list[str]
     problems: list[str]
     faults: dict[str, Exception]
+    unreachable: list[str]
 
 
 class Output:
@@ -109,6 +111,10 @@ class Output:
         """Log an invalid value, and what is left out because of it."""
         self._notes.append((_PROBLEM, text))
 
+    def unreachable(self, text: str) -> None:
+        """Note that no route reaches an upstream."""
+        self._notes.append((_UNREACHABLE, text))
+
     def reason(self, subject: str, error: Exception, prefix: str = "") -> str:
         """
         Return why something could not be built. Anything but L{BadSetting} is also logged as a fault.
@@ -159,10 +165,12 @@ class Output:
         resources: dict[str, dict[str, Resource]] = {url: {} for url in (CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET)}
         for resource in self._resources:
             resources[resource.type_url][resource.name] = resource
-        notes: dict[str, list[str]] = {_CLOSED: [], _MISSING: [], _PROBLEM: []}
+        notes: dict[str, list[str]] = {_CLOSED: [], _MISSING: [], _PROBLEM: [], _UNREACHABLE: []}
         for kind, text in dict.fromkeys(self._notes):
             notes[kind].append(text)
-        return ProxyResources(resources, notes[_CLOSED], notes[_MISSING], notes[_PROBLEM], self._faults)
+        return ProxyResources(
+            resources, notes[_CLOSED], notes[_MISSING], notes[_PROBLEM], self._faults, notes[_UNREACHABLE]
+        )
 
     # ---- reuse ----
 

@@ -26,6 +26,7 @@ from txconsul.agent.timeline.findings import FindingHistory
 from txconsul.agent.tokens.remote_token_resolver import UNKNOWN_ACCESSOR
 from txconsul.errors import NotCaughtUp, PermissionDenied
 from txconsul.language.go.time import pack_time
+from txconsul.metrics.entrances import Entrances
 from txconsul.records.operator.client_problems import FAILING_JOB, FULL_DISK, HANGING_DISK, UNKNOWN_TOKEN, ClientProblem
 from txconsul.records.operator.doctor import Finding
 from txconsul.records.operator.jobs import CATALOG, FAILING, PEERS, JobStatus
@@ -54,7 +55,9 @@ class JobTests(SynchronousTestCase):
             ("anti_entropy", {}, [FAILING_JOB]),
         ):
             jobs = [JobStatus(name=name, state=FAILING, **fields)]
-            problems, _ = OwnProblems(Mock(), {}, jobs.copy, tuple, disk, float, AgentWarnings()).find(0.0)
+            problems, _ = OwnProblems(
+                Mock(), {}, jobs.copy, tuple, disk, float, AgentWarnings(), Entrances(float)
+            ).find(0.0)
             self.assertEqual([problem.code for problem in problems], codes, (name, fields))
 
 
@@ -114,7 +117,7 @@ class ReportTests(SynchronousTestCase):
         self.patch(reporter_module, "find_obstacle", AsyncMock())
         reporter = MagicMock(clients=None, _with_raft=lambda report: report, with_public_facts=lambda report: report)
         for owner, names in (
-            (reporter, "_ping_again _flapping _not_run"),
+            (reporter, "_ping_again _flapping _not_run _entrances"),
             (reporter._disk_usage, "measure"),
             (reporter._datacenters, "links"),
             (reporter.outcomes, "run"),

@@ -42,7 +42,9 @@ class StreamTests(SynchronousTestCase):
         self.patch(xds_stream, "ProxyState", Mock(return_value=Mock(snapshot=snapshot)))
         for name in ("Queries", "envoy_version", "named_admin_address"):
             self.patch(xds_stream, name, MagicMock())
-        self.context = context = Mock(sources=Mock(clock=self.clock, authorizer=self.resolve))
+        self.context = context = Mock(
+            sources=Mock(clock=self.clock, authorizer=self.resolve), entrance=Mock(requests=0)
+        )
         context.sources.on_refused.return_value = succeed(None)
         context.rate.request = lambda update: self.clock.callLater(0, update)
         context.rate.slices.queue = self.run_update

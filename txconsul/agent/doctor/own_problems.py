@@ -11,6 +11,7 @@ from txconsul.endpoints.operator.doctor.agents import is_nearly_full
 from txconsul.endpoints.operator.doctor.certificates import expires_soon
 from txconsul.endpoints.operator.doctor.clients import CERTIFICATE_NAMES
 from txconsul.errors import NO_SPACE, NoLeader, PermissionDenied
+from txconsul.metrics.entrances import Entrances
 from txconsul.records.operator.client_problems import (
     EXPIRED_CERTIFICATE,
     EXPIRING_CERTIFICATE,
@@ -24,6 +25,7 @@ from txconsul.records.operator.client_problems import (
     is_plain_name,
 )
 from txconsul.records.operator.doctor import CertificateLife
+from txconsul.records.operator.entrances import FAILING_REQUESTS
 from txconsul.records.operator.jobs import CATALOG, FAILING, RETRYING, JobStatus
 
 #: A disk hangs if it does not return its free space within so many seconds.
@@ -48,6 +50,7 @@ class OwnProblems:
         disk_usage: DiskUsage,
         now_utc: Callable[[], float],
         warnings: AgentWarnings,
+        entrances: Entrances,
     ) -> None:
         """@param refused: see L{txconsul.records.operator.doctor.AgentReport}."""
         self._local = local
@@ -57,6 +60,7 @@ class OwnProblems:
         self.disk_usage = disk_usage
         self._now_utc = now_utc
         self.warnings = warnings
+        self._entrances = entrances
 
     def find(self, ahead: float) -> tuple[list[ClientProblem], int]:
         """
@@ -71,6 +75,10 @@ class OwnProblems:
         problems = [ClientProblem(code=code) for code in self.warnings.codes]
         problems += [*self._of_disk(), *self._of_certificates(now - ahead), *self._of_tokens()]
         problems += [self._of_job(job, now) for job in jobs if job.is_failing and not self._is_explained(job)]
+        problems += [
+            ClientProblem(code=FAILING_REQUESTS, name=failure.kind, figure=failure.percentage, age=failure.age)
+            for failure in self._entrances.failures()
+        ]
         first = {(problem.code, problem.name): problem for problem in reversed(problems)}
         failed_at = max([job.last_error_time for job in jobs if job.area == CATALOG], default=0)
         return [*reversed(first.values())], failed_at

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, succeed
@@ -53,6 +53,7 @@ from txconsul.records.operator.doctor import (
     GroupMember,
     PrimaryChoice,
 )
+from txconsul.records.operator.entrances import EntranceFailure
 from txconsul.records.operator.jobs import CATALOG, PEERS, JobStatus
 from txconsul.records.operator.probes import UnfinishedWork
 from txconsul.records.raft.log import Server, Suffrage
@@ -99,6 +100,7 @@ class Reporter:
         *,
         probes: PortProbes,
         outcomes: Probes,
+        entrances: Callable[[Authorizer], Coroutine[Any, Any, tuple[EntranceFailure, ...]]],
         datacenters: OtherDatacenters,
         tls: InternalTLS,
         listener_certificates: Callable[[], Iterator[ListenerCertificates]],
@@ -127,6 +129,7 @@ class Reporter:
         self._wall_ns = wall_ns
         self.ports = probes
         self.outcomes = outcomes
+        self._entrances = entrances
         self._datacenters = datacenters
         self._tls = tls
         self._listener_certificates = listener_certificates
@@ -168,6 +171,7 @@ class Reporter:
         """Make the probes and try the ports of all servers, then describe this agent."""
         configuration, servers = self._configuration, self.servers()
         name = configuration.node_name
+        entering = Deferred.fromCoroutine(self._entrances(authorizer))
         measuring = self._disk_usage.measure()
         pinging = self._ping_again()
         searching = Deferred.fromCoroutine(find_obstacle(self._pools))
@@ -183,6 +187,7 @@ class Reporter:
         await pinging
         datacenters = await asking
         outcomes = await probing
+        entrances = await entering
         unanswered = self._silent_members(authorizer, {server.name for server in servers})
         obstacle, members = await searching, None if summarizing is None else await summarizing
         failed = self.history.failed_clients
@@ -196,6 +201,7 @@ class Reporter:
             closed=tuple(closed),
             datacenters=tuple(datacenters),
             probes=outcomes,
+            entrances=entrances,
             unfinished=self._unfinished(),
             unanswered=unanswered,
             unanswered_since=self._unanswered_since(unanswered),
@@ -288,6 +294,7 @@ class Reporter:
         states = {
             "no leader": not server.status.leader_known,
             "errors": server.metrics.counter("requests.failed").count,
+            "entrances": server.metrics.entrances.failures(),
             "obstacle": server.consensus.obstacle,
             "hanging disk": self._unfinished(),
             "refused": self._refused,

@@ -21,11 +21,13 @@ from txconsul.agent.listeners.ports import Ports
 from txconsul.configuration.addresses import wildcard_last
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.interfaces import INetwork
+from txconsul.metrics.metrics import Metrics
 from txconsul.net.connection_limit import ClientLimit
 from txconsul.net.dialing import TLSHandshake, factory_for
 from txconsul.net.tls.certificates import Identity
 from txconsul.net.tls.contexts import RenewableOptions, wrap
 from txconsul.net.tls.errors import tls_connection
+from txconsul.records.operator.entrances import CONNECTIONS
 
 if TYPE_CHECKING:
     from txconsul.grpc.server import GRPCServer
@@ -51,7 +53,7 @@ class GRPCTLSPort:
     @ivar client_limit: counts the connections to this port, and to the gRPC port without TLS.
     """
 
-    def __init__(self, configuration: AgentConfiguration, network: INetwork) -> None:
+    def __init__(self, configuration: AgentConfiguration, network: INetwork, metrics: Metrics) -> None:
         self._addresses = configuration.grpc_tls_addresses
         self.clock = network.clock
         self.fallback: GRPCServer | None = None
@@ -60,7 +62,9 @@ class GRPCTLSPort:
         self._ports = Ports(network, configuration)
         self._changing = DeferredLock()
         maximum = configuration.limits.grpc_max_conns_per_client
-        self.client_limit = ClientLimit("limits.grpc_max_conns_per_client", maximum, self.clock)
+        self.client_limit = ClientLimit(
+            "limits.grpc_max_conns_per_client", maximum, self.clock, metrics.entrances[CONNECTIONS]
+        )
 
     async def serve_envoys(self, options: RenewableOptions, grpc: GRPCServer) -> None:
         """

@@ -11,6 +11,7 @@ from zope.interface import implementer
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.http.server import TOO_MANY_CONNECTIONS
 from txconsul.interfaces import INetwork
+from txconsul.metrics.entrances import Entrance
 from txconsul.net.connection_limit import ConnectionLimit, LimitedFactory, connections_allowed
 
 #: Half of the connections are reserved for the enabled ports, in these shares. Any port may use the other half.
@@ -21,7 +22,7 @@ SHARES = {"HTTP": 16, "HTTPS": 16, "RPC": 12, "gRPC": 4, "gRPC with TLS": 4, "DN
 class LimitedNetwork:
     """The agent's network. Everything that listens on it has a connection limit."""
 
-    def __init__(self, network: INetwork, configuration: AgentConfiguration) -> None:
+    def __init__(self, network: INetwork, configuration: AgentConfiguration, entrance: Entrance | None = None) -> None:
         self.clock = network.clock
         self._network = network
         addresses = {
@@ -38,7 +39,11 @@ class LimitedNetwork:
         self._opening: list[LimitedFactory] = []
         self._limits = {
             name: ConnectionLimit(
-                name, self.clock, TOO_MANY_CONNECTIONS if name == "HTTP" else b"", has_spare=self._has_spare
+                name,
+                self.clock,
+                TOO_MANY_CONNECTIONS if name == "HTTP" else b"",
+                has_spare=self._has_spare,
+                entrance=entrance,
             )
             for name in {*self._names.values(), "gossip"}
         }

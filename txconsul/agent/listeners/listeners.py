@@ -193,6 +193,7 @@ class Listeners:
             head_seconds_max=config.http.read_header_timeout,
             limits=_time_limits(config.http),
             budget=self._api.budget,
+            metrics=self._metrics,
             now_utc=self._environment.now_utc,
         )
 

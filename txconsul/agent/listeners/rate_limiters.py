@@ -20,6 +20,7 @@ from txconsul.endpoints.methods import METHODS
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.config_entry.rate_limits import LIMIT_KINDS
 from txconsul.records.operator.doctor import LimitedCount, RequestCounts
+from txconsul.records.operator.entrances import LIMIT, RPC, EntranceFailure
 from txconsul.rpc.router import RoutableServer
 from txconsul.state.db.watches import config_entries
 
@@ -60,6 +61,7 @@ class RateLimiters:
         self.own = RateLimiter(door, (), self._limited, self._lookups)
         self.others = RateLimiter(door, (), self._limited, self._lookups)
         self._follow_entries()
+        metrics.entrances.checks.append(self._refusing_all)
 
     def change(self, configuration: AgentConfiguration) -> None:
         """Apply C{limits.rpc_rate}, C{limits.rpc_max_burst} and, on a server, C{limits.request_limits}."""
@@ -70,6 +72,10 @@ class RateLimiters:
         """Call back now and after each change, with whether requests are limited by their address."""
         self._on_address_limits = callback
         self._update()
+
+    def _refusing_all(self) -> list[EntranceFailure]:
+        errors = [*self._calls.refusing_all(), *self._requests.refusing_all()]
+        return [EntranceFailure(entrance=RPC, cause=LIMIT, error="; ".join(errors))] if errors else []
 
     def _follow_entries(self) -> None:
         if self._server is not None:

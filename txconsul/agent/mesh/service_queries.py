@@ -84,8 +84,13 @@ def jwt_providers(queries: Queries, intentions: Sequence[Intention] | None) -> J
 
 def mesh_gateways(queries: Queries) -> dict[str, list[CheckServiceNode]]:
     """The mesh gateways of all datacenters, by datacenter."""
+    return known_mesh_gateways(queries) or {}
+
+
+def known_mesh_gateways(queries: Queries) -> dict[str, list[CheckServiceNode]] | None:
+    """Return the same as L{mesh_gateways}, but None while they are unknown."""
     request = DCSpecificRequest(datacenter=queries.datacenter)
-    return queries.read("the mesh gateways", federation.mesh_gateways, request) or {}
+    return queries.read("the mesh gateways", federation.mesh_gateways, request)
 
 
 def gateway_services(queries: Queries, gateway: str) -> Sequence[GatewayService]:

@@ -8,7 +8,7 @@ from txconsul.agent.mesh.failover_order import failover_orders
 from txconsul.agent.mesh.peer_queries import imported_instances, peer_trust
 from txconsul.agent.mesh.prepared_queries import query_upstream
 from txconsul.agent.mesh.queries import Queries
-from txconsul.agent.mesh.service_queries import known_instances, mesh_gateways, service_instances
+from txconsul.agent.mesh.service_queries import known_instances, known_mesh_gateways, service_instances
 from txconsul.endpoints.mesh import discovery_chain
 from txconsul.records.catalog.services import MeshGatewayConfig, PeeringServiceMeta, Upstream
 from txconsul.records.config_entry.locality import FAILOVER
@@ -93,16 +93,23 @@ def resolve_target(queries: Queries, target: DiscoveryTarget, trust_domain: str)
         instances = service_instances(queries, target.service, target.subset, target.datacenter)
     else:
         behind = known_instances(queries, target.service, target.subset, target.datacenter)
-        instances = _gateways(queries, here if mode == "local" else target.datacenter, behind)
+        instances = _gateways(queries, here if mode == "local" else target.datacenter, behind, target.datacenter)
     if target.prioritize_by_locality is not None and target.prioritize_by_locality.mode == FAILOVER:
         instances = replace(instances, near=queries.locality)
     return service_target(trust_domain, target, instances)
 
 
-def _gateways(queries: Queries, datacenter: str, behind: Instances | None) -> Instances:
-    """The mesh gateways of a datacenter, with the health of what is behind them. If that is unknown, they are tried."""
+def _gateways(queries: Queries, datacenter: str, behind: Instances | None, last: str = "") -> Instances:
+    """
+    The mesh gateways of a datacenter, with the health of what is behind them. If that is unknown, they are tried.
+
+    @param last: the datacenter of the last gateway on the way; empty for a peer's.
+    """
+    gateways = known_mesh_gateways(queries)
+    missing = [name for name in (datacenter, last) if name and gateways is not None and not gateways.get(name)]
     return Instances(
-        nodes=mesh_gateways(queries).get(datacenter, ()),
+        nodes=(gateways or {}).get(datacenter, ()),
+        missing_gateway=missing[0] if missing else "",
         use_wan=datacenter != queries.datacenter,
         lead_nowhere=behind is not None and not behind.has_healthy,
     )

@@ -28,6 +28,7 @@ from txconsul.grpc.metrics import GRPCMetrics
 from txconsul.grpc.server import DEFAULT_KEEPALIVE, GRPCServer, Keepalive, ServerCall
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.operator.entrances import PROXIES
 from txconsul.xds.delta import Deltas, read_request
 from txconsul.xds.output import ProxyResources
 
@@ -71,7 +72,13 @@ class XDSServer(Factory):
         self.rate = UpdateRate(updates_per_second, clock)
         self._sources = sources = registered.watches.sources
         self._context = StreamContext(
-            sources, self.rate, registered.watches, WeakValueDictionary(), self._registration_source, registered
+            sources,
+            self.rate,
+            registered.watches,
+            WeakValueDictionary(),
+            self._registration_source,
+            registered,
+            metrics.entrances[PROXIES],
         )
         self.grpc = GRPCServer(
             clock, {}, ThrottledLog(clock), {_STREAM: self._accept_stream}, keepalive, GRPCMetrics(metrics, "external")
@@ -186,6 +193,8 @@ class _Envoy:
             self._log.info(None, "Envoy connected proxy={id}", id=self._id)
         elif self._updates is not None and self._deltas.earlier_secrets != secrets:
             self._updates.schedule_update()
+        if self._updates is not None:
+            self._updates.update_entrance()
         self._stream.wake()
 
     def _refuse(self, error: TxconsulError) -> None:

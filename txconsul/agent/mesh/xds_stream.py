@@ -20,6 +20,8 @@ from txconsul.agent.mesh.update_rate import UpdateRate
 from txconsul.agent.timers import cancel
 from txconsul.door.authorizer import Authorizer, TokenUnresolved
 from txconsul.errors import InvalidRequest, PermissionDenied, TooManyRequests, TxconsulError
+from txconsul.metrics.entrances import Entrance
+from txconsul.records.operator.entrances import FAULT, NO_ROUTE
 from txconsul.steps import Steps
 from txconsul.xds.config_snapshot import ConfigSnapshot
 from txconsul.xds.delta import Deltas, envoy_version, named_admin_address
@@ -45,6 +47,7 @@ class StreamContext(NamedTuple):
 
     @ivar registration_source: takes Envoy's C{Node}, and a callback for changes.
     @ivar registered: runs the queries of the agent's proxies while they have no stream.
+    @ivar entrance: has the proxies whose configuration does not work.
     """
 
     sources: ProxySources
@@ -53,6 +56,7 @@ class StreamContext(NamedTuple):
     parts: SharedParts
     registration_source: Callable[[Any, Callable[[], object]], RegistrationSource]
     registered: RegisteredProxies
+    entrance: Entrance
 
 
 class XDSStream:
@@ -86,6 +90,10 @@ class XDSStream:
         self._configured = configured
         self._refused = refused
         self._envoy = envoy
+        self._entrance = context.entrance
+        self._entrance.requests += 1
+        #: The cause and the error, if the last update has left the proxy unable to serve.
+        self._failure: tuple[str, str] | None = None
         self._registered = context.registered
         #: Whether this stream runs the queries in the place of L{RegisteredProxies}.
         self._has_taken_over = False
@@ -111,6 +119,8 @@ class XDSStream:
     def stop(self) -> None:
         """Envoy has disconnected."""
         self._is_stopped = True
+        self._entrance.requests -= 1
+        self._entrance.forget(self)
         self._source.stop()
         self._rate.withdraw(self._update)
         for timer in (self._waiting, self._resuming, self._authorizing):
@@ -185,6 +195,8 @@ class XDSStream:
             return False
         is_changed = self._configured(config)
         self._log_problems(config)
+        self._failure = _failure_in(config)
+        self.update_entrance()
         return is_changed
 
     def _store_refusal(self, reason: Failure) -> Failure | Deferred[Failure]:
@@ -198,6 +210,8 @@ class XDSStream:
             self._refused(reason.value)
         elif not reason.check(CancelledError):
             self._log.failure("Cannot compute Envoy's configuration proxy={id}", reason, id=self._id)
+            self._failure = FAULT, "its configuration cannot be computed"
+            self.update_entrance()
 
     def _on_update_done(self, is_changed: bool | None) -> None:
         self._updating = None
@@ -253,7 +267,15 @@ class XDSStream:
             self._log_failures()
         return False
 
-    # ---- the log ----
+    # ---- the doctor and the log ----
+
+    def update_entrance(self) -> None:
+        """Note whether the proxy has a configuration that works."""
+        rejected = (FAULT, "Envoy has rejected a part of its configuration") if self._envoy.has_rejected() else None
+        if self._is_stopped or (failure := self._failure or rejected) is None:
+            self._entrance.forget(self)
+        else:
+            self._entrance.keeps_failing(self, failure[0], f"proxy {self._id}: {failure[1]}")
 
     def _log_failures(self) -> None:
         failures = self._queries.failures()
@@ -270,6 +292,7 @@ class XDSStream:
         lines = [(LogLevel.error, "Envoy cannot listen on a port", detail) for detail in config.closed]
         lines += [(LogLevel.error, "Envoy's configuration has an invalid value", detail) for detail in config.problems]
         lines += [(LogLevel.warn, "Envoy's configuration is incomplete", detail) for detail in config.missing]
+        lines += [(LogLevel.warn, "Envoy has no route", detail) for detail in config.unreachable]
         self._log_once(lines)
         faults = {(subject, repr(error)): error for subject, error in config.faults.items()}
         for (subject, text), error in faults.items():
@@ -285,3 +308,10 @@ class XDSStream:
                 level, problem, detail = line
                 self._log.emit(level, "{problem} proxy={id}: {detail}", problem=problem, id=self._id, detail=detail)
         self._logged = {*lines}
+
+
+def _failure_in(config: ProxyResources) -> tuple[str, str] | None:
+    """Return the cause and the error if a configuration leaves traffic unserved. Reasons may quote settings."""
+    if config.closed or config.faults:
+        return FAULT, "a listener stays closed" if config.closed else "a part of its configuration cannot be built"
+    return (NO_ROUTE, config.unreachable[0]) if config.unreachable else None

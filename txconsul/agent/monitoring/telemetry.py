@@ -32,13 +32,15 @@ def rules_for(settings: TelemetrySection) -> PrefixRules:
     return PrefixRules(settings.allowed_prefixes, settings.blocked_prefixes, settings.filter_default)
 
 
-def metrics_for(settings: TelemetrySection, hostname: str, now: float) -> Metrics:
+def metrics_for(settings: TelemetrySection, hostname: str, now: float, seconds: Callable[[], float] = float) -> Metrics:
     """
     Create the instruments of an agent with these settings.
 
     @param now: in seconds since 1970.
+    @param seconds: reads the reactor's clock.
     """
     return Metrics(
+        seconds=seconds,
         prefix=settings.metrics_prefix,
         hostname="" if settings.disable_hostname else hostname,
         rules=rules_for(settings),

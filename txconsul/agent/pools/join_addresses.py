@@ -27,6 +27,8 @@ _log = Logger("txconsul.agent.joining")
 class CannotResolve(Unavailable):
     """The host name cannot be resolved."""
 
+    is_fault = False
+
 
 class CannotJoin(TxconsulError):
     """No agent could be joined. The text has the reason for each address, one a line."""

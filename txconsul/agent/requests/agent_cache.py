@@ -64,6 +64,7 @@ DEFAULT_MAX_AGE_SECONDS, REVALIDATION_SECONDS = 5.0, 0.5
 class NoCachedResponse(Unavailable):
     """The time was up, or the agent stopped, before the first response came."""
 
+    is_fault = False
     text = "no answer came from a server in time, and none is cached"
 
 

@@ -377,6 +377,7 @@ def _reads(
 class NoStreamingServer(Unavailable):
     """No server can be reached to keep a view current, and none is cached."""
 
+    is_fault = False
     status = 503
     text = "resolver error: resolver produced no addresses"
 

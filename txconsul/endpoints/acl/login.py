@@ -22,10 +22,11 @@ from txconsul.endpoints.acl.oidc_metadata import ensure_key
 from txconsul.endpoints.acl.redirects import require_tokens
 from txconsul.endpoints.acl.token_preparation import TTL_MIN, fresh_token_id, prepare_create
 from txconsul.endpoints.acl.tokens import call_in_primary, propose
-from txconsul.errors import InvalidRequest, NotYetUpgraded, PermissionDenied, invalid_as
+from txconsul.errors import InvalidRequest, NotYetUpgraded, PermissionDenied, ProviderFailed, TxconsulError, invalid_as
 from txconsul.language.duration import format_duration
 from txconsul.language.go.quote import quote
 from txconsul.language.uuids import UUID_TEXT
+from txconsul.metrics.entrances import cause_of
 from txconsul.records.acl.objects import (
     ACLAuthMethod,
     ACLAuthMethodBatchSetRequest,
@@ -42,6 +43,7 @@ from txconsul.records.acl.requests import (
     ACLLogoutRequest,
 )
 from txconsul.records.command import Command
+from txconsul.records.operator.entrances import FAULT, LOGINS
 from txconsul.serf.server_members import NEWER_ENTRIES, OIDC_LOGIN
 
 if TYPE_CHECKING:
@@ -174,8 +176,14 @@ async def login(server: ServerContext, request: ACLLoginRequest, authorizer: Aut
     if request.token:
         raise InvalidRequest("do not provide a token when logging in")
     method = find_method(server, auth.auth_method)
-    identity = await server.acl.methods.identify(method, auth.bearer_token)
+    identifying = server.acl.methods.identify(method, auth.bearer_token)
+    identity = await server.metrics.entrances[LOGINS].track(identifying, _cause_of_login)
     return await store_token(server, token_for(server, method, identity, "token created via login", auth.meta))
+
+
+def _cause_of_login(error: TxconsulError) -> str:
+    """Return why a login has failed; nothing for wrong credentials."""
+    return FAULT if isinstance(error, ProviderFailed) else cause_of(error)
 
 
 def find_method(server: ServerContext, name: str) -> ACLAuthMethod:

@@ -19,8 +19,9 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Rule, call_method, read, server
 from txconsul.door.read_responses import ReadResponse
-from txconsul.errors import BadRequest, InvalidRequest, NotYetWritten, Unavailable
+from txconsul.errors import BadRequest, InvalidRequest, NotYetWritten, TxconsulError, Unavailable
 from txconsul.language.duration import SECOND
+from txconsul.metrics.entrances import cause_of
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.mesh.ca import CAConfiguration, CARequest
 from txconsul.records.mesh.certificate_requests import (
@@ -30,6 +31,7 @@ from txconsul.records.mesh.certificate_requests import (
     LeafRequest,
     SignedResponse,
 )
+from txconsul.records.operator.entrances import FAULT, SIGNING
 from txconsul.records.query import Context
 from txconsul.records.raft.log import NO_TIME
 from txconsul.state.db.watches import table
@@ -61,6 +63,7 @@ class NotPrimaryDatacenter(InvalidRequest):
 class SigningTooOften(Unavailable):
     """C{csr_max_per_second} is exceeded. Agents match this message, and retry."""
 
+    is_limit = True
     text = "Rate limit reached, try again later"
 
 
@@ -126,7 +129,12 @@ async def sign(server: ServerContext, request: CASignRequest, authorizer: Author
         authorizer.require("write", "mesh")
     else:
         authorizer.require("write", "acl")
-    return await server.authority.sign(subject)
+    return await server.metrics.entrances[SIGNING].track(server.authority.sign(subject), _cause_of_signing)
+
+
+def _cause_of_signing(error: TxconsulError) -> str:
+    """Return why a signature has failed. The request is valid, so the caller has made no mistake."""
+    return FAULT if isinstance(error, InvalidRequest) else cause_of(error)
 
 
 @server("ConnectCA.SignIntermediate", CASignRequest, Rule.WRITE, reply=str)

@@ -22,7 +22,7 @@ from txconsul.connect.leaf_signing_requests import LeafSubject, read_leaf_subjec
 from txconsul.connect.root_records import intermediate_of
 from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, SpiffeID
 from txconsul.endpoints.mesh.ca import NotInitialized, SigningTooOften
-from txconsul.errors import InvalidRequest
+from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import format_time, pack_time, unpack_time
 from txconsul.leader.mesh.ca_state import CAState
@@ -38,6 +38,8 @@ SIGNING_MAX = 16
 SHORT_REQUEST_CHARACTERS = 1024
 #: The longest time in seconds that a request waits because of the signing rate limit.
 TURN_SECONDS_MAX = 0.5
+#: The probe fails if the rate limit refuses all requests for more than so many seconds.
+REFUSING_SECONDS = 10.0
 #: The service in the certificate of a probe.
 _PROBE = "txconsul-probe"
 _CERTIFICATE = re.compile("-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----")
@@ -131,6 +133,9 @@ class LeafSigner:
         await self._state.wait_until_initialized()
         if (root := self._state.active_root()) is not None:
             check_not_expired(root, self._now())
+        rate = AuthoritySettings.read(self._state.configuration().config).csr_max_per_second
+        if (wait := self._rate_limit.seconds_until_turn(rate)) > REFUSING_SECONDS:
+            raise Unavailable(f"the limit CSRMaxPerSecond of {rate:g} refuses all requests for the next {wait:.0f} s")
         if self._clock.seconds() - self._signed_at > seconds:
             trust_domain = self._state.trust_domain()
             await self.vouch(ServiceID(trust_domain, self._datacenter, _PROBE), f"{_PROBE}.{trust_domain}")
@@ -162,6 +167,10 @@ class SigningRateLimit:
     def __init__(self, clock: IReactorTime) -> None:
         self._clock = clock
         self._rate = self._next_turn = 0.0
+
+    def seconds_until_turn(self, rate: float) -> float:
+        """Return how long a request would have to wait at this rate, without taking a turn."""
+        return max(self._next_turn - self._clock.seconds(), 0.0) if 0 < rate <= self._rate else 0.0
 
     async def wait(self, rate: float) -> None:
         """

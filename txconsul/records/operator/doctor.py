@@ -9,6 +9,7 @@ from txconsul.records.base import HIDE_JSON, OMIT_JSON, OMIT_WIRE, TIME, Duratio
 from txconsul.records.operator.checks_not_run import ChecksNotRun
 from txconsul.records.operator.client_problems import MemberProblems
 from txconsul.records.operator.datacenter_links import DatacenterLink
+from txconsul.records.operator.entrances import EntranceFailure
 from txconsul.records.operator.jobs import JobStatus
 from txconsul.records.operator.object_problems import BrokenObjects
 from txconsul.records.operator.probes import ProbeResult, ProbeSummary, UnfinishedWork
@@ -203,6 +204,7 @@ class AgentReport(Record, frozen=True):
     @ivar members: what a server knows of the other members; None if it takes no reports.
     @ivar obstacle: the code for why gossip fails, if the cause is this agent's key, certificate or address.
     @ivar warnings: the codes of what it warns of.
+    @ivar entrances: the failures of requests that last.
     @ivar broken_objects: at a server that has restored a snapshot.
     """
 
@@ -254,6 +256,7 @@ class AgentReport(Record, frozen=True):
     unimplemented_gates: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
     not_run: Annotated[ChecksNotRun | None, OMIT_JSON, OMIT_WIRE] = None
     warnings: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
+    entrances: Annotated[tuple[EntranceFailure, ...], OMIT_JSON, OMIT_WIRE] = ()
     broken_objects: Annotated[BrokenObjects | None, OMIT_JSON, OMIT_WIRE] = None
 
 

@@ -44,6 +44,7 @@ class Instances(Record, frozen=True):
     @ivar lead_nowhere: whether they are gateways with no healthy instance behind them. Then all count as unhealthy.
     @ivar near: the proxy's locality, if the nearest healthy ones get all traffic.
     @ivar admin: the proxy's admin interface, if it connects without the mesh's TLS. Instances there are left out.
+    @ivar missing_gateway: a datacenter on the way to them that is known to have no mesh gateway.
     """
 
     nodes: Sequence[CheckServiceNode] = ()
@@ -53,6 +54,7 @@ class Instances(Record, frozen=True):
     lead_nowhere: bool = False
     near: Locality | None = None
     admin: AdminAddress | None = None
+    missing_gateway: str = ""
 
     @property
     def has_healthy(self) -> bool:

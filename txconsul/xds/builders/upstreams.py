@@ -197,6 +197,9 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
             order = (resolver.target, *upstream.failover_orders.get(resolver.target, resolver.failover.targets))
             in_order = [member for _, member in sorted((order.index(id), member) for member, id in members.items())]
             out.part(add_cluster, f"cluster {name}", cluster, aggregate(name, in_order))
+        missing = [upstream.targets[id].instances.missing_gateway for id in members.values()]
+        if all(missing):
+            out.unreachable(f"upstream {routing.name}: the proxy sees no mesh gateway in the datacenter {missing[0]}")
         for member, id in members.items():
             target = upstream.targets[id]
             # A peer may know nothing of the health behind its gateways. Then failures must be able to eject them all.

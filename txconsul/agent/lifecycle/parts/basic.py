@@ -27,6 +27,7 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.following import ServersBack
 from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import JobRegistry
+from txconsul.records.operator.entrances import CONNECTIONS
 from txconsul.storage.file_writer import FileWriter
 from txconsul.system.host import CPUTimes
 
@@ -59,8 +60,11 @@ class BasicParts:
         self.parent = parent
         self.configuration = configuration
         self.stores = stores
-        self.network = LimitedNetwork(network, configuration)
-        self.clock = clock = self.network.clock
+        self.clock = clock = network.clock
+        self.metrics = metrics = metrics_for(
+            configuration.telemetry, environment.hostname, environment.now_utc(), clock.seconds
+        )
+        self.network = LimitedNetwork(network, configuration, metrics.entrances[CONNECTIONS])
         self.environment = environment
         self.failed = failed
         self.warnings = AgentWarnings()
@@ -69,7 +73,6 @@ class BasicParts:
         self.disk_usage = DiskUsage(configuration.data_dir, stores.files, clock)
         self.job_registry = JobRegistry(lambda: parent.jobs, clock.seconds, environment.now_utc)
 
-        self.metrics = metrics = metrics_for(configuration.telemetry, environment.hostname, environment.now_utc())
         sinks = sinks_for(configuration.telemetry, self.network, configuration.plugins)
         self.telemetry = Telemetry(metrics, clock, environment.now_utc, environment.collector_callbacks, sinks)
         self.telemetry.setServiceParent(parent)

@@ -69,7 +69,7 @@ class ClusterParts:
         pools.setServiceParent(basic.parent)
         PoolMetrics(pools, basic.metrics, configuration.datacenter, basic.clock).setServiceParent(basic.parent)
 
-        self.grpc_tls = GRPCTLSPort(configuration, links.clients)
+        self.grpc_tls = GRPCTLSPort(configuration, links.clients, basic.metrics)
         if (telemetry := configuration.telemetry).certificate_enabled:
             days = (
                 telemetry.certificate_critical_days,

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred, succeed
 
+from txconsul.agent.doctor.entrances.probes import EntranceProbes, too_low_limits
 from txconsul.agent.doctor.examiner import Examiner
 from txconsul.agent.doctor.other_datacenters import OtherDatacenters
 from txconsul.agent.doctor.own_problems import OwnProblems
@@ -83,6 +84,7 @@ class ServingParts:
             stores.audit,
         )
         self._probes = self._make_probes()
+        basic.metrics.entrances.checks.append(partial(too_low_limits, configuration))
         has_probe_metrics = configuration.server and configuration.telemetry.prometheus_retention_time > 0
         if has_probe_metrics:
             basic.metrics.gauges(self._probes.gauges)
@@ -229,6 +231,7 @@ class ServingParts:
             basic.environment.wall_ns,
             probes=PortProbes(cluster.links.lan, cluster.dialer),
             outcomes=self._probes,
+            entrances=EntranceProbes(basic.configuration, context, basic.tokens, lambda: listeners.dns).failures,
             datacenters=OtherDatacenters(cluster.pools, context, cluster.primaries.all_choices),
             tls=cluster.tls,
             listener_certificates=listeners.configured_certificates,
@@ -273,7 +276,14 @@ class ServingParts:
         basic, cluster, environment = self._basic, self._cluster, self._basic.environment
         refused, jobs = self._local.catalog.anti_entropy.refused, basic.job_registry.statuses
         own = OwnProblems(
-            basic.local, refused, jobs, reporter.certificates, basic.disk_usage, environment.now_utc, basic.warnings
+            basic.local,
+            refused,
+            jobs,
+            reporter.certificates,
+            basic.disk_usage,
+            environment.now_utc,
+            basic.warnings,
+            basic.metrics.entrances,
         )
 
         def token() -> str:

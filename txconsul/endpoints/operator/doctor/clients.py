@@ -36,6 +36,7 @@ from txconsul.records.operator.doctor import (
     Examination,
     Finding,
 )
+from txconsul.records.operator.entrances import FAILING_REQUESTS, FAILURE_KINDS
 from txconsul.records.operator.jobs import AGENT
 
 #: The purposes of a client agent's certificates, by their names in reports.
@@ -107,6 +108,8 @@ def is_known_problem(problem: ClientProblem) -> bool:
     """Whether a client agent of this release can report it. That limits the number of findings."""
     if problem.code in _OF_CERTIFICATES:
         return problem.name in CERTIFICATE_NAMES and 0 <= problem.figure <= FIGURE_MAX
+    if problem.code == FAILING_REQUESTS:
+        return problem.name in FAILURE_KINDS and 0 <= problem.figure <= 100
     if problem.code == codes.FAILING_JOB:
         return problem.name in KINDS
     if problem.code in (codes.CLOCK_SKEW, codes.FULL_DISK, codes.HANGING_DISK, *WARNINGS):
@@ -127,7 +130,9 @@ def with_member_findings(findings: Sequence[Finding], examination: Examination, 
     finding. A job or certificate that fails at servers too takes the new finding as a consequence.
     """
     own, result, added = examination.reports[0], list(findings), list[Finding]()
-    for group in _merge_groups(examination):
+    for group in merge_groups(examination):
+        if group.code == FAILING_REQUESTS:  # it has a rule of its own
+            continue
         new = _to_finding(group, own.time, datacenter)
         if group.code in (codes.REFUSED_CERTIFICATE, codes.UNREACHABLE_SERVERS):  # the servers may be at fault
             servers = [report.node for report in examination.reports if report.address]
@@ -180,7 +185,7 @@ def check_cut_off_agent(report: AgentReport) -> Iterator[Finding]:
     yield from check_obstacle(report)
 
 
-def _merge_groups(examination: Examination) -> list[ProblemGroup]:
+def merge_groups(examination: Examination) -> list[ProblemGroup]:
     """Each server has all reports, unless it has just started. Agents that name their own obstacle are left out."""
     merged: dict[tuple[str, str], ProblemGroup] = {}
     named = {(report.obstacle, report.node) for report in examination.reports}

@@ -13,6 +13,8 @@ from itertools import combinations
 COMMITS = "commits"
 #: The authority of the service mesh signs certificates.
 SIGNING = "signing"
+#: The providers of the auth methods respond.
+LOGINS = "logins"
 #: The servers of all datacenters have the same primary.
 ONE_PRIMARY = "one primary"
 #: This datacenter reaches its primary, and may copy from it.

@@ -22,6 +22,7 @@ from txconsul.endpoints.operator.doctor.datacenters import (
     checked_secondaries,
     unchecked_secondaries,
 )
+from txconsul.endpoints.operator.doctor.entrances import check_entrances
 from txconsul.endpoints.operator.doctor.external_checks import check_external_checks
 from txconsul.endpoints.operator.doctor.feature_gates import check_feature_gates
 from txconsul.endpoints.operator.doctor.flapping import check_flapping
@@ -31,7 +32,6 @@ from txconsul.endpoints.operator.doctor.links import check_links, check_tls
 from txconsul.endpoints.operator.doctor.network import check_datacenters, check_network
 from txconsul.endpoints.operator.doctor.primaries import check_primaries
 from txconsul.endpoints.operator.doctor.probes import check_probes, commits_nothing, summarize_probes, verdict
-from txconsul.endpoints.operator.doctor.request_limits import check_request_limits
 from txconsul.endpoints.operator.doctor.restored_objects import check_restored_objects
 from txconsul.endpoints.operator.doctor.server_summary import failure_tolerance, summarize_servers
 from txconsul.endpoints.operator.doctor.servers import START_MISSING_SERVERS, START_SERVERS, check_servers
@@ -80,11 +80,11 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_jobs(examination, summary.jobs),
         *check_network(examination),
         *check_flapping(examination),
-        *check_request_limits(examination),
         *check_external_checks(examination),
         *check_feature_gates(examination),
         *check_restored_objects(examination),
         *check_probes(examination, summary),
+        *check_entrances(examination),
     ]
     findings = with_member_findings(findings, examination, datacenter)
     findings += [*check_links(examination, findings, summary.failure_tolerance)]

@@ -186,7 +186,7 @@ def _with_conditions(finding: Finding, probe: ProbeSummary, examination: Examina
     if probe.name == SIGN:
         return replace(finding, breaks=(conditions.SIGNING,), needs=(conditions.SIGNING, conditions.PRIMARY))
     if probe.name == LOGIN:
-        return replace(finding, severity=WARNING)
+        return replace(finding, severity=WARNING, breaks=(conditions.LOGINS,))
     if probe.name == TOKENS:
         needs = (conditions.COMMITS, *map(conditions.responds, (probe.subject, examination.primary)))
         return replace(finding, severity=WARNING, datacenters=(probe.subject,), needs=needs)

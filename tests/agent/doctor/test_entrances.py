@@ -1,0 +1,178 @@
+"""Requests that keep failing at an entrance are a finding, and the mistakes of callers are none."""
+
+from __future__ import annotations
+
+import jwt
+from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
+
+from tests import slow
+from tests.agent.cluster.envoys import SECRET
+from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
+from tests.agent.doctor.faults import UNKNOWN
+from tests.agent.doctor.traffic import DNS_PORT, look_up
+from txconsul.dns.message import SERVFAIL
+from txconsul.endpoints.operator.doctor.entrances import RATE_LIMITED
+from txconsul.errors import Unavailable
+from txconsul.records.operator.entrances import FAILING_REQUESTS
+
+RECURSOR = "10.9.9.9"
+
+
+@slow
+class EntranceTests(MeshTestCase):
+    def start(self, *arguments, **configuration):
+        super().start(*arguments, **configuration)
+        self.server, self.client = self.cluster["server1"], self.cluster["client1"]
+
+    def repeat(self, request, seconds=10):
+        for second in range(seconds):
+            request(second)
+            self.cluster.advance(1)
+
+    def findings(self, agent, token=SECRET):
+        found = agent.ask("GET", "/v1/txconsul/diagnosis", headers={"X-Consul-Token": token}).json()["Findings"]
+        return [finding for finding in found or () if finding["Problem"] != "wan-without-tls"]
+
+    def assertFound(self, agent, pattern, problem=FAILING_REQUESTS, token=SECRET):
+        findings = self.findings(agent, token)
+        self.assertEqual([finding["Problem"] for finding in findings], [problem], findings)
+        self.assertRegex(findings[0]["Cause"], pattern)
+
+    def operator_token(self):
+        self.ask("PUT", "acl/policy", {"Name": "operator", "Rules": 'operator = "read"'})
+        return self.ask("PUT", "acl/token", {"Policies": [{"Name": "operator"}]}).json()["SecretID"]
+
+    def test_mistakesOfCallers(self):
+        self.start(acl=ACL, **DNS_PORT)
+
+        def make_mistakes(second):
+            for agent in (self.server, self.client):
+                agent.ask("PUT", "/v1/kv/a", headers={"X-Consul-Token": UNKNOWN})
+                agent.ask("POST", "/v1/acl/login", {"AuthMethod": "none", "BearerToken": "x"})
+                for path in ("kv/none", "kv/a?dc=none", "kv/a?index=x", "catalog/nodes?filter=(", "none"):
+                    agent.ask("GET", f"/v1/{path}", headers={"X-Consul-Token": SECRET})
+                look_up(agent, "web.service.none.consul")
+
+        self.repeat(make_mistakes)
+        self.assertEqual(self.findings(self.client), [])
+
+    def test_unknownCause(self):
+        """The error has no secret, and only a token that reads the catalog gets it. The finding ends with the fault."""
+        self.start(acl=ACL)
+
+        def fail(*arguments):
+            raise Unavailable(f"web is broken for {UNKNOWN}")
+
+        operator = self.operator_token()
+        broken = self.patch(type(self.server.agent.server.store.kv), "get", fail)
+        self.repeat(lambda _: self.server.ask("GET", "/v1/kv/a", headers={"X-Consul-Token": SECRET}))
+        pattern = r"^HTTP requests fail at server1. .* 10 of 10 \(GET /v1/kv/\) .* 100 %.* web is broken for <hidden>"
+        self.assertFound(self.client, pattern)
+        self.assertFound(self.client, "error: hidden, since", token=operator)
+        broken.restore()
+        self.repeat(lambda _: self.server.ask("GET", "/v1/kv/a", headers={"X-Consul-Token": SECRET}), 3)
+        self.assertEqual(self.findings(self.client), [])
+        broken.patch()
+        self.repeat(lambda _: self.ask("GET", "kv/a", status=500))
+        self.assertFound(self.client, "^RPC calls fail at server1")
+
+    def test_ownTokens(self):
+        """A probe finds them at the agent itself. The servers know of them when requests fail."""
+        self.start(acl=ACL, **DNS_PORT)
+        for kind, what, request in (
+            ("dns", "DNS lookups", lambda _: look_up(self.client, "consul.service.consul")),
+            ("default", "HTTP requests", lambda _: self.client.ask("GET", "/v1/kv/a")),
+        ):
+            self.ask("PUT", f"agent/token/{kind}", {"Token": UNKNOWN})
+            self.cluster.advance(3)
+            self.assertFound(self.client, f"^{what} fail at client1: the agent's {kind} token is refused. A probe")
+            self.repeat(request)
+            self.assertFound(self.server, f"^{what} fail at client1: .* All of a kind")
+            self.ask("PUT", f"agent/token/{kind}", {"Token": SECRET})
+            self.repeat(request, 7)
+            self.assertEqual(self.findings(self.client), [])
+        self.ask("PUT", "agent/token/dns", {"Token": self.operator_token()})
+        self.cluster.advance(3)
+        self.assertFound(self.client, "it may read no node")
+
+    def test_recursor(self):
+        """One that is dead is found without traffic. Errors count only for different names."""
+        self.start(recursors=[RECURSOR], **DNS_PORT)
+        self.assertFound(self.server, f"^DNS queries to the recursors fail at server1. A probe .*{RECURSOR}")
+        udp = DatagramProtocol()
+        udp.datagramReceived = lambda query, to: udp.transport.write(
+            query[:2] + bytes([0x81, SERVFAIL]) + query[4:], to
+        )
+        self.cluster.result(self.cluster.wire.host("recursor", RECURSOR).datagrams("udp:53", udp))
+        self.repeat(lambda _: look_up(self.client, "one.example"))
+        self.assertEqual(self.findings(self.client), [])
+        self.repeat(lambda second: look_up(self.client, f"name{second}.example"))
+        self.assertFound(self.server, "^DNS queries to the recursors fail at client1")
+
+    def test_noisyClient(self):
+        """A config entry that slows it is no finding. One that refuses most of a few requests is."""
+        self.start()
+
+        def write(count):
+            self.repeat(lambda _: [self.server.ask("PUT", "/v1/kv/a") for _ in range(count)], 8)
+
+        self.write("rate-limit", "global", Config={"Priority": True, "WriteRate": 2})
+        write(25)
+        self.assertEqual(self.findings(self.server), [])
+        self.cluster.advance(10)
+        self.write("rate-limit", "global", Config={"Priority": True, "WriteRate": 0.1})
+        write(2)
+        self.assertFound(self.server, "^The config entry rate-limit/global has refused", RATE_LIMITED)
+
+    def test_connections(self):
+        self.start(limits={"http_max_conns_per_client": 2})
+        for _ in range(2):
+            self.cluster.client.connect(f"tcp:{self.client.address}:8500", Factory.forProtocol(Protocol))
+        self.cluster.advance(0.1)
+        self.repeat(lambda _: self.ask("GET", "kv/a", status=429), 9)
+        self.assertFound(self.server, "^New connections fail at client1: a limit", RATE_LIMITED)
+
+    def test_logins(self):
+        """Wrong credentials are no finding, but a provider that fails is."""
+        self.start(acl=ACL)
+        methods = self.server.agent.server.context.acl.methods
+
+        async def fetch_keys(*arguments):
+            pass
+
+        self.patch(methods, "check", fetch_keys)
+        self.ask("PUT", "acl/auth-method", {"Name": "a", "Type": "jwt", "Config": {"JWKSURL": f"http://{RECURSOR}/"}})
+        self.cluster.wire.host("provider", RECURSOR)
+
+        def log_in(token):
+            self.repeat(lambda _: self.client.ask("POST", "/v1/acl/login", {"AuthMethod": "a", "BearerToken": token}))
+
+        log_in("wrong")
+        self.assertEqual(self.findings(self.server), [])
+        log_in(jwt.encode({}, "k" * 32))
+        self.assertFound(self.server, f"^Logins fail at server1.*{RECURSOR}")
+        self.assertFound(self.server, "lacks acl:read", token=self.operator_token())
+
+    def test_upstreamWithoutGateway(self):
+        self.start(("dc1", "dc2"), primary_datacenter="dc1", ports={"grpc": 8502})
+        upstream = {"DestinationName": "db", "Datacenter": "dc2", "LocalBindPort": 1, "MeshGateway": {"Mode": "remote"}}
+        sidecar = {"Proxy": {"Upstreams": [upstream]}}
+        self.ask("PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": {"SidecarService": sidecar}})
+        self.connect()
+        self.cluster.advance(6)
+        self.assertFound(self.server, "^Configurations of proxies fail at client1: an upstream needs a mesh gateway")
+        self.assertFound(self.client, "web-sidecar-proxy: upstream db.* no mesh gateway in the datacenter dc2")
+        gateway = {"Kind": "mesh-gateway", "Name": "gateway", "Port": 8443}
+        self.cluster["dc2-client1"].ask("PUT", "/v1/agent/service/register", gateway)
+        self.cluster.advance(10)
+        self.assertEqual(self.findings(self.server), [])
+
+    def test_closedListener(self):
+        self.start()
+        self.sidecar(bind_port="none")
+        self.connect()
+        self.cluster.advance(3)
+        self.assertFound(self.client, "web-sidecar-proxy: a listener stays closed")
+        self.disconnect()
+        self.cluster.advance(3)
+        self.assertEqual(self.findings(self.client), [])

@@ -1,0 +1,105 @@
+"""Which failures at an entrance count, and when they last."""
+
+from __future__ import annotations
+
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul import errors
+from txconsul.endpoints.mesh.ca import SigningTooOften
+from txconsul.metrics.entrances import Entrances, cause_of
+from txconsul.net.connection_limit import ClientRefusals
+from txconsul.records.operator.entrances import CONNECTIONS, FAULT, HTTP, LIMIT, NO_ROUTE, OWN_TOKEN, RECURSORS
+
+
+class CauseTests(SynchronousTestCase):
+    def test_causes(self):
+        for cause, kinds in {
+            "": (errors.BadRequest, errors.NotFound, errors.InvalidRequest, errors.NoPathToDatacenter, errors.NoLeader),
+            LIMIT: (errors.RetryLater, errors.RetryElsewhere, errors.TooManyRequests, SigningTooOften),
+            FAULT: (KeyError, errors.Unavailable, errors.CallTimedOut, errors.DiskFull, errors.DiskFailed),
+        }.items():
+            for kind in kinds:
+                self.assertEqual(cause_of(kind()), cause, kind)
+
+    def test_tokens(self):
+        """Only a token of the agent counts, and only if it does not exist."""
+        unknown = errors.PermissionDenied("rpc error making call: ACL not found")
+        self.assertEqual((cause_of(unknown), cause_of(unknown, True)), ("", OWN_TOKEN))
+        for text in ("Permission denied", "Requested token does not exist: ACL not found"):
+            self.assertEqual(cause_of(errors.PermissionDenied(text), True), "")
+
+
+class LastingTests(SynchronousTestCase):
+    def setUp(self):
+        self.now = 0.0
+        self.entrances = Entrances(lambda: self.now)
+
+    def send(self, seconds, failed, served, cause=FAULT, name=HTTP, error="broken"):
+        """Count so many requests in each second, and return the percentages of the failures that last."""
+        entrance = self.entrances[name]
+        for _ in range(seconds):
+            self.now += 1
+            entrance.requests += served
+            for _ in range(failed):
+                entrance.requests += 1
+                entrance.failed(cause, error)
+        return [failure.percentage for failure in self.entrances.failures()]
+
+    def test_duration(self):
+        """Bursts are no finding, however large."""
+        for _ in range(3):
+            self.assertEqual(self.send(5, 100, 0), [])
+            self.send(10, 0, 0)
+        self.assertEqual(self.send(6, 1, 0), [100])
+
+    def test_end(self):
+        """Requests that succeed end a finding sooner than silence does."""
+        for served, seconds in ((0, 10), (1, 2)):
+            self.send(20, 1, 0)
+            self.assertEqual(self.send(seconds, 0, served), [100])
+            self.assertEqual(self.send(1, 0, served), [])
+
+    def test_shares(self):
+        for failed, served, cause, name, is_found in (
+            (1, 9, FAULT, HTTP, True),
+            (1, 500, FAULT, HTTP, False),
+            (1, 2, FAULT, RECURSORS, False),
+            (4, 1, LIMIT, HTTP, True),
+            (1, 4, LIMIT, HTTP, False),
+            (90, 10, LIMIT, HTTP, False),
+            (90, 0, LIMIT, HTTP, True),
+        ):
+            self.setUp()
+            self.assertEqual(bool(self.send(8, failed, served, cause, name)), is_found, (failed, served, cause))
+
+    def test_recentShare(self):
+        self.send(100, 1, 50)
+        self.assertEqual(self.send(20, 1, 0), [100])
+
+    def test_unexpectedError(self):
+        """Its text may quote a request, so it is not kept."""
+        self.send(6, 1, 0, error=KeyError("private"))
+        self.assertEqual(self.entrances.failures()[0].error, "Internal error (KeyError); the log has its traceback")
+
+    def test_connectedClient(self):
+        entrance = self.entrances[HTTP]
+        entrance.requests = 4
+        for expected in ([], [25]):
+            entrance.keeps_failing("web", NO_ROUTE, "no gateway")
+            self.assertEqual(self.send(3, 0, 0), expected)
+        entrance.forget("web")
+        self.assertEqual(self.send(0, 0, 0), [])
+
+    def test_addressWithManyConnections(self):
+        """It is a noisy client if it holds many, and others are accepted."""
+        for maximum, accepted, is_found in ((200, "other", False), (200, "noisy", True), (2, "other", True)):
+            clock = Clock()
+            entrances = Entrances(clock.seconds)
+            refusals = ClientRefusals(entrances[CONNECTIONS], "limit", clock)
+            for _ in range(8):
+                for _ in range(3):
+                    refusals.refused("noisy", maximum)
+                refusals.accepted(accepted)
+                clock.advance(1)
+            self.assertEqual(bool(entrances.failures()), is_found, (maximum, accepted))

@@ -1,0 +1,1 @@
+"""What the doctor tries at the entrances of an agent."""

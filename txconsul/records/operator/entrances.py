@@ -1,0 +1,46 @@
+"""The ways by which requests enter an agent, and why they fail there."""
+
+from __future__ import annotations
+
+from txconsul.records.base import Record
+
+#: The entrances.
+CONNECTIONS, HTTP, RPC, DNS, RECURSORS = "connections", "http", "rpc", "dns", "recursors"
+SIGNING, LOGINS, PROXIES = "signing", "logins", "proxies"
+ENTRANCES = (CONNECTIONS, HTTP, RPC, DNS, RECURSORS, SIGNING, LOGINS, PROXIES)
+#: The causes of failures: a limit refuses, a token of the agent is refused, the agent has no file descriptors left, a
+#: part of the mesh does not exist, or anything else.
+LIMIT, OWN_TOKEN, NO_FILES, NO_ROUTE, FAULT = "limit", "token", "files", "route", "fault"
+CAUSES = (LIMIT, OWN_TOKEN, NO_FILES, NO_ROUTE, FAULT)
+#: The code in the report of a client agent. Its name is a L{EntranceFailure.kind}, and its figure the percentage.
+FAILING_REQUESTS = "failing-requests"
+FAILURE_KINDS = frozenset(f"{entrance}.{cause}" for entrance in ENTRANCES for cause in CAUSES)
+
+
+class EntranceFailure(Record, frozen=True):
+    """
+    Failures with one cause at one entrance, which last and are not the callers' own mistake.
+
+    @ivar subjects: what the requests were for, such as routes or ports. Clients cannot choose these.
+    @ivar failures: how many of C{requests} have failed recently. Both are 0 if a probe has found the failure.
+    @ivar age: the seconds for which it has lasted; 0 if that is not known.
+    @ivar error: the last one, without secrets.
+    """
+
+    entrance: str = ""
+    cause: str = ""
+    subjects: tuple[str, ...] = ()
+    failures: int = 0
+    requests: int = 0
+    age: int = 0
+    error: str = ""
+
+    @property
+    def kind(self) -> str:
+        """The entrance and the cause, such as C{dns.token}."""
+        return f"{self.entrance}.{self.cause}"
+
+    @property
+    def percentage(self) -> int:
+        """The share of the requests that fail, rounded up."""
+        return -(-100 * self.failures // self.requests) if self.requests else 100
