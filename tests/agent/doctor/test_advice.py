@@ -234,6 +234,18 @@ class CommonAdvice:
 class AdviceTests(CommonAdvice, FaultTestCase):
     """One test for each of L{FAULTS} and L{PLAIN_FAULTS}."""
 
+    @slow
+    def test_wrongAddressOfServer(self):
+        """Such a server names the cause also to its own token, which no server can check."""
+        self.start(3, 0, autopilot={"cleanup_dead_servers": False})
+        server = self.followers[0]
+        server.kill()
+        self.cluster.advance(45)
+        server.configuration["advertise_addr"] = "10.9.9.9"
+        server.start()
+        self.until_found(server, "wrong-address", 10)
+        self.assertIn("advertise_addr", self.until_found(self.leader, "server-down")["Action"])
+
     def test_addressOfNAT(self):
         """An agent that does not reach its own address is not blamed, while some member's packets reach it."""
         self.start(1, 2)
@@ -313,6 +325,16 @@ class SecuredAdviceTests(CommonAdvice, SecuredFaultTestCase):
             self.client.kill()
             self.client.start()
         self.invite_again()
+
+    def test_wrongClock(self):
+        """A refused certificate is not repaired with files, which a secured agent refuses."""
+        self.start(1)
+        self.client.kill()
+        self.client.wall_offset = 40 * 86400
+        self.client.start()
+        self.assertRegex(self.until_found(self.leader, "tls-refused")["Action"], "^The agent fetches .* its clock")
+        self.client.wall_offset = 0
+        self.until_found(self.leader, None)
 
     def test_deletedOwnToken(self):
         """Only the token of its invitation renews an agent's certificate."""

@@ -32,6 +32,7 @@ from txconsul.records.operator.doctor import (
 )
 
 _LIST_PEERS = "txconsul operator raft list-peers"
+_IF_IT_RUNS = "If it runs, ask its own doctor, and check its advertise_addr."
 START_SERVERS = "Start the servers. If they run, check the network to them, and retry_join."
 #: An agent in the smaller part of a split network sees the same, and a recovery there would lose writes.
 START_MISSING_SERVERS = (
@@ -161,10 +162,10 @@ def _server_down(examination: Examination, server: ServerSummary, severity: str)
     elif server.status == FAILED:
         command = force_leave(name)
         title, cause = f"Server {name} has failed", f"{start} has failed: {error}"
-        action = f"Start {name}. If it will not come back: {command}"
+        action = f"Start {name}. {_IF_IT_RUNS} If it will not come back: {command}"
     elif len(closed) == PORTS_TRIED:
         cause = f"{start} does not answer {local.node} at any port: {error}"
-        action = f"Start {name}. If it runs, allow TCP from {local.node} to it in firewalls and security groups."
+        action = f"Start {name}. {_IF_IT_RUNS} Allow TCP from {local.node} to it in firewalls and security groups."
     else:
         cause = f"{start} does not answer {local.node}: {error}"
         action = (
