@@ -36,7 +36,7 @@ DIAGNOSIS_SECONDS = 7.0
 #: Findings about settings that the simulations choose.
 ABOUT_SETTINGS = ("wan-without-tls", "no-common-primary")
 #: Findings that wait for an operator if their subject is no member any more.
-ABOUT_FORMER_MEMBERS = ("failed-node", "removed-server", "failed-datacenter")
+ABOUT_FORMER_MEMBERS = ("failed-node", "missing-agent", "removed-server", "failed-datacenter")
 #: The known misses of C{findings_end}: findings that outlast their cause by more than a minute, with the reasons.
 KNOWN_MISSES = {
     "flapping-check": "It counts the changes of the last 15 minutes, so that a check is named while it passes.",

@@ -298,7 +298,7 @@ class AgentExaminer(Protocol):
         """At the leader: whether this datacenter copies from the primary."""
 
     def dismiss(self, node: str) -> str:
-        """Stop reporting a failed server here, and return its ID; empty if it was not reported."""
+        """Stop reporting a failed server or an unseen agent here. The result is empty if it was not reported."""
 
     async def dismiss_everywhere(self, node: str, token: str) -> bool:
         """Do that on all servers that respond, and return whether any has reported it."""

@@ -306,6 +306,19 @@ class RotationAccess(Protocol):
         """At the leader: store a new root. With C{distrust}, the earlier ones leave the trust within seconds."""
 
 
+class UnseenAccess(Protocol):
+    """The agents that the leader misses in the gossip pool; see L{txconsul.leader.catalog.unseen_agents}."""
+
+    def candidates(self) -> list[str]:
+        """Return the names for which L{since} may have a time."""
+
+    def since(self, name: str) -> float:
+        """Return the time of day since which an agent is missed; 0 if it is not."""
+
+    def dismiss(self, name: str) -> None:
+        """Stop missing an agent."""
+
+
 class SecureAccess(Protocol):
     """Writes the state of a secured cluster; see L{txconsul.leader.secure.writer.SecureWriter}."""
 
@@ -352,6 +365,7 @@ class ServerContext(DoorContext):
     @ivar kv_events: the events of the key-value store; None without C{kv_events.enabled}.
     @ivar secure: None unless the cluster is secured by C{-secure} and invitations. It needs this context, so the
         server's constructor sets it.
+    @ivar unseen: valid only on the leader. The leader's duties set it.
     @ivar is_admitted: whether a member of the LAN pool belongs to the datacenter.
     @ivar key_replications: the state of C{kv_replication}, on the leader.
     @ivar check_assignments: on the leader, once an agent with C{external_checks} has asked for its share.
@@ -382,6 +396,7 @@ class ServerContext(DoorContext):
     acl: ACLContext
     kv_events: Feed | None = None
     secure: SecureAccess | None = field(init=False)
+    unseen: UnseenAccess = field(init=False)
     is_admitted: Callable[[Member], bool]
     key_replications: Callable[[], Sequence[KeyReplicationStatus]] = list
     check_assignments: CheckAssignments | None = None

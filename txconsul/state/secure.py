@@ -49,7 +49,7 @@ class SecureState:
     The parsed rows. They are read-only for others.
 
     @ivar cluster: None if the cluster is not secured, or not yet founded.
-    @ivar agents: by their names in lower case, like C{servers}, which are a part of them.
+    @ivar agents: by their names in lower case, like C{servers} and C{unseen}, which are parts of them.
     @ivar invitations: by their IDs, also expired ones.
     @ivar removed: by their keys.
     """
@@ -58,6 +58,7 @@ class SecureState:
         self.cluster: SecureCluster | None = None
         self.agents: dict[str, AgentRecord] = {}
         self.servers: dict[str, AgentRecord] = {}
+        self.unseen: dict[str, AgentRecord] = {}
         self.invitations: dict[str, StoredInvitation] = {}
         self.removed: dict[str, RemovedKey] = {}
         self._by_key: dict[str, AgentRecord] = {}
@@ -125,6 +126,7 @@ class SecureState:
             (self._by_id, row.node_id.lower()),
             (self._by_use, f"{row.invitation_id}/{row.use}"),
             *([(self.servers, row.name.lower())] if row.role == SERVER else ()),
+            *([(self.unseen, row.name.lower())] if row.unseen_since else ()),
         ]
 
 

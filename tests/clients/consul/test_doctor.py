@@ -47,7 +47,7 @@ class DoctorTests(ProcessTestCase):
         for number, program in enumerate(programs, 1):
             self.start(f"s{number}", program, "-server", "-bootstrap-expect=3")
         self.start("client", AGENT)
-        self.finds("Nothing is wrong. Examined: client, s1, s2, s3", 0)
+        self.finds("Examined: client, s1, s2, s3", 0)
 
     def finds(self, expected: str, status: int) -> str:
         """Ask until the text has these words. @return: the text, in one line."""
@@ -67,7 +67,7 @@ class DoctorTests(ProcessTestCase):
         Two that are killed are the only finding.
         """
         self.start_three(self.consul, self.consul, self.consul)
-        text = self.finds("Nothing is wrong", 0)
+        text = self.finds("Examined: ", 0)
         self.assertEqual(text.count("not those of Consul"), 1)
         self.assertIn("permissions of s1, s2, s3.", text)
         for name in ("s1", "s2", "s3"):
@@ -82,7 +82,7 @@ class DoctorTests(ProcessTestCase):
         if self.minor_version < 21:
             raise SkipTest("needs Consul 1.21")
         self.start_three(self.consul, AGENT, self.consul)
-        self.assertIn("permissions of s1, s3.", self.finds("Nothing is wrong", 0))
+        self.assertIn("permissions of s1, s3.", self.finds("Examined: ", 0))
         self.processes["s3"].kill()
         self.assertNotIn("2. ", self.finds("1. CRITICAL: Server s3 ", 2))
 

@@ -15,6 +15,7 @@ from txconsul.errors import DiskFull
 from txconsul.leader.autopilot import Autopilot
 from txconsul.leader.catalog.member_registration import own_registration
 from txconsul.leader.catalog.reconcile import INTERVAL_SECONDS, RETRY_SECONDS, Reconcile
+from txconsul.leader.catalog.unseen_agents import UnseenAgents
 from txconsul.leader.guards import OpenAdmission
 from txconsul.leader.raft_membership import RaftMembership
 from txconsul.raft.autopilot import Known, NodeStatus
@@ -116,6 +117,7 @@ class ReconcileTests(SynchronousTestCase):
             self.served.clock,
             admission=OpenAdmission(),
             may_add=lambda server: True,
+            unseen=UnseenAgents(self.served.store, self.served.clock.seconds, lambda: None),
             acls_enabled=False,
         )
 

@@ -157,7 +157,7 @@ class Examiner:
         return self._reporter.replication()
 
     def dismiss(self, node: str) -> str:
-        return self._reporter.history.dismiss(node)
+        return self._reporter.dismiss(node)
 
     async def dismiss_everywhere(self, node: str, token: str) -> bool:
         member = self._pools.lan.core.members.get(node)

@@ -10,7 +10,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.doctor.waiting import error_message, within
 from txconsul.agent.pools.pools import Pools
 from txconsul.door.door_context import DoorContext
-from txconsul.door.method_registry import call_method
+from txconsul.door.method_registry import as_server, call_method
 from txconsul.endpoints.acl.queries import replication_status
 from txconsul.endpoints.operator.cluster import replication_state
 from txconsul.endpoints.operator.doctor.datacenters import replication_of_acls
@@ -28,6 +28,7 @@ from txconsul.records.operator.doctor import PrimaryChoice
 from txconsul.records.query import Context
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import ServerParts, server_of
+from txconsul.state.secure import secure_state
 
 #: Seconds for a response, and for which all requests share it.
 ASK_SECONDS, SHARED_SECONDS = 2.5, 1.5
@@ -58,11 +59,21 @@ class OtherDatacenters:
         for server in map(server_of, () if wan is None or wan.node is None else wan.node.members):
             if server is not None and server.status is not MemberStatus.LEFT:
                 servers.setdefault(server.datacenter, []).append(server)
+        for name in self._unseen():
+            servers[name] = []
         servers.pop(self._context.status.datacenter, None)
         choices = sorted(self._primaries(), key=lambda choice: len(choice.servers))
         primaries = {choice.datacenter: choice.primary for choice in choices}
         links = [self._link(name, servers[name], primaries.get(name, "")) for name in sorted(servers)]
         return gatherResults([Deferred.fromCoroutine(link) for link in links], consumeErrors=True)
+
+    def _unseen(self) -> set[str]:
+        """Return the datacenters that a secured one trusts, and of which the WAN pool has no member."""
+        server, wan = as_server(self._context), self._pools.wan
+        cluster = None if server is None or server.secure is None else secure_state(server.store).cluster
+        if cluster is None or wan is None or wan.node is None:
+            return set()
+        return {known.name for known in cluster.datacenters} - {one.tags.get("dc", "") for one in wan.node.members}
 
     async def _link(self, name: str, servers: Sequence[ServerParts], primary: str) -> DatacenterLink:
         alive = [server for server in servers if server.status is MemberStatus.ALIVE]

@@ -14,6 +14,7 @@ from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.doctor.certificates import file_certificates, lifetime, mesh_certificates
 from txconsul.agent.doctor.copies import CopyAnnouncer
 from txconsul.agent.doctor.member_history import MemberHistory
+from txconsul.agent.doctor.missing.agents import lost_servers, unseen_agents
 from txconsul.agent.doctor.other_datacenters import OtherDatacenters
 from txconsul.agent.doctor.own_obstacle import find_obstacle
 from txconsul.agent.doctor.own_problems import HANGING_SECONDS
@@ -42,7 +43,7 @@ from txconsul.language.host_port import join_address
 from txconsul.records.catalog.check_changes import ChangedChecks
 from txconsul.records.catalog.failing import FailingRequest
 from txconsul.records.operator.checks_not_run import ChecksNotRun
-from txconsul.records.operator.client_problems import REMOVED_AGENT
+from txconsul.records.operator.client_problems import REMOVED_AGENT, ProblemGroup
 from txconsul.records.operator.datacenter_links import NOTHING_TO_COPY, ReplicationState
 from txconsul.records.operator.doctor import (
     ISSUED_CERTIFICATE,
@@ -175,7 +176,7 @@ class Reporter:
         measuring = self._disk_usage.measure()
         pinging = self._ping_again()
         searching = Deferred.fromCoroutine(find_obstacle(self._pools))
-        clients, missed = self.clients, [lost.node for lost in self.history.lost_servers() if not lost.dismissed]
+        clients, missed = self.clients, self._missed_servers()
         summarizing = None if clients is None else Deferred.fromCoroutine(clients.summarize(authorizer, missed))
         probing, asking = self.outcomes.run(), self._datacenters.links()
         closed = await self.ports.closed_ports(
@@ -184,6 +185,7 @@ class Reporter:
         space = await measuring
         flapping = await self._flapping(authorizer)
         not_run = await self._not_run(authorizer)
+        unseen = await self._unseen(authorizer)
         await pinging
         datacenters = await asking
         outcomes = await probing
@@ -226,7 +228,8 @@ class Reporter:
             ),
             flapping_count=flapping.total,
             not_run=not_run,
-            lost_servers=self.history.lost_servers(),
+            lost_servers=lost_servers(self.history, self._server),
+            unseen=unseen,
             unadmitted=tuple(islice(self._unadmitted(authorizer), ROWS_MAX)),
             members=members,
             obstacle=obstacle,
@@ -261,6 +264,27 @@ class Reporter:
     def _address_of(self, node: str) -> str:
         member = self._pools.lan.core.members.get(node)
         return "" if member is None else join_address(host_of(member.addr), member.port)
+
+    def dismiss(self, node: str) -> str:
+        """Stop missing an agent. Return the ID of a failed server, or the name of an unseen agent; empty for others."""
+        server, id = self._server, self.history.dismiss(node)
+        if server is None or not server.status.is_leader or not server.unseen.since(node):
+            return id
+        server.unseen.dismiss(node)
+        return id or node
+
+    def _missed_servers(self) -> list[str]:
+        return [lost.node for lost in lost_servers(self.history, self._server) if not lost.dismissed]
+
+    def _unseen_names(self) -> Iterable[str]:
+        server = self._server
+        return filter(server.unseen.since, server.unseen.candidates()) if server and server.status.is_leader else ()
+
+    async def _unseen(self, authorizer: Authorizer) -> tuple[ProblemGroup, ...]:
+        server = self._server
+        if server is None or not any(self._unseen_names()):
+            return ()
+        return await server.slices.run(unseen_agents(server, authorizer, self._wall_ns() / SECOND))
 
     def _unadmitted(self, authorizer: Authorizer) -> Iterator[str]:
         server = self._server
@@ -307,7 +331,8 @@ class Reporter:
             *[(name,) for name, is_present in states.items() if is_present],
             *[("warning", code) for code in self._warnings.codes],
             *[("client", node) for node in islice(reversed(self.history.failed_clients), ROWS_MAX)],
-            *[("server", lost.node) for lost in self.history.lost_servers() if not lost.dismissed],
+            *[("server", node) for node in self._missed_servers()],
+            *[("unseen", node) for node in islice(self._unseen_names(), ROWS_MAX)],
             *[("job", job.name, job.subject) for job in self._jobs() if job.is_failing],
             *[("report", node) for node in (self.clients.troubled(ROWS_MAX) if self.clients else ())],
             *[("datacenter", name) for name in self._failed_datacenters()],

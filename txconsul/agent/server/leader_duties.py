@@ -25,6 +25,7 @@ from txconsul.leader.acl.policy_warnings import PolicyWarnings
 from txconsul.leader.acl.replication import ACLReplication
 from txconsul.leader.autopilot import Autopilot, ServerPool
 from txconsul.leader.catalog.reconcile import Reconcile
+from txconsul.leader.catalog.unseen_agents import UnseenAgents
 from txconsul.leader.cluster_initialization import (
     FirstWrite,
     FirstWrites,
@@ -114,6 +115,7 @@ class LeaderDuties(ReportingMultiService):
         for replicator, row in zip(self._key_replicators, settings.kv_replication, strict=True):
             self.sources.add(replicator, row.token)
         self.membership = membership = RaftMembership(autopilot, consensus, group, clock, admission)
+        server.unseen = unseen = UnseenAgents(store, environment.now_utc, lambda: server.secure)
         self.reconcile = Reconcile(
             store,
             door,
@@ -124,6 +126,7 @@ class LeaderDuties(ReportingMultiService):
             clock,
             admission=admission,
             may_add=may_add,
+            unseen=unseen,
             acls_enabled=bool(settings.access),
             metrics=server.metrics,
         )

@@ -312,7 +312,7 @@ async def check_promotion(
 
 @server("Operator.DismissServer", DismissServerRequest, reply=str)
 def dismiss_server(server: ServerContext, request: DismissServerRequest, authorizer: Authorizer) -> str:
-    """Stop reporting a failed server, which an operator has forced to leave. The reply is its ID, if it was known."""
+    """Stop missing an agent that an operator has forced to leave. The reply is empty if it was not missed."""
     authorizer.require("write", "operator")
     return require_part(server.agent.examiner, _STARTING).dismiss(request.node)
 

@@ -28,6 +28,7 @@ from txconsul.leader.autopilot import ServerPool
 from txconsul.leader.catalog import member_registration
 from txconsul.leader.catalog.member_index import MemberIndex, node_id_of
 from txconsul.leader.catalog.member_registration import Write
+from txconsul.leader.catalog.unseen_agents import UnseenAgents
 from txconsul.leader.guards import Admission
 from txconsul.leader.raft_membership import RaftMembership
 from txconsul.metrics.jobs import Job
@@ -67,6 +68,7 @@ class Reconcile(Service):
         *,
         admission: Admission,
         may_add: Callable[[ServerParts], bool],
+        unseen: UnseenAgents,
         acls_enabled: bool,
         metrics: Metrics | None = None,
     ) -> None:
@@ -87,6 +89,7 @@ class Reconcile(Service):
         self._acls_enabled = acls_enabled
         self._admission = admission
         self._may_add = may_add
+        self._unseen = unseen
         self._timer: IDelayedCall | None = None
         self._turn: IDelayedCall | None = None
         #: The pending checks, by node name. A newer one replaces an older one.
@@ -115,6 +118,7 @@ class Reconcile(Service):
         self._error = ""
         self._forgets_from = self._clock.seconds() + INTERVAL_SECONDS
         self._reconcile_all()
+        self._unseen.begin(self._without_member())
         if self._turn is not None and self._turn.active():  # run the first batch at once: clients wait for this node
             self._turn.cancel()
             self._reconcile_batch()
@@ -164,9 +168,14 @@ class Reconcile(Service):
             self._enqueue(self._own.node, self._reconcile_own)
             return
         if self._clock.seconds() >= self._forgets_from:
-            for node in self._store.tables.nodes.rows.values():
-                if member_registration.is_forgotten(self._store, self._members, node.node):
-                    self._enqueue(node.node, partial(self._forget, node.node))
+            for name in self._without_member():
+                self._enqueue(name, partial(self._forget, name))
+
+    def _without_member(self) -> list[str]:
+        """Return the names of the other nodes that have a gossip check, but no member."""
+        store, members = self._store, self._members
+        names = [node.node for node in store.tables.nodes.rows.values() if node.node != self._own.node]
+        return [name for name in names if member_registration.is_forgotten(store, members, name)]
 
     def _enqueue(self, name: str, reconcile: Callable[[], Deferred[None] | None]) -> None:
         self._waiting[name] = reconcile
@@ -212,6 +221,7 @@ class Reconcile(Service):
     # ---- one member ----
 
     def _reconcile_member(self, member: Member) -> Deferred[None] | None:
+        self._unseen.dismiss(member.name)
         return self._after(self._update_group(member), lambda: self._update_node(member.name, self._members))
 
     def _reconcile_reaped(self, member: Member) -> Deferred[None] | None:
@@ -249,6 +259,9 @@ class Reconcile(Service):
         return self._write(member_registration.writes_for_alive(self._store, self._members, own))
 
     def _forget(self, name: str) -> Deferred[None] | None:
+        return self._after(self._unseen.keep(name), lambda: self._deregister_forgotten(name))
+
+    def _deregister_forgotten(self, name: str) -> Deferred[None] | None:
         if not member_registration.is_forgotten(self._store, self._members, name):  # it has joined meanwhile
             return None
         return self._write(member_registration.writes_for_gone(self._store, self._own.datacenter, name))
@@ -322,7 +335,7 @@ class Reconcile(Service):
     def _after(
         self, before: Deferred[None] | None, write: Callable[[], Deferred[None] | None]
     ) -> Deferred[None] | None:
-        """Write when the change of the Raft group is done."""
+        """Write when an earlier change is done."""
         return write() if before is None else before.addCallback(lambda _: write())
 
     def _write(self, requests: list[Write]) -> Deferred[None] | None:

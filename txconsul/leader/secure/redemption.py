@@ -132,6 +132,7 @@ class Redemption:
             invitation_hash=invitation.hash,
             use=writer.state.used(invitation) + 1,
             created=writer.now(),
+            unseen_since=writer.now(),
         )
         await writer.put(agent)
         return agent

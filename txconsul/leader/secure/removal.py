@@ -101,6 +101,7 @@ class AgentRemoval(StoredPhases):
         for name, agent in sorted(state.agents.items()):
             check = self._store.tables.checks.rows.get((name, SERF_HEALTH.lower()))
             status = "left" if check is None else "alive" if check.status == PASSING else "failed"
+            status = "unseen" if self._writer.server.unseen.since(name) else status
             listed.append(
                 ListedAgent(
                     name=agent.name,

@@ -27,6 +27,8 @@ REMOVED_AGENT, WRONG_ADDRESS = "removed-agent", "wrong-address"
 #: The codes that only servers find.
 WRONG_GOSSIP_KEY, MISSING_GOSSIP_KEY, UNSYNCED_NODE = "wrong-gossip-key", "missing-gossip-key", "unsynced-node"
 DUPLICATE_AGENT = "duplicate-agent"
+#: The codes of an agent that the leader has not seen: at first, and after some time.
+AWAITED_AGENT, MISSING_AGENT = "awaited-agent", "missing-agent"
 #: Follows the name of a pool whose members fetch their keys from the servers.
 FETCHED_KEYS = "-secured"
 #: The gossip tag of an agent whose reports fail.

@@ -7,7 +7,7 @@ from typing import Annotated
 
 from txconsul.records.base import HIDE_JSON, OMIT_JSON, OMIT_WIRE, TIME, Duration, Record, Time
 from txconsul.records.operator.checks_not_run import ChecksNotRun
-from txconsul.records.operator.client_problems import MemberProblems
+from txconsul.records.operator.client_problems import MemberProblems, ProblemGroup
 from txconsul.records.operator.datacenter_links import DatacenterLink
 from txconsul.records.operator.entrances import EntranceFailure
 from txconsul.records.operator.jobs import JobStatus
@@ -17,7 +17,7 @@ from txconsul.records.raft.log import NO_TIME
 
 #: The severities of findings: something does not work now, or needs attention soon.
 CRITICAL, WARNING = "critical", "warning"
-#: The verdicts without a finding: all probes have succeeded, or some could not be made. Otherwise it is a severity.
+#: The verdicts without a finding: all is known to work, or something was not tried or seen. Otherwise it is a severity.
 HEALTHY, INCOMPLETE = "healthy", "incomplete"
 #: The areas of findings. Some jobs have their own.
 SERVERS, NODES, AGENT, CERTIFICATES, MESH, JOBS = "servers", "nodes", "agent", "certificates", "mesh", "jobs"
@@ -194,6 +194,7 @@ class AgentReport(Record, frozen=True):
     @ivar primaries: those of the servers in the WAN pool, if they are not all the same.
     @ivar unadmitted: at a secured leader: some alive members without a record, that the token may read.
     @ivar is_secured: it is in a secured cluster.
+    @ivar unseen: at the leader: the agents that it misses in the gossip pool.
     @ivar flapping: some checks of the catalog, of C{flapping_count} that the token may read.
     @ivar unimplemented_gates: the feature gates that are enabled without effect.
     @ivar not_run: at the leader: the checks of external nodes that nothing runs, if the token may read any.
@@ -247,6 +248,7 @@ class AgentReport(Record, frozen=True):
     stored_age: Annotated[Duration, OMIT_JSON, OMIT_WIRE] = 0
     stored_max_age: Annotated[Duration, OMIT_JSON, OMIT_WIRE] = 0
     unadmitted: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
+    unseen: Annotated[tuple[ProblemGroup, ...], OMIT_JSON, OMIT_WIRE] = ()
     is_secured: Annotated[bool, HIDE_JSON, OMIT_WIRE] = False
     members: Annotated[MemberProblems | None, OMIT_JSON, OMIT_WIRE] = None
     obstacle: Annotated[str, OMIT_JSON, OMIT_WIRE] = ""

@@ -140,6 +140,7 @@ class AgentRecord(Record, frozen=True):
     @ivar use: which use of its invitation it was, from 1.
     @ivar is_complete: whether its tokens were created. They are never created again.
     @ivar other_invitations: the IDs of those that it has presented after it got this record.
+    @ivar unseen_since: when the leader began to miss it in the gossip pool; 0 if it has been there since.
     """
 
     created: float = 0.0
@@ -153,6 +154,7 @@ class AgentRecord(Record, frozen=True):
     other_invitations: tuple[str, ...] = ()
     role: str = ""
     token_accessor: str = ""
+    unseen_since: float = 0.0
     use: int = 0
 
     @property

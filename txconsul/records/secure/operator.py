@@ -12,7 +12,8 @@ class ListedAgent(Record, frozen=True):
     """
     An agent that the servers have admitted.
 
-    @ivar status: C{alive} or C{failed} as in the catalog, C{left} if it is not there, or C{removing}.
+    @ivar status: C{alive} or C{failed} as in the catalog, C{left} if it is not there, C{unseen} if the leader
+        misses it in the gossip pool, or C{removing}.
     @ivar key: the SHA-256 of its public key.
     @ivar invitation_id: empty for the server that has founded the cluster.
     """

@@ -55,7 +55,8 @@ def list_agents(call: Call) -> None:
 
       Lists the agents that a secured datacenter has admitted. An agent that has
       failed or left keeps its name and its tokens until "txconsul operator
-      remove-agent". The token needs acl:read.
+      remove-agent". One is "unseen" if it has not joined since its admission, a
+      start of the servers, or a restore. The token needs acl:read.
     """
     call.limit_arguments(0)
     as_json = call.wants_json()

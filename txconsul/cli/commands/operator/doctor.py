@@ -36,8 +36,8 @@ def run(call: Call) -> int:
       clocks, blocked ports, expiring certificates, and missing permissions. It
       needs no leader. The token needs operator:read.
 
-      The exit status is 0 if nothing is wrong, 2 if something is, and 1 if the
-      agent cannot be asked.
+      The exit status is 0 if it finds no fault, also if the examination is
+      incomplete. It is 2 if it finds one, and 1 if the agent cannot be asked.
     """
     call.limit_arguments(0)
     with failing("Error examining the datacenter", ApiError):
@@ -57,15 +57,17 @@ def run(call: Call) -> int:
         raise Failed("This agent runs an older txconsul, which examines only its own datacenter: omit -datacenter")
     findings: list[dict[str, Any]] = diagnosis.get("Findings") or []
     probes: list[dict[str, Any]] = diagnosis.get("Summary", {}).get("Probes") or []
+    notes = [*_untried(probes), *(diagnosis.get("NotChecked", [_OLDER_AGENT]) or [])]
     if not findings:
-        reports = diagnosis.get("Examination", {}).get("Reports") or []
-        call.print(paragraph("", f"Nothing is wrong. Examined: {_node_names(reports)}"))
+        reports, summary = diagnosis.get("Examination", {}).get("Reports") or [], "Nothing is wrong."
+        if diagnosis.get("Verdict") == "incomplete":
+            _print_list(call, "The examination is incomplete. Not checked:", notes)
+            notes, summary = [], "No fault was found in the rest."
+        call.print(paragraph("", f"{summary} Examined: {_node_names(reports)}"))
         if any(report.get("Jobs") is None for report in reports):
             call.print("Some of them could be examined only in part, so problems may be missed.")
         _print_list(call, "Tried with success:", [probe["Title"] for probe in probes if probe["State"] == "ok"])
         _print_list(call, "Checked:", diagnosis.get("Checked") or [])
-    notes = diagnosis.get("NotChecked", [_OLDER_AGENT]) or []
-    notes = [*_untried(probes), *notes]
     retrying = (diagnosis.get("Retrying") or [])[: None if call.flags["detailed"] else _RETRYING_MAX]
     room = (
         inf if call.flags["detailed"] else _SCREEN_LINES - sum(1 + len(note) // _WIDTH for note in notes + retrying) - 4

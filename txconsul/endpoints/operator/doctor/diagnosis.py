@@ -29,6 +29,7 @@ from txconsul.endpoints.operator.doctor.flapping import check_flapping
 from txconsul.endpoints.operator.doctor.grouping import group_by_cause
 from txconsul.endpoints.operator.doctor.jobs import check_jobs, summarize_jobs
 from txconsul.endpoints.operator.doctor.links import check_links, check_tls
+from txconsul.endpoints.operator.doctor.missing.agents import check_missing_agents, not_seen
 from txconsul.endpoints.operator.doctor.network import check_datacenters, check_network
 from txconsul.endpoints.operator.doctor.primaries import check_primaries
 from txconsul.endpoints.operator.doctor.probes import check_probes, commits_nothing, summarize_probes, verdict
@@ -42,6 +43,7 @@ from txconsul.records.operator.client_problems import REMOVED_AGENT
 from txconsul.records.operator.doctor import (
     AGENT,
     CRITICAL,
+    INCOMPLETE,
     LEADER,
     SERVERS,
     AgentReport,
@@ -79,6 +81,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_certificates(summary.certificates, agreed_time(examination)),
         *check_jobs(examination, summary.jobs),
         *check_network(examination),
+        *check_missing_agents(examination),
         *check_flapping(examination),
         *check_external_checks(examination),
         *check_feature_gates(examination),
@@ -88,6 +91,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     ]
     findings = with_member_findings(findings, examination, datacenter)
     findings += [*check_links(examination, findings, summary.failure_tolerance)]
+    unseen = tuple(not_seen(examination))
     return Diagnosis(
         findings=adapt_advice(group_by_cause(findings), examination.reports),
         examination=examination,
@@ -95,10 +99,10 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         agent=own.node,
         time=pack_time(own.time),
         checked=(*checked(examination, summary), *checked_secondaries(examination, datacenter)),
-        not_checked=(*not_checked(examination, summary), *unchecked_secondaries(examination, datacenter)),
+        not_checked=(*unseen, *not_checked(examination, summary), *unchecked_secondaries(examination, datacenter)),
         summary=summary,
         retrying=tuple(retrying(summary)),
-        verdict=verdict(findings, summary.probes),
+        verdict=INCOMPLETE if unseen and not findings else verdict(findings, summary.probes),
     )
 
 

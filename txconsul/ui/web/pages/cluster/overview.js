@@ -74,7 +74,7 @@ function verdictOf(dc, doctor, catalog, gaps) {
       `${plural(unwellJobs(doctor.data), "job")} to be tried again`,
     ];
   if (doctor.data.Verdict === "incomplete")
-    return ["unknown", `Nothing wrong was found in ${dc}`, "Some things could not be tried"];
+    return ["unknown", `The state of ${dc} is only partly known`, "Some things could not be tried or seen"];
   if (doctor.data.Verdict !== "healthy" || doctor.data.NotChecked?.length)
     return ["passing", `Nothing wrong was found in ${dc}`, "Some things could not be checked"];
   return ["passing", `${dc} is healthy`, "Everything that was tried works"];

@@ -1,0 +1,42 @@
+"""The agents that a server misses, for its report."""
+
+from __future__ import annotations
+
+from txconsul.agent.doctor.member_history import MemberHistory
+from txconsul.agent.doctor.problem_groups import ProblemGroups
+from txconsul.door.authorizer import Authorizer
+from txconsul.door.server_context import ServerContext
+from txconsul.records.operator.client_problems import AWAITED_AGENT, MISSING_AGENT, ClientProblem, ProblemGroup
+from txconsul.records.operator.doctor import LostServer
+from txconsul.state.secure import secure_state
+from txconsul.steps import Steps
+
+#: Seconds after which an unseen agent is a finding. An agent tries to join every 30 s.
+AWAITED_SECONDS = 60.0
+
+
+def unseen_agents(server: ServerContext, authorizer: Authorizer, now: float) -> Steps[tuple[ProblemGroup, ...]]:
+    """
+    Group the agents that the leader has not seen. The servers of the Raft group have other rules.
+
+    @param now: in seconds since 1970.
+    """
+    groups, group = ProblemGroups(authorizer), {one.id.lower() for one in server.consensus.configuration.servers}
+    for name in server.unseen.candidates():
+        state = secure_state(server.store)
+        agent, since = state.agent(name), server.unseen.since(name)
+        if since and (agent is None or not (agent.node_id.lower() in group or agent.key in state.removed)):
+            code = AWAITED_AGENT if abs(now - since) < AWAITED_SECONDS else MISSING_AGENT
+            groups.add(name, ClientProblem(code=code), int(min(since, now)))
+        yield
+    return groups.result()
+
+
+def lost_servers(history: MemberHistory, server: ServerContext | None) -> tuple[LostServer, ...]:
+    """Return the servers that have failed. Those that an operator has removed from a secured cluster are dismissed."""
+    if server is not None and server.secure is not None:
+        state = secure_state(server.store)
+        for lost in history.lost_servers():
+            if state.was_removed(lost.node, lost.id) and state.agent_with_id(lost.id) is None:
+                history.dismiss(lost.node)
+    return history.lost_servers()

@@ -1,0 +1,1 @@
+"""Rules about what should be there, and is not."""
