@@ -9,15 +9,23 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import BinaryIO
+from typing import BinaryIO, Protocol, runtime_checkable
 
 from txconsul.errors import DiskFailed, DiskFull
 from txconsul.system import files as system_files
 
 #: No space: on the device, in the user's quota, under the process's file size limit, or in its table of open files.
 _NO_ROOM = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EMFILE, errno.ENFILE})
+
+
+@runtime_checkable
+class HasNeededFiles(Protocol):
+    """A store whose files the agent watches while it runs."""
+
+    def needed_files(self) -> Sequence[str]:
+        """Return the paths of the files that the next start needs. The store never replaces one of them."""
 
 
 class Files:

@@ -254,6 +254,10 @@ class SegmentLog:
         if self._broken is None and self._closing is None:
             self._delete_segments(self._index.take_old(min(index, self._durable)))
 
+    def needed_files(self) -> Sequence[str]:
+        """See L{txconsul.storage.file_system.HasNeededFiles}."""
+        return [segment.path for segment in self._index.segments]
+
     def _check_writable(self) -> None:
         if self._broken is not None:
             raise DiskFailed(self._broken)

@@ -105,14 +105,19 @@ class SnapshotSink:
         self._path = os.path.join(self._directory, STATE_NAME)
         self._descriptor: int | None = None
         try:
-            if not self._files.is_directory(store.directory):  # it was deleted while the server ran
-                self._files.make_directory(store.directory)
-                self._files.sync_directory(os.path.dirname(store.directory))
+            self._make_missing(store.directory)
             self._files.make_directory(self._directory)
             self._descriptor = self._files.open(self._path, os.O_RDWR | os.O_CREAT | os.O_EXCL)
         except OSError as error:
             self._remove()
             raise disk_error(error, self._directory) from None
+
+    def _make_missing(self, directory: str) -> None:
+        """Make the directories that were deleted while the server ran, so that its state can still be saved."""
+        if directory and not self._files.is_directory(directory):
+            self._make_missing(os.path.dirname(directory))
+            self._files.make_directory(directory)
+            self._files.sync_directory(os.path.dirname(directory))
 
     @property
     def id(self) -> str:
@@ -331,6 +336,11 @@ class SnapshotStore:
             raise
         self._verified.add(id)
         return meta, stream
+
+    def needed_files(self) -> Sequence[str]:
+        """See L{txconsul.storage.file_system.HasNeededFiles}. These are the files of the newest snapshot in use."""
+        newest = sorted(self._verified.copy(), key=lambda id: [*map(int, id.split("-"))])[-1:]
+        return [os.path.join(self.directory, id, name) for id in newest for name in (META_NAME, STATE_NAME)]
 
     def discard(self, id: str) -> Deferred[None]:
         return self.worker.run(lambda: self._discard(id))

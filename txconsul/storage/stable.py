@@ -16,7 +16,7 @@ Source: Raft 5.1 and figure 2 (currentTerm and votedFor are on stable storage be
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from struct import Struct
@@ -152,6 +152,10 @@ class StableStore:
             self._create(copy)
         self._generation += 1
         self._counts.stable_sets += 1
+
+    def needed_files(self) -> Sequence[str]:
+        """See L{txconsul.storage.file_system.HasNeededFiles}."""
+        return [self._path] if self._exists else []
 
     def _newest_valid_copy(self, data: bytes) -> Vote:
         if len(data) != 2 * COPY_BYTES:

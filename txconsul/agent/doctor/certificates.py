@@ -9,15 +9,19 @@ from cryptography.x509 import Certificate
 
 from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.connect.certificate_parsing import BadCertificate, read_certificate, signing_key_id
+from txconsul.endpoints.operator.doctor.missing.validity import is_early
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import unpack_time
+from txconsul.net.tls.certificates import Identity
 from txconsul.records.mesh.ca import CARoot
 from txconsul.records.operator.doctor import (
     AGENT_CERTIFICATE,
     AUTHORITY,
+    ISSUED_CERTIFICATE,
     LISTENER_AUTHORITY,
     MESH_INTERMEDIATE,
     MESH_ROOT,
+    SECURED_ROOT,
     CertificateLife,
 )
 
@@ -75,6 +79,18 @@ def _issuers(chain: Sequence[Certificate], trusted: Sequence[Certificate]) -> li
         issuers.append(issuer)
         issuer = by_subject.pop(issuer.issuer, None)
     return issuers
+
+
+def secured_certificates(issued: Identity, now: float) -> Iterator[CertificateLife]:
+    """
+    Yield a secured agent's active root and its own certificate if they are not valid yet. It renews both before their
+    ends by itself.
+
+    @param now: in seconds since 1970.
+    """
+    for name, entries in ((SECURED_ROOT, issued.trusted[-1:]), (ISSUED_CERTIFICATE, issued.chain[:1])):
+        lives = [lifetime(name, entry.to_cryptography()) for entry in entries]
+        yield from [life for life in lives if is_early(life.begins, now)]
 
 
 def mesh_certificates(roots: Iterable[CARoot]) -> Iterator[CertificateLife]:

@@ -10,9 +10,11 @@ from txconsul.agent.local.local_state import LocalState
 from txconsul.endpoints.operator.doctor.agents import is_nearly_full
 from txconsul.endpoints.operator.doctor.certificates import expires_soon
 from txconsul.endpoints.operator.doctor.clients import CERTIFICATE_NAMES
+from txconsul.endpoints.operator.doctor.missing.validity import is_early
 from txconsul.errors import NO_SPACE, NoLeader, PermissionDenied
 from txconsul.metrics.entrances import Entrances
 from txconsul.records.operator.client_problems import (
+    EARLY_CERTIFICATE,
     EXPIRED_CERTIFICATE,
     EXPIRING_CERTIFICATE,
     FAILING_JOB,
@@ -92,7 +94,9 @@ class OwnProblems:
 
     def _of_certificates(self, now: float) -> Iterator[ClientProblem]:
         for life in sorted(self._certificates(), key=lambda life: life.ends):
-            if expires_soon(life.begins, life.ends, now):
+            if is_early(life.begins, now) and life.name in _CERTIFICATES:
+                yield ClientProblem(code=EARLY_CERTIFICATE, name=_CERTIFICATES[life.name], figure=life.begins)
+            elif expires_soon(life.begins, life.ends, now):
                 code = EXPIRING_CERTIFICATE if now < life.ends else EXPIRED_CERTIFICATE
                 yield ClientProblem(code=code, name=_CERTIFICATES.get(life.name, ""), figure=max(life.ends, 0))
 

@@ -11,10 +11,11 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import deferLater
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
-from txconsul.agent.doctor.certificates import file_certificates, lifetime, mesh_certificates
+from txconsul.agent.doctor.certificates import file_certificates, lifetime, mesh_certificates, secured_certificates
 from txconsul.agent.doctor.copies import CopyAnnouncer
 from txconsul.agent.doctor.member_history import MemberHistory
 from txconsul.agent.doctor.missing.agents import lost_servers, unseen_agents
+from txconsul.agent.doctor.missing.files import DataFiles
 from txconsul.agent.doctor.other_datacenters import OtherDatacenters
 from txconsul.agent.doctor.own_obstacle import find_obstacle
 from txconsul.agent.doctor.own_problems import HANGING_SECONDS
@@ -108,6 +109,7 @@ class Reporter:
         refused: Mapping[str, str],
         syncs: Callable[[float], Sequence[float]],
         disk_usage: DiskUsage,
+        data_files: DataFiles,
         unencrypted_wan: Callable[[], tuple[str, ...]],
         primaries: Callable[[], tuple[PrimaryChoice, ...]],
         jobs: Callable[[], Sequence[JobStatus]],
@@ -137,6 +139,7 @@ class Reporter:
         self._refused = refused
         self._syncs = syncs
         self._disk_usage = disk_usage
+        self._data_files = data_files
         self._unencrypted_wan = unencrypted_wan
         self._primaries = primaries
         self._jobs = jobs
@@ -173,6 +176,7 @@ class Reporter:
         configuration, servers = self._configuration, self.servers()
         name = configuration.node_name
         entering = Deferred.fromCoroutine(self._entrances(authorizer))
+        self._data_files.compare()  # in the same thread as the measurement, so it ends before that
         measuring = self._disk_usage.measure()
         pinging = self._ping_again()
         searching = Deferred.fromCoroutine(find_obstacle(self._pools))
@@ -409,6 +413,8 @@ class Reporter:
         chain = [] if self._configuration.tls.automatic else [entry.to_cryptography() for entry in identity.chain]
         trusted = [entry.to_cryptography() for entry in identity.trusted]
         yield from file_certificates(chain, trusted, self._listener_certificates())
+        if self._configuration.is_secured:
+            yield from secured_certificates(self._tls.issued_identity, self._wall_ns() / SECOND)
         if self._server is not None and self._server.status.caught_up:
             yield from mesh_certificates(self._server.store.tables.ca_roots.rows.values())
 

@@ -11,6 +11,7 @@ from txconsul.records.base import OMIT_JSON, OMIT_WIRE, Record
 #: The codes that an agent reports; see L{ClientProblem}.
 UNKNOWN_TOKEN, MISSING_PERMISSION = "unknown-token", "missing-permission"
 EXPIRING_CERTIFICATE, EXPIRED_CERTIFICATE = "expiring-certificate", "expired-certificate"
+EARLY_CERTIFICATE = "early-certificate"
 CLOCK_SKEW, FAILING_JOB = "clock-skew", "failing-job"
 FULL_DISK, HANGING_DISK = "full-disk", "hanging-disk"
 #: The reasons why an agent cannot report. They are the values of L{UNREPORTED_TAG}.
@@ -22,6 +23,7 @@ MANAGEMENT_BY_DEFAULT = "management-by-default"
 WEAKER_ACLS, WEAKER_TLS, WEAKER_GOSSIP = "weaker-acls", "weaker-tls", "weaker-gossip"
 NEW_AUTHORITY, NEW_MANAGEMENT_TOKEN, FOREIGN_INVITATION = "new-authority", "new-management-token", "foreign-invitation"
 LOST_RAFT_DATA, FORMER_SERVER = "lost-raft-data", "former-server"
+LOST_DATA_FILES = "lost-data-files"
 #: The codes that an agent finds only of itself, since no server takes its report.
 REMOVED_AGENT, WRONG_ADDRESS = "removed-agent", "wrong-address"
 #: The codes that only servers find.
@@ -58,8 +60,8 @@ class ClientProblem(Record, frozen=True):
     One problem of a client agent.
 
     @ivar name: that of a service (empty for the node and its checks), of a job, or of a certificate's purpose.
-    @ivar figure: the end of a certificate in seconds since 1970, the milliseconds by which the clock is ahead, or the
-        free bytes of a disk.
+    @ivar figure: the end or the beginning of a certificate in seconds since 1970, the milliseconds by which the clock
+        is ahead, or the free bytes of a disk.
     @ivar age: the seconds for which it has lasted.
     """
 

@@ -24,6 +24,7 @@ SERVERS, NODES, AGENT, CERTIFICATES, MESH, JOBS = "servers", "nodes", "agent", "
 #: The purposes of the certificates that are not those of one agent.
 MESH_ROOT, MESH_INTERMEDIATE = "root certificate of the service mesh", "intermediate certificate of the service mesh"
 AUTHORITY = "certificate of the agents' authority"
+SECURED_ROOT = "root certificate of the secured agents"
 LISTENER_AUTHORITY = "certificate of the {} authority"
 #: The purpose of the certificate of C{tls.internal_rpc}.
 AGENT_CERTIFICATE = "certificate for other agents"

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from twisted.python.failure import Failure
 
+from txconsul.agent.doctor.missing.files import DataFiles
 from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.environment import Environment
 from txconsul.agent.introspection.host_info import DiskUsage, host_gauges
@@ -24,6 +25,7 @@ from txconsul.agent.timers import ReportingMultiService
 from txconsul.agent.tokens.agent_tokens import AgentTokens, token_file
 from txconsul.agent.tokens.proxy_tokens import ProxyTokens
 from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.own_files import SECURED_AGENT_FILE
 from txconsul.following import ServersBack
 from txconsul.interfaces import INetwork
 from txconsul.metrics.jobs import JobRegistry
@@ -76,6 +78,9 @@ class BasicParts:
         sinks = sinks_for(configuration.telemetry, self.network, configuration.plugins)
         self.telemetry = Telemetry(metrics, clock, environment.now_utc, environment.collector_callbacks, sinks)
         self.telemetry.setServiceParent(parent)
+        of_raft, texts = (stores.log, stores.stable, stores.snapshots), _own_texts(configuration, stores, secured)
+        self.data_files = DataFiles(stores.data_directory, of_raft, texts, stores.files, self.warnings)
+        self.telemetry.listeners.append(lambda _: self.data_files.compare())
         metrics.gauges(lambda: runtime_gauges(self.telemetry, environment.memory_blocks))
         metrics.gauges(self.job_registry.gauges)
         if configuration.telemetry.enable_host_metrics:
@@ -113,3 +118,10 @@ class BasicParts:
             self.local.on_service_added = self.owners.add_service
             self.owners.setServiceParent(parent)
             self.unconfirmed.setServiceParent(parent)
+
+
+def _own_texts(configuration: AgentConfiguration, stores: Stores, secured: SecuredAgent | None) -> dict[str, str]:
+    """Return the file from which the next start takes the agent's identity, with a text that it must contain."""
+    if secured is not None:
+        return {SECURED_AGENT_FILE: secured.file.private_key.splitlines()[2].lower()}  # a line without escapes in JSON
+    return {} if configuration.node_id else {"node-id": stores.node_id}

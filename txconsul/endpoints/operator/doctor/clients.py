@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from txconsul.endpoints.operator.doctor import conditions
 from txconsul.endpoints.operator.doctor.agents import service_token_advice
 from txconsul.endpoints.operator.doctor.certificates import check_certificates
+from txconsul.endpoints.operator.doctor.missing.validity import OF_AGENTS, early_certificate, is_early
 from txconsul.endpoints.operator.doctor.network import witnesses_of_clients
 from txconsul.endpoints.operator.doctor.warnings import WARNINGS, warning_finding
 from txconsul.endpoints.operator.doctor.wording import SET_AGENT_TOKEN, format_size, join_names
@@ -46,7 +47,7 @@ CERTIFICATE_NAMES = {
     **{protocol.lower(): f"{protocol} certificate" for protocol in ("HTTPS", "gRPC")},
     **{f"{protocol.lower()}-authority": LISTENER_AUTHORITY.format(protocol) for protocol in ("HTTPS", "gRPC")},
 }
-_OF_CERTIFICATES = (codes.EXPIRING_CERTIFICATE, codes.EXPIRED_CERTIFICATE)
+_OF_CERTIFICATES = (codes.EXPIRING_CERTIFICATE, codes.EXPIRED_CERTIFICATE, codes.EARLY_CERTIFICATE)
 _RENEW = (
     "The agent renews it by itself. Check its clock, and read in its log why the renewal fails. In a secured cluster, "
     "it may need a new invitation."
@@ -164,7 +165,7 @@ def _is_same_kind(one: Finding, other: Finding) -> bool:
         return conditions.token(one.subject) in one.needs
     if (one.problem, one.job) != (other.problem, other.job):
         return False
-    return one.problem != codes.EXPIRING_CERTIFICATE or one.title == other.title
+    return one.problem not in _OF_CERTIFICATES or one.title == other.title
 
 
 def check_obstacle(report: AgentReport) -> Iterator[Finding]:
@@ -182,6 +183,8 @@ def check_cut_off_agent(report: AgentReport) -> Iterator[Finding]:
             for finding in check_certificates([expired], report.time):
                 found = replace(finding, breaks=(conditions.reachable(report.node),))
                 yield replace(found, action=_RENEW, commands=()) if life.name == ISSUED_CERTIFICATE else found
+        elif life.name in OF_AGENTS and is_early(life.begins, report.time / SECOND):
+            yield early_certificate(life.name, (report.node,), life.begins - report.time // SECOND)
     yield from check_obstacle(report)
 
 
@@ -247,6 +250,8 @@ def _needs(group: ProblemGroup, node: str) -> tuple[str, ...]:
 
 def _certificate(group: ProblemGroup, names: str, now: int) -> Finding:
     purpose, ends = CERTIFICATE_NAMES.get(group.name, "certificate"), pack_time(group.figure * SECOND)
+    if group.code == codes.EARLY_CERTIFICATE:
+        return early_certificate(purpose, (names,), group.figure - now // SECOND)
     [finding] = check_certificates([CertificateSummary(name=purpose, nodes=(names,), ends=ends, expiring=True)], now)
     first = " That is the earliest end." if group.count > 1 else ""
     breaks = tuple(map(conditions.reachable, group.nodes)) if finding.breaks else ()

@@ -30,6 +30,7 @@ from txconsul.endpoints.operator.doctor.grouping import group_by_cause
 from txconsul.endpoints.operator.doctor.jobs import check_jobs, summarize_jobs
 from txconsul.endpoints.operator.doctor.links import check_links, check_tls
 from txconsul.endpoints.operator.doctor.missing.agents import check_missing_agents, not_seen
+from txconsul.endpoints.operator.doctor.missing.validity import check_validity
 from txconsul.endpoints.operator.doctor.network import check_datacenters, check_network
 from txconsul.endpoints.operator.doctor.primaries import check_primaries
 from txconsul.endpoints.operator.doctor.probes import check_probes, commits_nothing, summarize_probes, verdict
@@ -79,6 +80,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
         *check_replication(examination, datacenter),
         *check_agents(examination, datacenter),
         *check_certificates(summary.certificates, agreed_time(examination)),
+        *check_validity(examination, summary.certificates),
         *check_jobs(examination, summary.jobs),
         *check_network(examination),
         *check_missing_agents(examination),

@@ -109,6 +109,15 @@ WARNINGS: Mapping[str, WarningWords] = {
         f"Start the other servers, put back a copy of the data directory, or restore a snapshot. {_CONFIRM}",
         CRITICAL,
     ),
+    codes.LOST_DATA_FILES: WarningWords(
+        "The data directory of {} has lost files",
+        "The data directory of {}, or a file in it that the next start needs, was deleted or replaced while the agent "
+        "runs. The log there names the paths. What the agent stores may be lost when it stops.",
+        "If they were only moved, move them back. Otherwise, if it is a server, first save the data with 'txconsul "
+        "snapshot save FILE'. Then replace the agent like a lost machine, with an empty data directory. If no other "
+        "server has the data, restore that snapshot.",
+        CRITICAL,
+    ),
     codes.FORMER_SERVER: WarningWords(
         "{} was a server",
         "The data directory of {} is that of a server, but the agent runs as a client agent.",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
 
 from msgspec.structs import replace
@@ -50,8 +49,6 @@ def check_missing_agents(examination: Examination) -> Iterator[Finding]:
     for group in _groups(examination, MISSING_AGENT):
         only = group.nodes[0] if group.count == len(group.nodes) == 1 else ""
         command = force_leave(only or "NAME")
-        if best_report(examination).is_secured:
-            command = f"txconsul operator remove-agent {shlex.quote(only or 'NAME')}"
         yield Finding(
             problem=MISSING_AGENT,
             title=f"Agent {only} is missing"

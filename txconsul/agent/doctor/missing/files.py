@@ -1,0 +1,123 @@
+"""
+Notices when the data directory, or a file that the next start needs, is deleted or replaced under a running agent.
+
+The agent would go on writing to the files that it has open, and only its next start would show the loss.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from twisted.logger import Logger
+
+from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.records.operator.client_problems import LOST_DATA_FILES
+from txconsul.storage.disk_thread import Worker
+from txconsul.storage.file_system import HasNeededFiles
+
+#: An agent may have these, and never deletes them. It replaces them when their content changes.
+_KEPT = ("acl-tokens.json", "auto-config.json", "serf/local.keyring", "serf/remote.keyring", "services", "checks")
+#: The most paths in the log, and the most bytes that are read of a file.
+_PATHS_MAX, _BYTES_MAX = 5, 1 << 22
+_GONE = (FileNotFoundError, NotADirectoryError, PermissionError)
+
+_log = Logger("txconsul.agent")
+
+
+class DataFiles:
+    """Compares the data directory with what the agent has in use. The warning ends when all is back."""
+
+    def __init__(
+        self,
+        directory: Path | None,
+        stores: Iterable[object],
+        texts: Mapping[str, str],
+        worker: Worker,
+        warnings: AgentWarnings,
+    ) -> None:
+        """
+        Make the first comparison. Without a data directory, there is none.
+
+        @param stores: those of Raft. The ones of plugins name no files.
+        @param texts: by the name of a file, a text in lower case that shows that the file is this agent's.
+        """
+        self._directory = directory
+        self._stores = [store for store in stores if isinstance(store, HasNeededFiles)]
+        self._worker = worker
+        self._texts = texts
+        self._warnings = warnings
+        self._is_busy = False
+        #: Used only in the worker: device and inode of each needed path, and the files of L{_KEPT} that were there.
+        self._identities: dict[str, tuple[int, int] | None] = {}
+        self._seen: set[str] = set()
+        self.compare()
+
+    def compare(self) -> None:
+        """Start a comparison in the worker, unless one is running."""
+        directory = self._directory
+        if directory is None or self._is_busy:
+            return
+        self._is_busy, needed = True, self._needed(directory)
+        comparing = self._worker.run(self._find_lost, directory, needed)
+        comparing.addCallback(self._warn_of, directory, needed)
+        comparing.addErrback(lambda reason: _log.failure("Cannot check the data directory", reason))
+        comparing.addCallback(self._finish)
+
+    def _finish(self, _: object) -> None:
+        self._is_busy = False
+
+    def _needed(self, directory: Path) -> list[str]:
+        """Return the paths that must stay the same files."""
+        of_raft = [path for store in self._stores for path in store.needed_files()]
+        return [str(directory), str(directory / "serf"), *of_raft]
+
+    def _warn_of(self, paths: Sequence[str], directory: Path, needed: Sequence[str]) -> None:
+        obsolete = {*needed} - {*self._needed(directory)}  # the agent itself may have deleted these meanwhile
+        lost = [path for path in paths if path not in obsolete]
+        if not lost:
+            self._warnings.remove(LOST_DATA_FILES)
+            return
+        shown = lost[:1] if lost[0] == str(directory) else lost[:_PATHS_MAX]
+        self._warnings.add(
+            LOST_DATA_FILES,
+            f"Deleted or replaced while this agent runs: {', '.join(shown)}. Its next start will lack this data. Before"
+            " you stop it, ask 'txconsul operator doctor' what to do",
+        )
+
+    # ---- in the thread ----
+
+    def _find_lost(self, directory: Path, needed: Sequence[str]) -> list[str]:
+        self._identities = {path: self._identities.get(path) for path in needed}
+        self._seen.update(name for name in _KEPT if os.path.exists(directory / name))
+        return [
+            *[path for path in needed if _is_lost(self._is_same_file, path)],
+            *[str(directory / name) for name in sorted(self._seen) if _is_lost(os.stat, directory / name)],
+            *[
+                str(directory / name)
+                for name, text in self._texts.items()
+                if _is_lost(_has_text, directory / name, text)
+            ],
+        ]
+
+    def _is_same_file(self, path: str) -> bool:
+        status = os.stat(path)
+        first = self._identities[path] = self._identities[path] or (status.st_dev, status.st_ino)
+        return first == (status.st_dev, status.st_ino)
+
+
+def _has_text(path: Path, text: str) -> bool:
+    with path.open("rb") as file:
+        return text.encode() in file.read(_BYTES_MAX).lower()
+
+
+def _is_lost(is_intact: Callable[..., object], *arguments: object) -> bool:
+    """Other errors, such as a lack of descriptors, say nothing about the file."""
+    with suppress(OSError):
+        try:
+            return not is_intact(*arguments)
+        except _GONE:
+            return True
+    return False
