@@ -259,6 +259,18 @@ def writes_for_gone(store: Store, datacenter: str, name: str) -> list[Write]:
     return [] if node is None else [DeregisterRequest(datacenter=datacenter, node=node.node)]
 
 
+def has_returned(store: Store, member: Member) -> bool:
+    """
+    Return whether the agent of a member that was deregistered has registered its node again, from another address.
+
+    Gossip accepts the new address of a failed member only after half a minute, also if it was forced to leave.
+    """
+    node = store.tables.nodes.rows.get(member.name.lower())
+    if node is None or not node.id or _health(store, node.node):
+        return False
+    return node.address != str(ip_address(member.addr))
+
+
 def is_forgotten(store: Store, members: MemberIndex, name: str) -> bool:
     """Whether the node with this name has a gossip check, but no member."""
     return members.get(name) is None and bool(_health(store, name)) and member_of(store, members, name) is None

@@ -240,6 +240,9 @@ class Reconcile(Service):
         if member.status is MemberStatus.FAILED:
             return self._write(member_registration.writes_for_failed(store, self._members, datacenter, name))
         if member.status is MemberStatus.LEFT and not self._is_own(member):  # the next leader deregisters this server
+            is_reaped = self._members.get(member.name) is None
+            if not is_reaped and member_registration.has_returned(store, member):
+                return None
             return self._write(member_registration.writes_for_gone(store, datacenter, name))
         if member.status is not MemberStatus.ALIVE:
             return None
