@@ -246,7 +246,10 @@ class ReportTests(ClusterCase):
         """With C{tls}, no port counts as closed, and the probes of the ports leave no warning in the log."""
         tls = {"internal_rpc": self.files(SERVER) | VERIFIED}
         transports = {"lan": "tls", "wan": "tls"}
-        cluster = self.start(self.make(3, 1, tls=tls, ports={"serf_wan": 8302}, transports=transports))
+        cluster = self.make(3, 1, tls=tls, ports={"serf_wan": 8302}, transports=transports)
+        for agent in cluster.agents.values():
+            agent.wall_offset = openssl_time() - BEGAN_UTC - cluster.clock.now
+        self.start(cluster)
         cluster.advance(10)
         self.log.clear()
         self.assertEqual(self.findings(cluster["client1"]), {})

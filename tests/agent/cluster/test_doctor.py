@@ -153,6 +153,7 @@ class DoctorTests(SynchronousTestCase):
                 agent.wall_offset = end - seconds - BEGAN_UTC - cluster.clock.now
 
         let(20 * 3600)
+        cluster.advance(5)  # the client agent withdraws its report that the certificates are not yet valid
         self.assertEqual(self.examine(cluster["client1"]).status, 0)
         let(5.5 * 3600)
         found = cluster["client1"].ask("GET", "/v1/txconsul/diagnosis").json()["Findings"]
