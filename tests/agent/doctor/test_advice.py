@@ -365,7 +365,6 @@ def _add_tests(case, faults):
 
 _add_tests(AdviceTests, FAULTS | PLAIN_FAULTS)
 _add_tests(SecuredAdviceTests, FAULTS | SECURED_FAULTS)
-del SecuredAdviceTests.test_lost_zone, SecuredAdviceTests.test_removed_server  # remove-agent does not end these
 
 
 class TableTests(SynchronousTestCase):
