@@ -7,6 +7,7 @@ import json
 import re
 import shlex
 from base64 import b64decode
+from importlib import import_module
 from itertools import product
 from pathlib import Path
 
@@ -17,6 +18,7 @@ from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.job_statuses import statuses
 from tests.agent.doctor.faults import KEY, ROOT, UNKNOWN, FaultTestCase, SecuredFaultTestCase, expired
+from tests.agent.doctor.traffic import DNS_PORT
 from tests.cli.invoking import invoke
 from tests.net.tls.issued import SERVER, STRANGER
 from txconsul.agent.secure.operator_parts import UnadmittedMembers
@@ -166,6 +168,35 @@ def unadmitted_member(test):
     return test.leader, {}
 
 
+def missing_agent(test):
+    test.start(1)
+    test.client.kill()
+    test.leader.kill()
+    test.leader.start()
+    test.cluster.advance(60)
+    return test.leader, {}
+
+
+def deleted_dns_token(test):
+    test.start(1, **DNS_PORT)
+    test.do(test.client, "PUT", "agent/token/dns", {"Token": UNKNOWN})
+    token = test.do(test.leader, "PUT", "acl/token", {"TemplatedPolicies": [{"TemplateName": "builtin/dns"}]})
+    return test.client, {"SECRET_ID": token["SecretID"]}
+
+
+def early_root(test):
+    """The mesh's root was made while the clock was ahead."""
+    test.start(1, 0)
+    configuration = test.do(test.leader, "GET", "connect/ca/configuration")
+    test.leader.wall_offset += 7200
+    configuration["Config"]["PrivateKeyBits"] = 384
+    test.do(test.leader, "PUT", "connect/ca/configuration", configuration)
+    test.leader.wall_offset -= 7200
+    configuration["Config"]["PrivateKeyBits"] = 521
+    (test.folder / "ca.json").write_text(json.dumps(configuration))
+    return test.leader, {"FILE": str(test.folder / "ca.json")}
+
+
 #: Each makes a fault. It returns the agent to ask, and what an operator fills in; with a list, the command runs for
 #: each value. "at" is where the commands run, and "then" does what the advice says in words.
 FAULTS = {
@@ -179,6 +210,9 @@ FAULTS = {
     many_failed_clients: "failed-node",
     failed_datacenter: "failed-datacenter",
     expired_root: "expiring-certificate",
+    early_root: "early-certificate",
+    missing_agent: "missing-agent",
+    deleted_dns_token: "failing-requests",
     deleted_agent_token: "refused-agent-token",
     deleted_server_token: "missing-permission",
     deleted_service_token: "missing-permission",
@@ -370,11 +404,14 @@ _add_tests(SecuredAdviceTests, FAULTS | SECURED_FAULTS)
 class TableTests(SynchronousTestCase):
     def test_complete(self):
         """Each kind of finding with commands has a fault, or is in L{NOT_RUN}."""
-        problems = set()
-        for path in Path(doctor.__file__).parent.rglob("*.py"):
+        problems, folder = set(), Path(doctor.__file__).parent
+        for path in folder.rglob("[!_]*.py"):
+            module = import_module(".".join([doctor.__name__, *path.relative_to(folder).with_suffix("").parts]))
             for node in ast.walk(ast.parse(path.read_text())):
                 fields = {one.arg: one.value for one in node.keywords} if isinstance(node, ast.Call) else {}
-                if "commands" in fields and isinstance(fields.get("problem"), ast.Constant):
-                    problems.add(fields["problem"].value)
-        self.assertIn("failed-node", problems)
+                if "commands" in fields and "problem" in fields:
+                    problem = fields["problem"]
+                    choices = (problem.body, problem.orelse) if isinstance(problem, ast.IfExp) else (problem,)
+                    problems |= {eval(ast.unparse(choice), vars(module)) for choice in choices}
+        self.assertLess({"failed-node", "missing-agent", "failing-requests"}, problems)
         self.assertEqual(problems - {*(FAULTS | PLAIN_FAULTS | SECURED_FAULTS).values(), *NOT_RUN}, set())
