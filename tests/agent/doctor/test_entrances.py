@@ -10,10 +10,14 @@ from tests.agent.cluster.envoys import SECRET
 from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
 from tests.agent.doctor.faults import UNKNOWN
 from tests.agent.doctor.traffic import DNS_PORT, look_up
-from txconsul.dns.message import SERVFAIL
+from tests.dns.asking import question
+from tests.xds.envoy import Envoy
+from txconsul.dns.message import SERVFAIL, read_rcode
 from txconsul.endpoints.operator.doctor.entrances import RATE_LIMITED
-from txconsul.errors import Unavailable
+from txconsul.errors import InvalidRequest, Unavailable
+from txconsul.leader.mesh.leaf_signing import LeafSigner
 from txconsul.records.operator.entrances import FAILING_REQUESTS
+from txconsul.xds.envoy_protobuf import LISTENER
 
 RECURSOR = "10.9.9.9"
 
@@ -176,3 +180,37 @@ class EntranceTests(MeshTestCase):
         self.disconnect()
         self.cluster.advance(3)
         self.assertEqual(self.findings(self.client), [])
+
+    def test_rejectedConfiguration(self):
+        self.start()
+        self.sidecar()
+        say = Envoy.say
+
+        def reject(envoy, url, **fields):
+            is_rejected = url == LISTENER and "response_nonce" in fields
+            say(envoy, url, **fields, **({"error_detail": {"message": "bad"}} if is_rejected else {}))
+
+        self.patch(Envoy, "say", reject)
+        self.connect()
+        self.cluster.advance(3)
+        self.assertFound(self.client, "web-sidecar-proxy: Envoy has rejected")
+
+    def test_signing(self):
+        """Requests of users fail, although the probe gets its certificate."""
+        self.start()
+
+        async def fail(*arguments):
+            raise InvalidRequest("the role forbids this name")
+
+        self.patch(LeafSigner, "_sign_leaf", fail)
+        self.repeat(lambda second: self.ask("GET", f"agent/connect/ca/leaf/web{second}", status=500))
+        self.assertFound(self.server, "^Requests for certificates fail at server1.* the role forbids this name")
+
+    def test_queryWithItsOwnToken(self):
+        """A DNS query by gRPC may have a token. A wrong one is the caller's mistake."""
+        self.start(acl=ACL, **DNS_PORT)
+        dns = self.server.agent.listeners.dns.with_token(UNKNOWN)
+        self.repeat(
+            lambda _: self.assertEqual(read_rcode(dns.respond(question("a.service.consul", "A"), True)), SERVFAIL)
+        )
+        self.assertEqual(self.findings(self.server), [])
