@@ -78,6 +78,16 @@ class HistoryTests(BrowserTestCase):
             self.open(path)
             self.sees("run Consul or an older release")
 
+    def test_unseen(self) -> None:
+        """A node whose agent the leader has not seen is not shown as healthy."""
+        diagnosis = self.api("GET", "/v1/txconsul/diagnosis")
+        diagnosis["Examination"]["Reports"][0]["Unseen"] = [{"Nodes": [diagnosis["Agent"]], "Count": 1}]
+        self.run_first(responding("/diagnosis", diagnosis))
+        self.open("dc1/nodes")
+        self.sees("unseen", "needs attention")
+        self.open(f"dc1/nodes/{diagnosis['Agent']}")
+        self.sees("unseen", "not seen since")
+
     def test_faults(self) -> None:
         """Only working probes mean "healthy". A telephone shows a cause first, with its consequences."""
         diagnosis = {**self.api("GET", "/v1/txconsul/diagnosis"), "Findings": [], "NotChecked": [], "Retrying": []}

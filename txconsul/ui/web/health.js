@@ -10,8 +10,9 @@ await loadStyles("catalog");
 
 export { Status };
 
-// In lists, the worst is first. A node has "failed" if its agent does not respond to gossip.
-const STATUSES = ["failed", "critical", "warning", "maintenance", "passing"];
+// In lists, the worst is first. A node has "failed" if its agent does not respond to gossip, and is "unseen" if
+// the leader has not seen its agent since a start or a restore.
+const STATUSES = ["failed", "critical", "warning", "unseen", "maintenance", "passing"];
 const CELLS_MAX = 12; // up to so many instances, each has a cell of its own in the bar
 
 export const rank = (status) => STATUSES.indexOf(status);

@@ -120,10 +120,11 @@ export function agentState(checks) {
   return gossip.Status === "critical" ? "failed" : "alive";
 }
 
-// The status of a node follows from its own checks, not from those of its services.
-export function statusOfNode(node) {
+// The status of a node follows from its own checks, not from those of its services. unseen: of useUnseen.
+export function statusOfNode(node, unseen) {
   const checks = ownChecks(node);
   const status = worst(checks);
+  if (status === "passing" && !node.PeerName && unseen.has(node.Node)) return "unseen";
   return status === "critical" && agentState(checks) === "failed" ? "failed" : status;
 }
 

@@ -1,4 +1,6 @@
 // What is wrong in a datacenter, for the overview and for the marks in the sidebar.
+import { useEffect, useMemo } from "../vendor/preact-htm.js";
+import { Signal, useSignal } from "../signal.js";
 import { url } from "./api.js";
 import { useLive } from "./live.js";
 import { storedToken } from "./token.js";
@@ -15,6 +17,22 @@ export function useDiagnosis(dc, options = ON_A_PAGE) {
   const key = `${storedToken()?.SecretID} ${dc}`;
   if (hasJobsOfLeader(result.data?.Summary)) lastWithLeader = { key, diagnosis: result.data };
   return { ...result, withLeader: result.data && lastWithLeader.key === key ? lastWithLeader.diagnosis : undefined };
+}
+
+// The names of the agents that the leader misses in the gossip pool, as JSON. Their checks in the catalog are old.
+const unseen = new Signal("[]");
+
+// The sidebar shares them, so that a page needs no request for the diagnosis, which its token may not read.
+export function useSharingOfUnseen(diagnosis) {
+  const groups = (diagnosis?.Examination?.Reports || []).flatMap((report) => report.Unseen || []);
+  const names = JSON.stringify(groups.flatMap((group) => group.Nodes || []));
+  useEffect(() => unseen.set(names), [names]);
+}
+
+// The set of these names.
+export function useUnseen() {
+  const names = useSignal(unseen);
+  return useMemo(() => new Set(JSON.parse(names)), [names]);
 }
 
 // Backups, replication and peers are jobs of the leader.

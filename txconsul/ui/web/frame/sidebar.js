@@ -7,6 +7,7 @@ import {
   markOfCatalog,
   markOfFindings,
   useDiagnosis,
+  useSharingOfUnseen,
   useWorstOfCatalog,
 } from "../data/diagnosis.js";
 import { Icon } from "../icons.js";
@@ -50,6 +51,7 @@ function useMarks(dc) {
   const [deniedIn, setDeniedIn] = useState(null); // each refusal is a line in the agent's log, so it is not repeated
   const { data: diagnosis, error } = useDiagnosis(deniedIn === dc ? null : dc, SLOWLY);
   const failing = useWorstOfCatalog(dc, SLOWLY).data;
+  useSharingOfUnseen(diagnosis);
   useEffect(() => {
     if (error?.status === 403) setDeniedIn(dc);
   }, [error]);

@@ -3,6 +3,7 @@ import { html } from "../../vendor/preact-htm.js";
 import { url } from "../../data/api.js";
 import { ServiceHealth, Since, Status } from "../../health.js";
 import { agentState, ownChecks, proportions, statusOfNode, useInstancesOfNode } from "../../instances.js";
+import { useUnseen } from "../../data/diagnosis.js";
 import { useLive } from "../../data/live.js";
 import { useVersions } from "../../data/members.js";
 import { options } from "../../options.js";
@@ -43,12 +44,13 @@ const TABS = [
 
 function Summary({ dc, node, instances: { data: instances = [] }, timeOf }) {
   const versionOf = useVersions(dc);
+  const unseen = useUnseen();
   const checks = ownChecks(node);
   const facts = [
-    ["Status", html`<${Status} status=${statusOfNode(node)} /> <${Since} of=${timeOf(causesOf(checks)[0])} />`],
+    ["Status", html`<${Status} status=${statusOfNode(node, unseen)} /> <${Since} of=${timeOf(causesOf(checks)[0])} />`],
     ["Instances", instances.length ? html`<${ServiceHealth} service=${proportions(instances)} />` : ""],
     ["Address", node.Address],
-    ["Agent", AGENTS[agentState(checks)]],
+    ["Agent", unseen.has(node.Node) ? "not seen since a start or a restore" : AGENTS[agentState(checks)]],
     ["Version", versionOf(node)],
   ];
   return html`<${Facts} across facts=${facts} />`;

@@ -4,6 +4,7 @@ import { url } from "../../data/api.js";
 import { ROWS_MAX, Status, attention, isFailing, rank, statusOfCheck, useFailing, worst } from "../../health.js";
 import { agentState, isProxy, ownChecks, statusOfNode } from "../../instances.js";
 import { byText } from "../../list.js";
+import { useUnseen } from "../../data/diagnosis.js";
 import { useLive } from "../../data/live.js";
 import { useVersions } from "../../data/members.js";
 import { Heading, Loaded, Nothing, plural } from "../../parts.js";
@@ -49,8 +50,8 @@ const ORDERS = {
 };
 
 // status: that of the node itself. causes: its own, or else those of its services; ofServices: the worst of these.
-function withHealth(node) {
-  const status = statusOfNode(node);
+function withHealth(node, unseen) {
+  const status = statusOfNode(node, unseen);
   const failing = (node.Checks || []).filter((check) => check.ServiceID && check.Status !== "passing");
   const isMaintenance = (check) => statusOfCheck(check) === "maintenance";
   const paused = new Set(failing.filter(isMaintenance).map((check) => check.ServiceID));
@@ -94,9 +95,10 @@ export function Nodes({ dc }) {
   const times = new Map((failing?.Nodes || []).map((row) => [row.Name, row]));
   const flapping = useFlapping(dc);
   const versionOf = useVersions(dc);
+  const unseen = useUnseen();
   const nodes = useMemo(
-    () => (result.data || []).map((node) => ({ ...withHealth(node), version: versionOf(node) })),
-    [result.data, versionOf],
+    () => (result.data || []).map((node) => ({ ...withHealth(node, unseen), version: versionOf(node) })),
+    [result.data, versionOf, unseen],
   );
   const versions = valueChoices("version", "Version", nodes, minorVersions, query);
   const choices = [STATUS, ...versions.map((choice) => ({ ...choice, test: hasVersion })), SORT];
