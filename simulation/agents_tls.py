@@ -17,9 +17,9 @@ from txconsul.connect.certificate_parsing import PrivateKey, read_certificate
 from txconsul.connect.spiffe import AuthorityID
 from txconsul.testing.memory_agent import BEGAN_UTC
 
-#: OpenSSL verifies certificates with the real time, so they are valid from yesterday on, for longer than any run.
-_DAY, _LIFETIME = 86400.0, 3650 * 86400.0
-_HOUR = 3600.0
+_DAY, _HOUR = 86400.0, 3600.0
+#: OpenSSL verifies certificates with the real time, and the doctor with the simulated one. They are valid at both.
+_START, _REMAINING = BEGAN_UTC - 365 * _DAY, 3650 * _DAY
 
 
 def tls_configuration(datacenters: Sequence[str]) -> dict[str, object]:
@@ -45,10 +45,14 @@ def present_offset() -> float:
     return (openssl_time() // _HOUR - 3) * _HOUR - BEGAN_UTC
 
 
+def _lifetime() -> float:
+    return openssl_time() - _START + _REMAINING
+
+
 @cache
 def _authority(name: str) -> tuple[str, PrivateKey]:
     key, _ = signing.new_key("ec", 256, os.urandom)
-    return signing.root(key, 1, name, AuthorityID("simulation.consul"), openssl_time() - 30 * _DAY, _LIFETIME), key
+    return signing.root(key, 1, name, AuthorityID("simulation.consul"), _START, _lifetime()), key
 
 
 @cache
@@ -61,9 +65,7 @@ def certificate_files(datacenters: tuple[str, ...], kind: str = "valid") -> dict
     """
     ca, _ = _authority("Simulation CA")
     issuer, issuer_key = _authority("Another CA" if kind == "foreign" else "Simulation CA")
-    start, lifetime = (
-        (openssl_time() - 20 * _DAY, 10 * _DAY) if kind == "expired" else (openssl_time() - _DAY, _LIFETIME)
-    )
+    start, lifetime = (openssl_time() - 20 * _DAY, 10 * _DAY) if kind == "expired" else (_START, _lifetime())
     key, key_pem = signing.new_key("ec", 256, os.urandom)
     names = x509.SubjectAlternativeName([x509.DNSName(f"server.{datacenter}.consul") for datacenter in datacenters])
     certificate = signing.leaf(names, key.public_key(), read_certificate(issuer), issuer_key, 2, start, lifetime)
