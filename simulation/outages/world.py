@@ -134,6 +134,9 @@ class OutagesWorld:
     def _check_doctor(self) -> None:
         """Check that the doctor has no finding. This comes last, so that it changes nothing for the other rules."""
         self._remove_revoked_service()
+        dc = self._dc
+        if "dns" in dc.revoked or dc.token_end < float("inf"):  # only an operator can replace such a token
+            dc.client.ask("PUT", "/v1/agent/token/dns", {"Token": TOKEN}, {"X-Consul-Token": RECOVERY_TOKEN})
         DoctorRules(self._dc.cluster, TOKEN).check_findings_end()
 
     def _trace(self, line: str) -> None:
