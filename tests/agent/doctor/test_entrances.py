@@ -19,6 +19,7 @@ from txconsul.leader.mesh.leaf_signing import LeafSigner
 from txconsul.records.operator.entrances import FAILING_REQUESTS
 from txconsul.xds.envoy_protobuf import LISTENER
 
+WITHOUT_NODES = "3f0c2a77-61be-4d0a-9c55-7b1e8a4d2c90"
 RECURSOR = "10.9.9.9"
 
 
@@ -95,7 +96,9 @@ class EntranceTests(MeshTestCase):
             self.ask("PUT", f"agent/token/{kind}", {"Token": SECRET})
             self.repeat(request, 7)
             self.assertEqual(self.findings(self.client), [])
-        self.ask("PUT", "agent/token/dns", {"Token": self.operator_token()})
+        self.ask("PUT", "acl/policy", {"Name": "services", "Rules": 'service_prefix "" { policy = "read" }'})
+        self.ask("PUT", "acl/token", {"SecretID": WITHOUT_NODES, "Policies": [{"Name": "services"}]})
+        self.ask("PUT", "agent/token/dns", {"Token": WITHOUT_NODES})
         self.cluster.advance(3)
         self.assertFound(self.client, "it may read no node")
 

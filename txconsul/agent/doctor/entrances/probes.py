@@ -72,9 +72,10 @@ class EntranceProbes:
         decision, is_for_dns = authorizer.decision, entrance == DNS and token != self._tokens.default
         if not is_for_dns or decision is None or authorizer.accessor == UNKNOWN_ACCESSOR:
             return ()
-        if any(decision.may_some("read", resource) for resource in ("node", "service", "query")):
+        # An instance is left out of an answer if its node cannot be read.
+        if decision.may_some("read", "node") or decision.may_some("read", "query"):
             return ()
-        return [replace(failure, error="it may read no node, service or prepared query")]
+        return [replace(failure, error="it may read no node and no prepared query")]
 
     async def _permissions(self, resolver: TokenResolver, token: str) -> Authorizer:
         try:
