@@ -7,7 +7,7 @@ their first use, and then follow each change of a row.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from txconsul.records.base import Record
 from txconsul.records.operator.autopilot import SECURE_KEYS, SystemMetadataEntry, SystemMetadataRequest
@@ -22,7 +22,9 @@ from txconsul.records.secure.cluster import (
     encode,
 )
 from txconsul.state.db.watches import metadata
-from txconsul.state.store import Store
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
 
 PREFIX = SECURE_KEYS
 _CLUSTER = f"{PREFIX}cluster"

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from txconsul.agent.doctor.member_history import MemberHistory
 from txconsul.agent.doctor.problem_groups import ProblemGroups
 from txconsul.door.authorizer import Authorizer
-from txconsul.door.server_context import ServerContext
 from txconsul.records.operator.client_problems import AWAITED_AGENT, MISSING_AGENT, ClientProblem, ProblemGroup
 from txconsul.records.operator.doctor import LostServer
 from txconsul.state.secure import secure_state
 from txconsul.steps import Steps
+
+if TYPE_CHECKING:
+    from txconsul.door.server_context import ServerContext
 
 #: Seconds after which an unseen agent is a finding. An agent tries to join every 30 s.
 AWAITED_SECONDS = 60.0
