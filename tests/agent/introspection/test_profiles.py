@@ -67,7 +67,12 @@ class ProfileTests(SynchronousTestCase):
         """The function that uses the CPU time is named."""
         making: Any = self.profiles.make("profile", 5, False)
         self.assertRaises(TxconsulError, self.profiles.make, "profile", 5, False)
-        burn(0.5)  # five times what is expected below: the system's timer can be late
+        taken, stacks = [], profiles._stacks_of_threads
+        self.patch(profiles, "_stacks_of_threads", lambda: taken.append(None) or stacks())
+        for _ in range(100):  # on a busy machine, the system's timer can be late by more than half a second
+            burn(0.2)
+            if len(taken) >= 20:
+                break
         self.clock.advance(5)
         measures, samples = read(self.successResultOf(making))
         self.assertEqual(measures["cpu"], "nanoseconds")
