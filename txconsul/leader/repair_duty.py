@@ -32,6 +32,8 @@ class RepairDuty(StateWatcher):
 
     def __init__(self, server: ServerContext, has_primary_intentions: Callable[[], Awaitable[bool]] | None) -> None:
         """
+        Make the duty of one server.
+
         @param has_primary_intentions: returns whether this datacenter has copies of all config entries that replace
             the old intentions; None in the primary datacenter.
         """
@@ -65,7 +67,11 @@ class RepairDuty(StateWatcher):
             self._check_in(RETRY.pause(self._failures))
 
     async def _repair_all(self, tables: Tables) -> None:
-        """@raise InvalidRequest: a command had no effect. The others were proposed nevertheless."""
+        """
+        Propose all repairs that the state needs.
+
+        @raise InvalidRequest: a command had no effect. The others were proposed nevertheless.
+        """
         server, is_copied = self._server, self._has_primary_intentions
         here = f".{server.status.datacenter}"
         may_skip = not any(name.endswith(here) for name in server.leader.servers_without(UNCHECKED_ENTRIES))
@@ -114,6 +120,10 @@ class RepairDuty(StateWatcher):
         return repair.problem(result)
 
     def _require_same_state(self, tables: Tables) -> None:
-        """@raise Unavailable: a command would be applied to a restored state, whose intentions it could delete."""
+        """
+        Refuse to go on if another snapshot was restored meanwhile.
+
+        @raise Unavailable: a command would be applied to a restored state, whose intentions it could delete.
+        """
         if self._server.consensus.is_restoring or tables is not self._store.tables:
             raise Unavailable("the restore of a snapshot has interrupted the repairs")

@@ -68,6 +68,8 @@ def mapping_steps(record: type[R], raw: Mapping[str, object], weak: bool = True)
 @dataclass(frozen=True)
 class DecodedConfig(Generic[R]):
     """
+    Has the settings of an untyped map, and what could not be read.
+
     @ivar settings: an invalid field has its zero value.
     @ivar unknown: the dotted names of unknown fields, and of second spellings with other values.
     @ivar errors: one for each invalid value. They have no values of text fields, which may be secrets.
@@ -305,7 +307,11 @@ class _Reader:
             return expected()
 
     def check_duration(self, nanoseconds: float) -> None:
-        """@raise BadDuration: the number must be meant in seconds."""
+        """
+        Validate a duration that is given as a number.
+
+        @raise BadDuration: the number must be meant in seconds.
+        """
         check_nanoseconds(nanoseconds)
 
     def shown(self, raw: object) -> str:

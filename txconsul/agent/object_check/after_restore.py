@@ -44,7 +44,11 @@ class RestoredObjects(Service):
     jobs = NoJob("its results are a finding of their own")
 
     def __init__(self, server: ServerContext, plugins: CAPlugins, now: Callable[[], float]) -> None:
-        """@param now: returns the time of day, in seconds since 1970."""
+        """
+        Begin without a restore, and so without failures.
+
+        @param now: returns the time of day, in seconds since 1970.
+        """
         self._server = server
         self._plugins = plugins
         self._now = now

@@ -47,7 +47,11 @@ def read_loose_json(text: str) -> tuple[list[Item], str]:
 
 
 class _Reader:
-    """@ivar read_up_to: the end of the last value that has an effect."""
+    """
+    Reads the JSON of a stored policy, with the faults that Consul accepts.
+
+    @ivar read_up_to: the end of the last value that has an effect.
+    """
 
     def __init__(self, text: str) -> None:
         self._text = text

@@ -28,7 +28,11 @@ class UnseenAgents:
     """See L{txconsul.door.server_context.UnseenAccess}. Only a leader knows them."""
 
     def __init__(self, store: Store, now_utc: Callable[[], float], writer: Callable[[], SecureAccess | None]) -> None:
-        """@param writer: returns None unless the cluster is secured."""
+        """
+        Begin without unseen agents.
+
+        @param writer: returns None unless the cluster is secured.
+        """
         self._store = store
         self._now_utc = now_utc
         self._writer = writer

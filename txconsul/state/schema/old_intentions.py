@@ -27,7 +27,11 @@ class OldIntentions:
     """Has one entry for each destination."""
 
     def __init__(self, note: Callable[..., None]) -> None:
-        """@param note: records touched watch keys."""
+        """
+        Begin without old intentions.
+
+        @param note: records touched watch keys.
+        """
         self._note = note
         self._entries: dict[str, ServiceIntentionsConfigEntry] = {}
 

@@ -103,7 +103,11 @@ def check_entrances(examination: Examination) -> Iterator[Finding]:
 def _failing_requests(
     kind: str, reported: Sequence[_Reported], clients: ProblemGroup, examination: Examination
 ) -> Finding:
-    """@param clients: those that have sent the servers a report, which has no error."""
+    """
+    Return the finding for one kind of failing requests.
+
+    @param clients: those that have sent the servers a report, which has no error.
+    """
     entrance, _, cause = kind.partition(".")
     nodes = sorted({*clients.nodes, *[node for node, _ in reported]})
     count = len(nodes) + clients.count - len(clients.nodes)
