@@ -39,6 +39,7 @@ OPTIONAL = {
     "AgentContext.check_promotion": "without it, the request is refused",
     "Budget.extra_bytes": "it sizes caches",
     "CacheBudget.count_instances": "it sizes caches",
+    "DNSServer.hides_all": "it chooses what the doctor counts, and changes no response",
     "Fetcher.may_follow": "the default is the strict rule",
     "GossipPool.keeps_failed": "it chooses addresses for the next start, and the class is public",
     "GossipPool.refuse": "the class is public. Agents make their pools with Pools._pool, which requires it",

@@ -107,10 +107,14 @@ class ACLDisabled(RequestRefused):
 
 
 class Forbidden(RequestRefused):
-    """The configuration does not allow this to any client."""
+    """The configuration does not allow this, whatever the token is. @ivar setting: the one that refuses it."""
 
     status = 403
     text = "Forbidden"
+
+    def __init__(self, text: str | None = None, setting: str = "") -> None:
+        super().__init__(text)
+        self.setting = setting
 
 
 class NotFound(RequestRefused):
@@ -149,6 +153,12 @@ class TooLarge(RequestRefused):
 
     status = 413
     text = "Request body too large"
+
+
+class AboveLoweredLimit(TooLarge):
+    """The request is larger than a limit that the configuration has set below its default."""
+
+    is_limit = True
 
 
 class TooManyRequests(RequestRefused):

@@ -50,8 +50,18 @@ class LastingTests(SynchronousTestCase):
         """Bursts are no finding, however large."""
         for _ in range(3):
             self.assertEqual(self.send(5, 100, 0), [])
-            self.send(10, 0, 0)
+            self.send(10, 0, 1)
         self.assertEqual(self.send(6, 1, 0), [100])
+
+    def test_rareRequests(self):
+        """Three failures without a success between them last, until two more requests are due."""
+        for gap, served, expected in ((59, 1, []), (125, 0, []), (59, 0, [100])):
+            self.setUp()
+            for _ in range(3):
+                self.send(gap, 0, served)
+                self.send(1, 1, 0)
+            self.assertEqual(self.send(120, 0, 0), expected)
+        self.assertEqual(self.send(1, 0, 0), [])
 
     def test_end(self):
         """Requests that succeed end a finding sooner than silence does."""

@@ -13,9 +13,10 @@ from twisted.python.failure import Failure
 
 from txconsul.api.responses import error_response
 from txconsul.api.settings import HTTPSettings
-from txconsul.errors import TooLarge, TxconsulError
+from txconsul.errors import AboveLoweredLimit, TooLarge, TxconsulError
 from txconsul.http.request import BodyTooLarge, Request
 from txconsul.http.response import HTTPResponse
+from txconsul.records.txn import DATA_BYTES
 
 #: The limit for paths without one of their own. Consul has none for them, and accepts what fits into its memory. This
 #: is enough for a config entry with more than a hundred thousand intentions. L{txconsul.http.parser} limits the sum of
@@ -30,6 +31,11 @@ _SETTINGS_PAGE = "https://developer.hashicorp.com/docs/agent/config/config-files
 _KV = b"/v1/kv/", b"/v1/txconsul/kv/"
 _TXN = b"/v1/txn"
 _SNAPSHOT = b"/v1/snapshot"
+
+
+def too_large(text: str, limit: int, default: int) -> TooLarge:
+    """Return the error for a request above a configurable limit. Above the default, it is the caller's mistake."""
+    return AboveLoweredLimit(text) if limit < default else TooLarge(text)
 
 
 class Spool:
@@ -69,8 +75,19 @@ class Bodies:
 
     _log = Logger("txconsul.http")
 
-    def __init__(self, settings: HTTPSettings, authorize: Callable[[Request], object]) -> None:
-        """@param authorize: checks the token of a request with a large snapshot. It may return a Deferred."""
+    def __init__(
+        self,
+        settings: HTTPSettings,
+        authorize: Callable[[Request], object],
+        count_failure: Callable[[TxconsulError, Request], None],
+    ) -> None:
+        """
+        Use the limits of some settings.
+
+        @param authorize: checks the token of a request with a large snapshot. It may return a Deferred.
+        @param count_failure: is told of each body that is too large.
+        """
+        self._count_failure = count_failure
         self._settings = settings
         self._authorize = authorize
 
@@ -88,7 +105,8 @@ class Bodies:
     def refusal_response(self, request: Request, reason: Exception) -> HTTPResponse:
         """The response to a request whose body was refused."""
         if isinstance(reason, TooLarge):
-            return error_response(self._settings, self._too_large(request, reason))
+            reason = self._too_large(request, reason)
+            self._count_failure(reason, request)
         if isinstance(reason, TxconsulError):
             return error_response(self._settings, reason)
         self._log.failure("Failed to store a request body", Failure(reason))
@@ -101,9 +119,9 @@ class Bodies:
         if not isinstance(reason, BodyTooLarge):
             return reason
         if setting:
-            return TooLarge(f"{reason}. See {_SETTINGS_PAGE}#{setting}.")
+            return too_large(f"{reason}. See {_SETTINGS_PAGE}#{setting}.", self.take(request)[0], DATA_BYTES)
         if path != _SNAPSHOT and 0 < self._settings.body_bytes_max < BODY_BYTES_MAX:
-            return TooLarge(f"{reason}. See limits.http_max_request_body_size in the agent configuration.")
+            return AboveLoweredLimit(f"{reason}. See limits.http_max_request_body_size in the agent configuration.")
         return reason
 
 

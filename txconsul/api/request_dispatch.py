@@ -100,6 +100,7 @@ class APIDispatcher(API):
         self._entrance = metrics.entrances[HTTP]
         resolver = RequestResolver(self, routes, metrics)
         self._resolve = resolver.resolve
+        self._timer_of = resolver.timer_of
         self.path_of = resolver.path_of
         #: For requests without a token. A L{RouteCall} that a head keeps is valid while this is the same object.
         self._anonymous = Context()
@@ -175,7 +176,7 @@ class APIDispatcher(API):
     def _check_writer(self, request: Request) -> None:
         source = parse_ip(request.client.rpartition(":")[0].strip("[]"))
         if source is None or not any(source in network for network in self.settings.write_networks):
-            raise Forbidden("Access is restricted")
+            raise Forbidden("Access is restricted", "http_config.allow_write_http_from")
 
     # ---- errors ----
 
@@ -193,7 +194,7 @@ class APIDispatcher(API):
             return responses.no_route_response(error, head, request.method)
         if is_outage(error):
             self._failed.add()
-        self._count_failure(error, call)
+        self.count_failure(error, request, call)
         if call is not None and call.errors is not None:
             call.errors.add()
         has_meta = call is not None and call.action.meta_on_error and not isinstance(error, BadCacheControl)
@@ -217,17 +218,19 @@ class APIDispatcher(API):
             return self._refuse(error, call, request)
         return self._internal_error(Failure(), call, request)
 
-    def _count_failure(self, error: object, call: RouteCall | None) -> None:
+    def count_failure(self, error: object, request: Request, call: RouteCall | None = None) -> None:
         """Count a failure for the doctor. Each route is judged apart, so that many reads do not hide failing writes."""
-        if call is None:
-            return
         token = self._anonymous.token
-        if cause := cause_of(error, has_own_token=bool(token) and same_secret(token, call.context.token)):
-            (_, method), (_, path) = call.timer.identity.labels
-            self._entrance.failed(cause, error, f"{method} /{path.replace('_', '/')}", call.timer.count_all)
+        cause = cause_of(error, has_own_token=bool(token and call and same_secret(token, call.context.token)))
+        timer = None if not cause else call.timer if call else self._timer_of(request.method, request.target)
+        if timer is not None:
+            if call is None:
+                timer.add(0)
+            (_, method), (_, path) = timer.identity.labels
+            self._entrance.failed(cause, error, f"{method} /{path.replace('_', '/')}", timer.count_all)
 
     def _internal_error(self, reason: Failure, call: RouteCall | None, request: Request) -> HTTPResponse:
-        self._count_failure(reason.value, call)
+        self.count_failure(reason.value, request, call)
         self._failed.add()
         self.log.failure("Request failed: method={method}", reason, method=request.method)
         return responses.error_response(self.settings, TxconsulError())

@@ -157,6 +157,12 @@ class RequestResolver:
         route, _ = self._route(path, path)
         return "other" if route is None else route.path.decode()
 
+    def timer_of(self, verb: bytes, target: bytes) -> Sample | None:
+        """Return the metric for a request that was refused before it had a L{RouteCall}; None if it has no route."""
+        path = target.partition(b"?")[0]
+        route, _ = self._route(path, path)
+        return route and self._timer(verb.decode() if verb in _COMMON_METHODS else OTHER, route.path)
+
     def _resolve(self, verb: bytes, route: Route, target: RequestTarget, suffix: bytes) -> RouteCall | HTTPResponse:
         """See L{resolve}. @param suffix: the path after the route's own."""
         method = verb.decode("latin-1")
@@ -208,7 +214,7 @@ class RequestResolver:
     def _refuse_blocked(self, verb: bytes, target: RequestTarget) -> None:
         blocked = self._settings.blocked
         if blocked and is_blocked(blocked, verb.decode("latin-1"), target):
-            raise Forbidden("Endpoint is blocked by agent configuration")
+            raise Forbidden("Endpoint is blocked by agent configuration", "http_config.block_endpoints")
 
     def _timer(self, method: str, path: bytes) -> Sample:
         timer = self._timers.get((method, path))

@@ -12,6 +12,7 @@ import msgspec
 from twisted.internet.defer import Deferred
 
 from txconsul.api.actions import API, IGNORED, Action, RouteCall
+from txconsul.api.body_limits import too_large
 from txconsul.api.responses import json_value, meta_fields
 from txconsul.api.route_definition import Route, check_cache_control, datacenter, options_of, respond
 from txconsul.api.txn_input import OpInput, read_operation
@@ -24,7 +25,7 @@ from txconsul.errors import BadRequest, TooLarge
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.language.go.quote import quote
-from txconsul.records.txn import TXN_OPS_MAX, TxnOp, TxnReadRequest, TxnRequest, TxnResponse
+from txconsul.records.txn import DATA_BYTES, TXN_OPS, TXN_OPS_MAX, TxnOp, TxnReadRequest, TxnRequest, TxnResponse
 
 #: The most operations on nodes, services and checks. Each takes four times as long as one on a key.
 CATALOG_OPS_MAX = TXN_OPS_MAX // 4
@@ -39,8 +40,8 @@ def _read_ops(api: API, body: bytes) -> tuple[TxnOp, ...]:
             return ()
         if not isinstance(items, list):
             raise json.BadJSON("json: cannot unmarshal a value that is no array into a list of operations")
-        if len(items) > api.settings.txn_max_ops:
-            raise TooLarge(f"Transaction contains too many operations ({len(items)} > {api.settings.txn_max_ops})")
+        if len(items) > (limit := api.settings.txn_max_ops):
+            raise too_large(f"Transaction contains too many operations ({len(items)} > {limit})", limit, TXN_OPS)
         if len(items) > CATALOG_OPS_MAX and (count := sum(map(_is_about_catalog, items))) > CATALOG_OPS_MAX:
             raise TooLarge(
                 f"Transaction contains too many operations on nodes, services and checks ({count} > {CATALOG_OPS_MAX})"
@@ -63,7 +64,9 @@ def _convert_operation(api: API, op: OpInput) -> TxnOp | None:
             raise TooLarge(f"Key is too long ({len(op.kv.key)} > {KEY_BYTES_MAX} bytes)")
         size, limit = len(op.kv.value or b""), api.settings.kv_max_value_size
         if size > limit:
-            raise TooLarge(f"Value for key {quote(op.kv.key)} is too large ({size} > {limit} bytes)")
+            raise too_large(
+                f"Value for key {quote(op.kv.key)} is too large ({size} > {limit} bytes)", limit, DATA_BYTES
+            )
         # other routes refuse such a key as part of their path
         is_checked = op.kv.verb in STORING_VERBS and not api.settings.keep_unprintable
         if is_checked and not op.kv.key.decode("utf-8", "replace").isprintable():

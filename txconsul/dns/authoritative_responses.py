@@ -49,6 +49,7 @@ from txconsul.errors import TxconsulError
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.catalog.services import SERVERS_SERVICE
+from txconsul.records.operator.entrances import SETTING
 
 #: Name servers in one response.
 NAME_SERVERS_MAX = 3
@@ -194,6 +195,7 @@ class Responder:
         if not subject.domain_labels:
             if self._resolve is not None:
                 return DNSReply(refusal(question, form, SERVFAIL, True), forward=True)
+            self._count_other_domain(question, lookups)
             return DNSReply(refusal(question, form, REFUSED))
         name, domain = question.name[: -subject.domain_labels], question.name[-subject.domain_labels :]
         records = AnswerRecords(self._context, question, domain, lookups, self._room(form, question.type))
@@ -214,6 +216,13 @@ class Responder:
                 message.authority.append(self._soa_record(question.name))
         _add_edns(form, message, subject.lookup is None or subject.lookup.kind != "query")
         return DNSReply(message)
+
+    def _count_other_domain(self, question: Question, lookups: Lookups) -> None:
+        """Count a refused query for Consul's default domain. Clients that send it expect this agent to serve that."""
+        if lower_name(question.name[-1:]) == (b"consul",):
+            lookups.is_cacheable = False
+            text = f"names in consul. are refused, since the setting domain is {format_name(self._zone.domain)}"
+            self._reader.metrics.count_refusal(SETTING, text)
 
     def _authoritative_response(self, question: Question, form: Form) -> Message:
         """An authoritative response without records."""

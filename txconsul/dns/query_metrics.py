@@ -61,6 +61,10 @@ class QueryMetrics:
         """Count a query that gets SERVFAIL, for the doctor. @param has_own_token: it had the agent's token."""
         self._entrance.failed(cause_of(error, has_own_token), error, requests=self._count_all)
 
+    def count_refusal(self, cause: str, text: str) -> None:
+        """Count a query that gets no records because of the agent's token or settings, for the doctor."""
+        self._entrance.failed(cause, text, requests=self._count_all)
+
     def _count_all(self) -> int:
         return sum([sample.count_all() for sample in (*self._by_type.values(), self._other)])
 

@@ -51,6 +51,7 @@ from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.nodes import CheckServiceNode
+from txconsul.records.operator.entrances import OWN_TOKEN
 from txconsul.records.query import Context
 from txconsul.sized_cache import Budget
 
@@ -91,13 +92,17 @@ class DNSServer:
         metrics: Metrics | None = None,
         node: str = "",
         budget: Budget | None = None,
+        hides_all: Callable[[], bool | None] = lambda: False,
     ) -> None:
         """
         @param rng: for the order of records.
         @param secret_rng: for the IDs of queries to recursors; it must be unpredictable.
         @param now_utc: seconds since 1970.
         @param node: the node's name, a label of the metrics.
+        @param hides_all: returns whether the agent has no token for DNS, and the anonymous token may read no instance;
+            None while that is not known. Servers never tell that token that they have left out instances.
         """
+        self._hides_all = hides_all
         self.times = QueryMetrics(metrics or Metrics(), node, network.clock.seconds)
         self._log = ThrottledLog(network.clock, "txconsul.dns")
         self._door = door
@@ -254,6 +259,8 @@ class DNSServer:
             return self._make_response(query, subject, result, None)
         if reader is not self._reader:  # the settings have changed meanwhile, and so may the request
             return self._make_response(query, subject, result.value, None)
+        if not result.value and self._count_if_hidden(result):
+            return self._make_response(query, subject, result.value, None)  # not cached, so that each query counts
         assert subject.lookup is not None and subject.request is not None
         entry = self.cache.get(query.question)
         if entry is None or not entry.is_for(result.view):
@@ -268,6 +275,13 @@ class DNSServer:
             needed = result.value if entry.addresses is None else None
             self.cache.watch(entry, ((health_service_nodes.name, subject.request),), needed)
         return entry.response(query.question, query.form) or self._make_response(query, subject, result.value, entry)
+
+    def _count_if_hidden(self, empty: ReadResponse[list[CheckServiceNode]]) -> bool:
+        """Count a read that has found no instance because of the agent's token. Return whether that may be so."""
+        is_hidden = not self._reader.context.token and (empty.hidden or self._hides_all())
+        if is_hidden:
+            self.times.count_refusal(OWN_TOKEN, "it lacks service:read or node:read for the instances")
+        return is_hidden is not False
 
     def _make_response(
         self, query: DNSQuery, subject: DNSSubject, instances: Instances | Failure | None, entry: CachedQuestion | None

@@ -13,8 +13,8 @@ from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from txconsul.errors import PermissionDenied, RetryLater, TooManyRequests, TxconsulError
-from txconsul.records.operator.entrances import ENTRANCES, FAULT, LIMIT, OWN_TOKEN, RECURSORS, EntranceFailure
+from txconsul.errors import Forbidden, PermissionDenied, RetryLater, TooManyRequests, TxconsulError
+from txconsul.records.operator.entrances import ENTRANCES, FAULT, LIMIT, OWN_TOKEN, RECURSORS, SETTING, EntranceFailure
 
 T = TypeVar("T")
 
@@ -22,6 +22,8 @@ T = TypeVar("T")
 LASTING_SECONDS, SECONDS_MIN = 5.0, 3
 #: They have ended after so many seconds without one. If requests succeed, the second time may be enough.
 GAP_SECONDS, RECOVERED_SECONDS = 10.0, 2.0
+#: If no request succeeds between them, failures may be so many seconds apart.
+RARE_SECONDS = 120.0
 #: The share is that of so many seconds.
 WINDOW_SECONDS = 15.0
 #: A smaller share of the requests is no finding.
@@ -42,8 +44,10 @@ def cause_of(error: object, has_own_token: bool = False) -> str:
     """
     if not isinstance(error, TxconsulError):
         return FAULT
-    if isinstance(error, PermissionDenied):
-        return OWN_TOKEN if has_own_token and _UNKNOWN_TOKEN.fullmatch(str(error)) else ""
+    if has_own_token and isinstance(error, PermissionDenied) and _UNKNOWN_TOKEN.fullmatch(str(error)):
+        return OWN_TOKEN
+    if isinstance(error, Forbidden):
+        return SETTING
     if isinstance(error, TooManyRequests | RetryLater) or error.is_limit:
         return LIMIT
     return FAULT if error.is_fault else ""
@@ -51,6 +55,8 @@ def cause_of(error: object, has_own_token: bool = False) -> str:
 
 def _text_of(error: object) -> str:
     """Return the text of an error. That of an unexpected exception may quote anything, so only the log has it."""
+    if isinstance(error, Forbidden):
+        return f"{error} (see {error.setting})"
     if isinstance(error, TxconsulError | str):
         return str(error)
     return f"{TxconsulError.text} ({type(error).__name__}); the log has its traceback"
@@ -74,6 +80,11 @@ class _Series:
         self.error = ""
         self._marks: deque[_Mark] = deque()
 
+    def is_continued(self, now: float) -> bool:
+        """Return whether a failure at this time belongs to this series."""
+        quiet = now - self.last.at
+        return quiet <= GAP_SECONDS or (quiet <= RARE_SECONDS and self._requests() == self.last.requests + 1)
+
     def add(self, now: float, error: str) -> None:
         self.error, self.last = error, _Mark(now, self.last.failures + 1, self._requests())
         marks = self._marks
@@ -90,15 +101,19 @@ class _Series:
 
     def lasts(self, now: float, cause: str, needs_majority: bool) -> bool:
         seconds, quiet = self.last.at - self._marks[0].at, now - self.last.at
-        if seconds < LASTING_SECONDS or len(self._marks) < SECONDS_MIN or quiet > GAP_SECONDS:
+        if seconds < LASTING_SECONDS or len(self._marks) < SECONDS_MIN:
             return False
         failures, requests = self.counts()
+        interval = seconds / (failures - 1)
         has_served = self._requests() > self.last.requests + 1  # the failure itself may be counted afterwards
-        if has_served and quiet > max(RECOVERED_SECONDS, 2 * seconds / (failures - 1)):
+        if quiet > max(GAP_SECONDS, 2 * interval):
             return False
-        if cause == LIMIT and failures < requests and requests / seconds > MODEST_RATE:
+        if has_served and quiet > min(max(RECOVERED_SECONDS, 2 * interval), GAP_SECONDS):
             return False
-        return 2 * failures > requests if needs_majority or cause == LIMIT else failures >= SHARE_MIN * requests
+        is_deliberate = cause in (LIMIT, SETTING)
+        if is_deliberate and failures < requests and requests / seconds > MODEST_RATE:
+            return False
+        return 2 * failures > requests if needs_majority or is_deliberate else failures >= SHARE_MIN * requests
 
 
 class Entrance:
@@ -124,7 +139,7 @@ class Entrance:
         """
         if cause:
             now, series = self._seconds(), self._series.get((cause, subject))
-            if series is None or now - series.last.at > GAP_SECONDS:
+            if series is None or not series.is_continued(now):
                 series = self._series[cause, subject] = _Series(requests or (lambda: self.requests), now)
             series.add(now, _text_of(error))
 

@@ -19,6 +19,8 @@ from txconsul.records.query import QueryMeta, ReadRequest, WriteRequest
 #: The default of C{limits.txn_max_ops}, which is Consul's fixed limit, and its highest value. A server applies a
 #: transaction in one turn.
 TXN_OPS, TXN_OPS_MAX = 128, 1024
+#: Consul's limit for the data of one Raft command, which is the default limit of values and transactions.
+DATA_BYTES = 512 * 1024
 
 
 class TxnKVOp(Record, frozen=True):

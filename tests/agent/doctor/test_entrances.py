@@ -17,6 +17,7 @@ from txconsul.endpoints.operator.doctor.entrances import RATE_LIMITED
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.leader.mesh.leaf_signing import LeafSigner
 from txconsul.records.operator.entrances import FAILING_REQUESTS
+from txconsul.records.txn import DATA_BYTES
 from txconsul.xds.envoy_protobuf import LISTENER
 
 WITHOUT_NODES = "3f0c2a77-61be-4d0a-9c55-7b1e8a4d2c90"
@@ -101,6 +102,52 @@ class EntranceTests(MeshTestCase):
         self.ask("PUT", "agent/token/dns", {"Token": WITHOUT_NODES})
         self.cluster.advance(3)
         self.assertFound(self.client, "it may read no node")
+
+    def test_hiddenInstances(self):
+        """DNS says that a name does not exist, since the token may not read it. An unknown name is no finding."""
+        self.start(acl=ACL, **DNS_PORT)
+        self.ask("PUT", "acl/policy", {"Name": "nodes", "Rules": 'node_prefix "" { policy = "read" }'})
+        limited = self.ask("PUT", "acl/token", {"Policies": [{"Name": "nodes"}]}).json()["SecretID"]
+        self.ask("PUT", "agent/service/register", {"Name": "web"})
+        for agent in (self.server, self.client):
+            for token, name, is_found in ((limited, "none", 0), (limited, "web", 1), ("", "web", 1), (SECRET, "no", 0)):
+                agent.ask("PUT", "/v1/agent/token/dns", {"Token": token}, {"X-Consul-Token": SECRET})
+                self.cluster.advance(14)
+                self.assertEqual(self.findings(agent), [])
+                self.repeat(lambda _, agent=agent, name=name: look_up(agent, f"{name}.service.consul"))
+                if is_found:
+                    self.assertFound(agent, f"^DNS lookups fail at {agent.name}: .* dns token .* lacks service:read")
+                else:
+                    self.assertEqual(self.findings(agent), [])
+
+    def test_storedTokenOfQuery(self):
+        """Neither the caller's token nor that of the agent is blamed."""
+        self.start(acl=ACL, **DNS_PORT)
+        self.ask("PUT", "agent/token/dns", {"Token": SECRET})
+        token = self.ask("PUT", "acl/token", {}).json()
+        self.ask("POST", "query", {"Name": "q", "Token": token["SecretID"], "Service": {"Service": "web"}})
+        self.ask("DELETE", f"acl/token/{token['AccessorID']}")
+        self.repeat(lambda _: look_up(self.client, "q.query.consul"))
+        self.assertFound(self.client, '^RPC calls fail at server1.* the token of a prepared query for "web" does not')
+
+    def test_settings(self):
+        """A size above the default limit is the caller's mistake, and so is a name of another domain."""
+        http = {"block_endpoints": ["/v1/catalog"], "allow_write_http_from": ["192.0.2.0/24"]}
+        self.start(domain="consol", http_config=http, limits={"kv_max_value_size": 1000}, **DNS_PORT)
+        for request, problem, pattern in (
+            (lambda _: self.ask("GET", "catalog/nodes", status=403), FAILING_REQUESTS, "nodes.*block_endpoints"),
+            (lambda _: self.ask("DELETE", "kv/a", status=403), FAILING_REQUESTS, "DELETE.*allow_write_http_from"),
+            (lambda _: look_up(self.client, "a.service.consul"), FAILING_REQUESTS, "domain is consol"),
+            (lambda _: self.ask("PUT", "kv/a", b"x" * 1001, status=413), RATE_LIMITED, "kv_max_value_size"),
+            (lambda _: self.ask("PUT", "txn", b"x" * (DATA_BYTES + 1), status=413), "", ""),
+            (lambda _: look_up(self.client, "a.example"), "", ""),
+        ):
+            self.repeat(request, 7)
+            if problem:
+                self.assertFound(self.client, pattern, problem)
+            else:
+                self.assertEqual(self.findings(self.client), [])
+            self.cluster.advance(14)
 
     def test_recursor(self):
         """One that is dead is found without traffic. Errors count only for different names."""

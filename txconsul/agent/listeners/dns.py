@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from collections.abc import Callable
 
 from txconsul.agent.environment import Environment
 from txconsul.agent.reloadable import Change, Part
@@ -87,6 +88,7 @@ def dns_server(
     metrics: Metrics,
     environment: Environment,
     budget: Budget,
+    hides_all: Callable[[], bool | None],
 ) -> DNSServer:
     """Create the DNS server, which does not listen yet."""
     return DNSServer(
@@ -99,6 +101,7 @@ def dns_server(
         metrics=metrics,
         node=configuration.node_name,
         budget=budget,
+        hides_all=hides_all,
     )
 
 

@@ -73,6 +73,7 @@ class Listeners:
         *,
         ports_network: INetwork,
         dns_door: IDoor,
+        dns_hides_all: Callable[[], bool | None],
         make_xds_server: Callable[[DNSServer], XDSServer],
         server: ServerContext | None,
         tls: InternalTLS,
@@ -84,6 +85,7 @@ class Listeners:
         """
         @param ports_network: has the ports; C{network} reaches DNS recursors.
         @param dns_door: handles the queries of the DNS server.
+        @param dns_hides_all: see L{DNSServer}.
         @param make_xds_server: makes the server of the gRPC ports, with all their services.
         @param server: has the certificate authority; None in a client agent.
         @param tls: has the certificate that the servers issued for this client.
@@ -96,6 +98,7 @@ class Listeners:
         self._environment = environment
         self._api = api
         self._dns_door = dns_door
+        self._dns_hides_all = dns_hides_all
         self._tls = tls
         self._server = server
         self._make_xds_server = make_xds_server
@@ -104,7 +107,9 @@ class Listeners:
         self._log = log
         self._auditing = auditing
         self._log_level = configuration.log.level
-        self._bodies = Bodies(api.settings, lambda request: authorize_archive(api, api.token_of(request)))
+        self._bodies = Bodies(
+            api.settings, lambda request: authorize_archive(api, api.token_of(request)), api.count_failure
+        )
         self._ports = Ports(ports_network, configuration)
         self._http: HTTPFactory | None = None
         self._countings: list[RequestCounting] = []
@@ -146,7 +151,15 @@ class Listeners:
         has_grpc = bool(config.grpc_addresses) or serves_envoys(config)
         if not has_grpc and not config.dns_addresses:
             return
-        self.dns = dns_server(config, self._dns_door, self._network, self._metrics, self._environment, self._api.budget)
+        self.dns = dns_server(
+            config,
+            self._dns_door,
+            self._network,
+            self._metrics,
+            self._environment,
+            self._api.budget,
+            self._dns_hides_all,
+        )
         if has_grpc:
             self._envoys = self._make_xds_server(self.dns)
             limited = self._grpc_tls.client_limit.apply_to(self._envoys)

@@ -24,11 +24,9 @@ from txconsul.configuration.setting_declaration import (
 )
 from txconsul.configuration.value_types import STRING, UINT32, BlockKind, BlockList
 from txconsul.language.go.quote import quote
-from txconsul.records.txn import TXN_OPS, TXN_OPS_MAX
+from txconsul.records.txn import DATA_BYTES, TXN_OPS, TXN_OPS_MAX
 from txconsul.sized_cache import CLIENT_BYTES, SERVER_BYTES
 
-#: Consul's limit for the data of one Raft command, which limits values and transactions.
-_DATA_BYTES = 512 * 1024
 #: A summary of RPC calls that is left out unless a filter names it.
 _RPC_SUMMARY = "rpc.server.call"
 
@@ -162,8 +160,8 @@ class LimitsSection(Section, frozen=True, kw_only=True):
     https_handshake_timeout: float = setting(
         "Timeout for the TLS handshake of an HTTPS client.", "HTTPSHandshakeTimeout", "5s"
     )
-    kv_max_value_size: Size = setting("Maximum size of a KV value, in bytes.", "KVMaxValueSize", _DATA_BYTES)
-    txn_max_req_len: Size = setting("Maximum size of a transaction, in bytes.", "TxnMaxReqLen", _DATA_BYTES)
+    kv_max_value_size: Size = setting("Maximum size of a KV value, in bytes.", "KVMaxValueSize", DATA_BYTES)
+    txn_max_req_len: Size = setting("Maximum size of a transaction, in bytes.", "TxnMaxReqLen", DATA_BYTES)
     txn_max_ops: int = setting(
         f"Maximum number of operations in a [transaction](http.md#limits), at most {TXN_OPS_MAX:,}.", default=TXN_OPS
     )

@@ -24,11 +24,13 @@ from txconsul.door.instance_selection import Instances
 from txconsul.door.method_registry import METHODS, Read, Rule, as_server, call_method, server
 from txconsul.door.read_responses import ReadResponse, ReadResult
 from txconsul.door.rtt_sort import distance_of, instance_node
+from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.catalog.failover_race import FailoverRace
 from txconsul.endpoints.catalog.prepared_queries import QueryNotFound, readable_query
 from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.errors import TxconsulError
+from txconsul.language.go.quote import quote
 from txconsul.records.catalog.prepared_queries import (
     PreparedQuery,
     PreparedQueryExecuteRemoteRequest,
@@ -201,7 +203,7 @@ def _run(
     """
     service, reports_filtered = query.service, authorizer.reports_filtered
     if query.token:
-        authorizer = server.authorizer(query.token)
+        authorizer = _stored_permissions(server, query)
     request = _health_request(server, service, connect)
 
     def select_instances(health: ReadResult) -> Steps[Execution]:
@@ -225,6 +227,21 @@ def _run(
     if isinstance(health, Deferred):  # all queries that wait for this read continue in one turn
         return health.addCallback(lambda result: server.slices.queue(select_instances(result)))
     return server.slices.result(select_instances(health))
+
+
+class QueryTokenNotFound(ACLNotFound):
+    """The token that is stored in a prepared query was deleted, or has expired. No caller can correct that."""
+
+    is_fault = True
+
+
+def _stored_permissions(server: ServerContext, query: PreparedQuery) -> Authorizer:
+    """Return the permissions of the token that is stored in a query."""
+    try:
+        return server.authorizer(query.token)
+    except ACLNotFound as error:
+        service = quote(query.service.service)
+        raise QueryTokenNotFound(f"{error}: the token of a prepared query for {service} does not exist") from None
 
 
 # ---- distance ----

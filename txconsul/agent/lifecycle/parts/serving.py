@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred, succeed
 
-from txconsul.agent.doctor.entrances.probes import EntranceProbes, too_low_limits
+from txconsul.agent.doctor.entrances.probes import EntranceProbes, hides_all_from_dns, too_low_limits
 from txconsul.agent.doctor.examiner import Examiner
 from txconsul.agent.doctor.other_datacenters import OtherDatacenters
 from txconsul.agent.doctor.own_problems import OwnProblems
@@ -145,6 +145,7 @@ class ServingParts:
             api,
             ports_network=cluster.links.clients,
             dns_door=with_token(requests.cache, lambda: basic.tokens.dns, configuration.acl),
+            dns_hides_all=partial(hides_all_from_dns, requests.context, basic.tokens),
             make_xds_server=self._make_xds_server,
             server=None if requests.server is None else requests.server.context,
             tls=cluster.tls,

@@ -36,6 +36,7 @@ from txconsul.records.operator.entrances import (
     PROXIES,
     RECURSORS,
     RPC,
+    SETTING,
     SIGNING,
     EntranceFailure,
 )
@@ -66,6 +67,10 @@ _CAUSES = {
         "a limit refuses them",
         "Raise the limit: in the section limits of that agent or of the servers, in a config entry, or for "
         "certificates with CSRMaxPerSecond. The log of the agent that refuses names the clients.",
+    ),
+    SETTING: (
+        "a setting refuses them",
+        "If these requests are wanted, correct that setting, and restart the agent. Otherwise stop their client.",
     ),
     OWN_TOKEN: (
         "the agent's {token} token is refused",
@@ -135,7 +140,7 @@ def _failing_requests(
         cause=f"{what} fail at {names}{why}. {evidence}",
         action=advice.format(command=command),
         commands=(command,) if cause == OWN_TOKEN else (),
-        severity=CRITICAL if is_most else WARNING,
+        severity=CRITICAL if is_most and cause != SETTING else WARNING,
         area=MESH if entrance == PROXIES else SERVERS if has_server else NODES,
         subject=only,
         nodes=tuple(nodes),
