@@ -15,6 +15,8 @@ from twisted.python.failure import Failure
 
 from txconsul.http.connection import DONE, HTTPConnection
 from txconsul.http.deadlines import Deadlines
+from txconsul.metrics.entrances import Entrance
+from txconsul.records.operator.entrances import SETTING
 
 if TYPE_CHECKING:
     from txconsul.http.request import Request
@@ -25,14 +27,18 @@ if TYPE_CHECKING:
 class TimeLimits:
     """The limits of all connections of a server, in seconds; infinite for none."""
 
-    def __init__(self, *, read: float, write: float, idle: float) -> None:
+    def __init__(self, *, read: float, write: float, idle: float, entrance: Entrance) -> None:
         """
+        Set the limits.
+
         @param read: from the first to the last byte of a request.
         @param write: from a request, or the response before, to its response; then again for a long response's body.
         @param idle: without a request.
+        @param entrance: counts the requests that were ended before they had a response.
         """
+        self.entrance = entrance
         self.reading = Deadlines(read, _Limited.on_read_timeout)
-        self.writing: Deadlines[_Limited] = Deadlines(write, _Limited.abort)
+        self.writing: Deadlines[_Limited] = Deadlines(write, _Limited.on_write_timeout)
         self.idle = Deadlines(idle, _Limited.on_idle_timeout)
         self.deadlines = (self.reading, self.writing, self.idle)
 
@@ -92,6 +98,13 @@ class _Limited(HTTPConnection):
         """The request is not complete in time."""
         if not self._closing:
             self._refuse_slow_request()
+
+    def on_write_timeout(self) -> None:
+        """The response is not ready or not sent in time. Only the first is not the client's fault."""
+        if self._queue and self._stream is None:
+            self._limits.entrance.requests += 1
+            self._limits.entrance.failed(SETTING, "http_config.write_timeout has ended a request before its response")
+        self.abort()
 
     def on_idle_timeout(self) -> None:
         """There was no further request in time."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import jwt
 from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 
@@ -16,6 +18,7 @@ from txconsul.dns.message import SERVFAIL, read_rcode
 from txconsul.endpoints.operator.doctor.entrances import RATE_LIMITED
 from txconsul.errors import InvalidRequest, Unavailable
 from txconsul.leader.mesh.leaf_signing import LeafSigner
+from txconsul.net.http.client import request
 from txconsul.records.operator.entrances import FAILING_REQUESTS
 from txconsul.records.txn import DATA_BYTES
 from txconsul.xds.envoy_protobuf import LISTENER
@@ -85,17 +88,17 @@ class EntranceTests(MeshTestCase):
     def test_ownTokens(self):
         """A probe finds them at the agent itself. The servers know of them when requests fail."""
         self.start(acl=ACL, **DNS_PORT)
-        for kind, what, request in (
+        for kind, what, send in (
             ("dns", "DNS lookups", lambda _: look_up(self.client, "consul.service.consul")),
             ("default", "HTTP requests", lambda _: self.client.ask("GET", "/v1/kv/a")),
         ):
             self.ask("PUT", f"agent/token/{kind}", {"Token": UNKNOWN})
             self.cluster.advance(3)
             self.assertFound(self.client, f"^{what} fail at client1: the agent's {kind} token is refused. A probe")
-            self.repeat(request)
+            self.repeat(send)
             self.assertFound(self.server, f"^{what} fail at client1: .* All of a kind")
             self.ask("PUT", f"agent/token/{kind}", {"Token": SECRET})
-            self.repeat(request, 7)
+            self.repeat(send, 7)
             self.assertEqual(self.findings(self.client), [])
         self.ask("PUT", "acl/policy", {"Name": "services", "Rules": 'service_prefix "" { policy = "read" }'})
         self.ask("PUT", "acl/token", {"SecretID": WITHOUT_NODES, "Policies": [{"Name": "services"}]})
@@ -134,7 +137,7 @@ class EntranceTests(MeshTestCase):
         """A size above the default limit is the caller's mistake, and so is a name of another domain."""
         http = {"block_endpoints": ["/v1/catalog"], "allow_write_http_from": ["192.0.2.0/24"]}
         self.start(domain="consol", http_config=http, limits={"kv_max_value_size": 1000}, **DNS_PORT)
-        for request, problem, pattern in (
+        for send, problem, pattern in (
             (lambda _: self.ask("GET", "catalog/nodes", status=403), FAILING_REQUESTS, "nodes.*block_endpoints"),
             (lambda _: self.ask("DELETE", "kv/a", status=403), FAILING_REQUESTS, "DELETE.*allow_write_http_from"),
             (lambda _: look_up(self.client, "a.service.consul"), FAILING_REQUESTS, "domain is consol"),
@@ -142,12 +145,24 @@ class EntranceTests(MeshTestCase):
             (lambda _: self.ask("PUT", "txn", b"x" * (DATA_BYTES + 1), status=413), "", ""),
             (lambda _: look_up(self.client, "a.example"), "", ""),
         ):
-            self.repeat(request, 7)
+            self.repeat(send, 7)
             if problem:
                 self.assertFound(self.client, pattern, problem)
             else:
                 self.assertEqual(self.findings(self.client), [])
             self.cluster.advance(14)
+
+    def test_shortTimes(self):
+        self.start(session_ttl_min="1m", http_config={"write_timeout": "1s"})
+        self.repeat(lambda _: self.ask("PUT", "session/create", {"TTL": "5s"}, status=500))
+        self.assertEqual(self.findings(self.server), [])
+        self.repeat(lambda _: self.ask("PUT", "session/create", {"TTL": "15s"}, status=500))
+        self.assertFound(self.server, r"^RPC calls fail at server1.* must be between \[1m0s=")
+        self.cluster.advance(11)
+        address = f"tcp:{self.client.address}:8500"
+        wait = partial(request, self.cluster.client, address, "GET", "/v1/kv/a?index=999&wait=5s")
+        self.repeat(lambda _: wait().addErrback(lambda _: None))
+        self.assertFound(self.client, "^HTTP requests fail at client1: a setting .* http_config.write_timeout")
 
     def test_recursor(self):
         """One that is dead is found without traffic. Errors count only for different names."""
@@ -220,6 +235,31 @@ class EntranceTests(MeshTestCase):
         self.cluster["dc2-client1"].ask("PUT", "/v1/agent/service/register", gateway)
         self.cluster.advance(10)
         self.assertEqual(self.findings(self.server), [])
+
+    def test_upstreamOutsideOfMesh(self):
+        """A service that does not run is no finding, nor is one empty subset beside another."""
+        self.start(ports={"grpc": 8502})
+        sidecar = {"Proxy": {"Upstreams": [{"DestinationName": "db", "LocalBindPort": 1}]}}
+        self.ask("PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": {"SidecarService": sidecar}})
+        self.connect()
+        database, subsets = {"Name": "db", "Port": 1}, {"new": {"Filter": "Service.Meta.v == 2"}, "all": {}}
+
+        def resolve(**fields):
+            self.write("service-resolver", "db", DefaultSubset="new", Subsets=subsets, **fields)
+
+        for change, pattern in (
+            (lambda: None, ""),
+            (lambda: self.ask("PUT", "agent/service/register", database), "db runs in dc1, but has no sidecar"),
+            (lambda: self.ask("PUT", "agent/service/register", database | {"Connect": {"SidecarService": {}}}), ""),
+            (resolve, "no proxy of it is in the subset new"),
+            (lambda: resolve(Failover={"*": {"ServiceSubset": "all"}}), ""),
+        ):
+            change()
+            self.cluster.advance(7)
+            if pattern:
+                self.assertFound(self.client, pattern)
+            else:
+                self.assertEqual(self.findings(self.client), [])
 
     def test_closedListener(self):
         self.start()

@@ -42,6 +42,7 @@ from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.tls.contexts import RenewableOptions, wrap
 from txconsul.process import CannotStart
+from txconsul.records.operator import entrances
 from txconsul.records.operator.doctor import RequestCounts
 
 if TYPE_CHECKING:
@@ -204,7 +205,7 @@ class Listeners:
             connections_per_client_max=config.limits.http_max_conns_per_client,
             handshake_seconds_max=config.limits.https_handshake_timeout,
             head_seconds_max=config.http.read_header_timeout,
-            limits=_time_limits(config.http),
+            limits=_time_limits(config.http, self._metrics),
             budget=self._api.budget,
             metrics=self._metrics,
             now_utc=self._environment.now_utc,
@@ -307,9 +308,11 @@ class Listeners:
             connection.abort()
 
 
-def _time_limits(settings: HTTP) -> TimeLimits | None:
+def _time_limits(settings: HTTP, metrics: Metrics) -> TimeLimits | None:
     """The limits of C{http_config}; None without any."""
     read, write, idle = (
         seconds or math.inf for seconds in (settings.read_timeout, settings.write_timeout, settings.idle_timeout)
     )
-    return None if min(read, write, idle) == math.inf else TimeLimits(read=read, write=write, idle=idle)
+    if min(read, write, idle) == math.inf:
+        return None
+    return TimeLimits(read=read, write=write, idle=idle, entrance=metrics.entrances[entrances.HTTP])

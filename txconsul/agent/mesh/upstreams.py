@@ -12,6 +12,7 @@ from txconsul.agent.mesh.service_queries import known_instances, known_mesh_gate
 from txconsul.endpoints.mesh import discovery_chain
 from txconsul.records.catalog.services import MeshGatewayConfig, PeeringServiceMeta, Upstream
 from txconsul.records.config_entry.locality import FAILOVER
+from txconsul.records.config_entry.resolver import ServiceResolverSubset
 from txconsul.records.mesh.discovery_chain import CompiledDiscoveryChain, DiscoveryChainRequest, DiscoveryTarget
 from txconsul.records.peering import PeerTrust
 from txconsul.xds.builders.endpoints import Instances
@@ -54,7 +55,25 @@ def _resolve_upstream(
         return None
     targets = {id: resolve_target(queries, target, trust_domain) for id, target in (chain.targets or {}).items()}
     resolved = resolved_upstream(upstream, settings, chain, targets)
-    return replace(resolved, failover_orders=failover_orders(queries, chain))
+    # A transparent proxy has all services as upstreams, also those that are not meant to be in the mesh.
+    is_explicit = upstream.local_bind_port or upstream.local_bind_socket_path
+    is_empty = not any(target.instances.nodes for target in targets.values())
+    unreachable = _outside_of_mesh(queries, chain) if is_explicit and is_empty else ""
+    return replace(resolved, failover_orders=failover_orders(queries, chain), unreachable=unreachable)
+
+
+def _outside_of_mesh(queries: Queries, chain: CompiledDiscoveryChain) -> str:
+    """Describe a target that has no instance in the mesh, although its service is healthy; empty if there is none."""
+    for target in (chain.targets or {}).values():
+        name, datacenter = target.service, target.datacenter
+        in_mesh = None if target.peer else known_instances(queries, name, target.subset, datacenter)
+        if in_mesh is None or in_mesh.nodes:
+            continue
+        if service_instances(queries, name, ServiceResolverSubset(), datacenter, connect=False).has_healthy:
+            if target.subset.filter:
+                return f"{name} runs in {datacenter}, but no proxy of it is in the subset {target.service_subset}"
+            return f"{name} runs in {datacenter}, but has no sidecar proxy or terminating gateway"
+    return ""
 
 
 def compiled_chain(

@@ -11,6 +11,7 @@ from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.configuration.mesh_validation import parse_bootstrap_entry
 from txconsul.configuration.sections.kv_replication import replications_of
 from txconsul.consensus import Consensus, SnapshotPolicy
+from txconsul.endpoints.kv.sessions import SESSION_TTL_MIN
 from txconsul.language.duration import SECOND
 from txconsul.leader.catalog.coordinates import PERIOD_SECONDS
 from txconsul.raft.timing import Timing
@@ -21,9 +22,6 @@ from txconsul.records.kv.replication import KeyReplication
 from txconsul.records.mesh.ca import CAConfiguration
 from txconsul.records.operator.autopilot import DEFAULT_AUTOPILOT, AutopilotConfig
 from txconsul.state.kv_events.history import HistoryLimits
-
-#: The default of C{session_ttl_min}, in ns.
-SESSION_TTL_MIN = 10 * SECOND
 
 #: Defaults of C{connect.ca_config} that are written to the state of a new cluster.
 _AUTHORITY_DEFAULTS = {"LeafCertTTL": "72h", "IntermediateCertTTL": "8760h", "RootCertTTL": "87600h"}
@@ -71,7 +69,7 @@ class ServerSettings(Record, frozen=True):
     follower_reads: bool = False
     timing: Timing = Timing()
     policy: SnapshotPolicy = SnapshotPolicy()
-    session_ttl_min: int = 10 * SECOND
+    session_ttl_min: int = SESSION_TTL_MIN
     any_key: bool = False
     default_query_time: float = 300.0
     max_query_time: float = 600.0

@@ -17,7 +17,7 @@ from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.acl.write_permissions import WritePermissions
 from txconsul.errors import InvalidRequest
-from txconsul.language.duration import HOUR, BadDuration, format_duration, parse_duration
+from txconsul.language.duration import HOUR, SECOND, BadDuration, format_duration, parse_duration
 from txconsul.records.catalog.requests import NodeSpecificRequest
 from txconsul.records.command import Command
 from txconsul.records.kv.sessions import Session, SessionRequest, SessionSpecificRequest
@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 
 #: The longest TTL, in ns: a day, as in Consul.
 TTL_MAX = 24 * HOUR
+#: The default of C{session_ttl_min}, in ns.
+SESSION_TTL_MIN = 10 * SECOND
 
 _BEHAVIORS = ("release", "delete")
 
@@ -108,6 +110,12 @@ def apply(
     return SessionRequest(datacenter=request.datacenter, op=request.op, session=session)
 
 
+class BelowRaisedMinimum(InvalidRequest):
+    """A TTL is refused only because C{session_ttl_min} is above its default."""
+
+    is_fault = True
+
+
 def _validate_ttl(duration: str, shortest: int) -> None:
     if not duration:
         return
@@ -116,7 +124,7 @@ def _validate_ttl(duration: str, shortest: int) -> None:
     except BadDuration as error:
         raise InvalidRequest(f"Session TTL '{duration}' invalid: {error}") from None
     if ttl != 0 and not shortest <= ttl <= TTL_MAX:
-        raise InvalidRequest(
+        raise (BelowRaisedMinimum if SESSION_TTL_MIN <= ttl <= TTL_MAX else InvalidRequest)(
             f"Invalid Session TTL '{ttl}', must be between [{format_duration(shortest)}={format_duration(TTL_MAX)}]"
         )
 

@@ -67,6 +67,7 @@ class ResolvedUpstream(Record, frozen=True):
     An upstream with all that is known about it. C{targets} are by their ids in the chain.
 
     @ivar failover_orders: the failover targets of those whose policy sorts them.
+    @ivar unreachable: why no target has an instance, although a service of theirs runs; empty otherwise.
     """
 
     upstream: Upstream
@@ -74,6 +75,7 @@ class ResolvedUpstream(Record, frozen=True):
     routing: UpstreamRouting
     targets: dict[str, UpstreamTarget]
     failover_orders: dict[str, tuple[str, ...]] = {}
+    unreachable: str = ""
 
 
 # ---- from the results of queries ----
@@ -180,6 +182,8 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
         out.missing(f"upstream {routing.name}: extension {LAMBDA} is not supported")
     if settings.cluster_json is not None and (yield from _add_custom_cluster(out, upstream)):
         return
+    if upstream.unreachable:
+        out.unreachable(f"upstream {routing.name}: {upstream.unreachable}")
     for node in (routing.chain.nodes or {}).values():
         resolver = node.resolver
         if resolver is None:
