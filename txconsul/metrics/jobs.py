@@ -175,7 +175,8 @@ KINDS = {
     "takeover": JobKind(
         CLUSTER,
         "Change of the primary datacenter",
-        "Give all voters the same primary_datacenter, and restart them. Remove a lost one with txconsul force-leave.",
+        "Give all voters the same primary_datacenter, and restart them. Remove a lost one with txconsul force-leave, "
+        "or in a secured cluster with txconsul operator remove-agent.",
         failures_max=3,
     ),
     "datacenter_exchange": JobKind(

@@ -188,7 +188,7 @@ class WithoutEnvoyTests(ProxiesTestCase):
         self.start(acl=ACL)
         self.sidecar("db")
         self.cluster.advance(2)
-        self.assertEqual(len(running), 8)
+        self.assertEqual(len(running), 9)
         self.ask("PUT", "agent/service/deregister/web")
         self.cluster.advance(1)
         self.assertEqual(running, set())

@@ -189,6 +189,8 @@ def force_leave(call: Call) -> int | None:
 
       Marks a failed node as left, for nodes that do not come back. Otherwise the
       members try to reach it for 72 hours. A node that still runs joins again.
+      In a secured cluster, use 'txconsul operator remove-agent' for a lost
+      machine. That also ends its certificate and token.
 
           $ txconsul force-leave -prune web-7
     """

@@ -147,9 +147,10 @@ def _check_voters(facts: PromotionFacts) -> Iterator[PromotionFinding]:
         text = f"These voters cannot take part in a promotion: {join_names(facts.older_voters)}. Upgrade them first."
         yield _finding(BLOCKER, "older-voters", text)
     if facts.failed_voters:
+        remove = "operator remove-agent" if facts.is_secured else "force-leave"
         text = (
             f"All voters must name the new primary, but these are not running: {join_names(facts.failed_voters)}. "
-            "Start them, or remove them with txconsul force-leave."
+            f"Start them, or remove them with txconsul {remove}."
         )
         yield _finding(BLOCKER, "failed-voters", text)
 

@@ -10,6 +10,11 @@ export const filesVersion = meta("version");
 // What stands before /v1/ behind a reverse proxy. start.js has found it.
 export const apiPrefix = meta("api-prefix");
 
+// What a question about force-leave adds in a secured cluster.
+export const keptCredentials = options.secured
+  ? " Its certificate and token stay valid until you run txconsul operator remove-agent."
+  : "";
+
 // Fill {{Service.Name}} and {{Datacenter}} into the address of a dashboard. Values are encoded.
 export function dashboardOf(service, datacenter) {
   const values = { "Service.Name": service, Datacenter: datacenter };

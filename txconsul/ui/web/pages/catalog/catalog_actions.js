@@ -10,7 +10,7 @@ import { read, url, write } from "../../data/api.js";
 import { Command } from "../../copy.js";
 import { Modal } from "../../dialog.js";
 import { agentState, maintenanceOf, ownChecks } from "../../instances.js";
-import { options } from "../../options.js";
+import { keptCredentials, options } from "../../options.js";
 import { usePermissions } from "../../data/permission_checks.js";
 import { address, go } from "../../router.js";
 
@@ -161,7 +161,7 @@ function forceLeave(dc, node, isServer) {
     needs: [["operator", "write"]],
     question: [
       `Force ${node} to leave?`,
-      `The other agents stop trying to reach it, and it is deregistered with its instances.${server} It can join again.`,
+      `The other agents stop trying to reach it, and it is deregistered with its instances.${server} It can join again.${keptCredentials}`,
       "Force it to leave",
     ],
     run: async () => {
