@@ -161,6 +161,19 @@ class RefusalTests(SynchronousTestCase):
         self.assertRaises(HCLError, parse, "{" + '"a":[' * 100000)
         self.assertRaises(HCLError, parse, "a = 1", characters_max=4)
 
+    def test_manyLabels(self) -> None:
+        """Each label counts as a level, also within blocks and lists."""
+        parse("a " * DEPTH_MAX + "{}")
+        for text in ("a " * 2000 + "{}", "a b c {" * 30 + "}" * 30, "a = [{" + "b " * DEPTH_MAX + "{} }]"):
+            self.assertIn(f"more than {DEPTH_MAX} objects", str(self.assertRaises(HCLError, parse, text)))
+
+    def test_spellings(self) -> None:
+        """Keys that differ in case each get all blocks. With nesting, that would take exponential time and memory."""
+        self.assertEqual(parse("a x {} A y {}"), {key: [{"x": [{}]}, {"y": [{}]}] for key in "aA"})
+        parse("a x {" * 3 + "} A x {}" * 3)
+        error = self.assertRaises(HCLError, parse, "a x {" * 4 + "} A x {}" * 4)
+        self.assertEqual(str(error), "At 1:20: keys that differ only in case would repeat this block more than 8 times")
+
 
 WORDS = st.sampled_from(
     [

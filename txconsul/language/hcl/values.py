@@ -13,6 +13,7 @@ Source: the HCL 1 syntax specification (github.com/hashicorp/hcl).
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
@@ -20,7 +21,10 @@ from txconsul.language.go.quote import quote
 from txconsul.language.go.strconv import NumError, parse_float, parse_int
 from txconsul.language.hcl.scanner import HCLError, Token
 from txconsul.language.hcl.tree import TEXT_CHARACTERS_MAX, Body, Elements, Item, Node, error_at, read, text_of
-from txconsul.language.nesting import TOO_DEEP, is_deep
+from txconsul.language.nesting import DEPTH_MAX, TOO_DEEP, is_deep
+
+#: As in Consul, each spelling of a key gets the labelled blocks of all spellings. With nesting, the copies multiply.
+_COPIES_MAX = 8
 
 
 def parse(
@@ -38,9 +42,31 @@ def parse(
     if text.lstrip()[:1] == "{":
         return _from_json(text)
     items = read(text, characters_max)
+    _check_limits(Body(items), 0, 1)
     if warn is not None:
         _warn_repeated(items, warn)
     return _as_dict({}, items, "root")
+
+
+def _check_limits(node: Node, depth: int, copies: int) -> None:
+    """
+    Refuse a tree whose values would be too deep or too many. In the values, each label is a level.
+
+    @param copies: how often the node would be in the values.
+    """
+    if isinstance(node, Token):
+        return
+    if depth > DEPTH_MAX:
+        raise error_at(node, TOO_DEEP)
+    if copies > _COPIES_MAX:
+        raise error_at(node, f"keys that differ only in case would repeat this block more than {_COPIES_MAX} times")
+    if isinstance(node, Elements):
+        for element in node.elements:
+            _check_limits(element, depth + 1, copies)
+        return
+    spellings = Counter(key.casefold() for key in {item.keys[0] for item in node.items if len(item.keys) > 1})
+    for item in node.items:
+        _check_limits(item.value, depth + len(item.keys), copies * spellings.get(item.keys[0].casefold(), 1))
 
 
 def _warn_repeated(items: list[Item], warn: Callable[[str], object]) -> None:
