@@ -75,6 +75,14 @@ class RestrictionTests(SynchronousTestCase):
         for rules in (denial, {"service": [{"a": [{"Policy": "deny", "intentions": "deny"}]}]}):
             self.assertEqual(found(json.dumps(rules), default=True), [])
 
+    def test_deepJSON(self) -> None:
+        """A stored policy may be faulty JSON that is too deep for Python's parser."""
+        text = '{"a": ' + "[" * 20_000 + ']} "deny"'
+        self.assertEqual(
+            [*ignored_restrictions(text, read_stored(text), default=True)],
+            ["the text after the first JSON object has no effect"],
+        )
+
     def test_message(self) -> None:
         self.assertEqual(
             found('namespace "default" {\n  key "a" { policy = "deny" }\n}'),
