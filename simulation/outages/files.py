@@ -11,6 +11,7 @@ from random import Random
 from simulation.agents import TOKEN
 from simulation.outages.datacenter import HOUR, RECOVERY_TOKEN, SECRETS, OutageDatacenter
 from txconsul.agent.stored.files import decode_file
+from txconsul.agent.stored.items import BYTES_MAX
 from txconsul.testing.cache_disk import CacheDisk
 
 #: Changes of instances are written at most so often.
@@ -26,7 +27,7 @@ def check_contents(dc: OutageDatacenter, require: Require) -> None:
     require("disk_never_blocks", not calls, f"the reactor calls {calls[:3]}")
     for name, data in dc.disk.contents.items():
         with suppress(ValueError):
-            data += decode_file(data).data  # it may be compressed
+            data += decode_file(data, BYTES_MAX).data  # it may be compressed
         has_secret = any(secret.encode() in data for secret in (*SECRETS.values(), TOKEN, RECOVERY_TOKEN))
         require("files_have_no_tokens", not has_secret, f"{name} has the secret of a token")
         if "mailer" not in dc.proxies:

@@ -12,7 +12,7 @@ from tests.mesh.harness import Address, Agent, Cluster, MeshTestCase, new_addres
 from tests.real.process import COMMAND, until
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.agent.stored.files import decode_file
-from txconsul.agent.stored.items import secret_hash
+from txconsul.agent.stored.items import BYTES_MAX, secret_hash
 from txconsul.dns.message import decode
 
 #: A client agent without a certificate of its own in its configuration.
@@ -44,7 +44,7 @@ class OutageTests(MeshTestCase):
         """Wait until a token's copy of a healthy instance is on the disk, a few seconds after its change."""
 
         def is_stored(data: bytes) -> bool:
-            data += decode_file(data).data
+            data += decode_file(data, BYTES_MAX).data
             return instance.host.encode() in data and secret_hash(token).encode() in data and b"critical" not in data
 
         files = Path(agent.configuration["data_dir"], "cache")

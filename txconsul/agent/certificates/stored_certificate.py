@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.mesh.leaf_requests import Subject
+from txconsul.agent.stored.files import decode_value
 from txconsul.agent.stored.items import StoredItems
 from txconsul.agent.stored.unconfirmed import UnconfirmedItems
 from txconsul.records.mesh.certificate_requests import SignedResponse
@@ -71,8 +72,8 @@ class StoredCertificate:
         if item is None:
             return from_own_file
         try:
-            found = msgspec.msgpack.decode(item.data, type=_StoredResponse)
-        except (msgspec.DecodeError, ValueError) as error:
+            found = decode_value(item.data, _StoredResponse)
+        except ValueError as error:
             self.drop_damaged(error)
             return from_own_file
         if found.settings.node != self._subject.node:

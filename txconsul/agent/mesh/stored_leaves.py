@@ -8,6 +8,7 @@ import msgspec
 from twisted.internet.defer import Deferred, DeferredList
 
 from txconsul.agent.mesh.leaf_requests import Subject
+from txconsul.agent.stored.files import decode_value
 from txconsul.agent.stored.item_records import StoredItem
 from txconsul.agent.stored.items import StoredItems, secret_hash
 from txconsul.agent.stored.owners import ItemOwners
@@ -141,8 +142,8 @@ class StoredLeaves:
 
     def _decode(self, item: StoredItem) -> _StoredLeaf | None:
         try:
-            return msgspec.msgpack.decode(item.data, type=_StoredLeaf)
-        except (msgspec.DecodeError, ValueError) as error:
+            return decode_value(item.data, _StoredLeaf)
+        except ValueError as error:
             self._stored.drop_damaged(_KIND, item.key, error)
             return None
 

@@ -12,7 +12,7 @@ import zlib
 from collections.abc import Mapping
 from contextlib import suppress
 from hashlib import sha256
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -28,6 +28,8 @@ _HEAD_BYTES = len(MAGIC) + 1 + sha256().digest_size
 COMPRESSED_BYTES_MIN = 4096
 #: The suffix of a file while it is written.
 _NEW = ".new"
+
+T = TypeVar("T")
 
 
 class FileContent(msgspec.Struct, frozen=True):
@@ -66,8 +68,21 @@ def encode_file(content: FileContent) -> bytes:
     return b"".join([MAGIC, bytes([VERSION]), sha256(body).digest(), body])
 
 
-def decode_file(data: bytes) -> FileContent:
-    """@raise ValueError: the file is damaged, or has another version."""
+def decode_value(data: bytes | memoryview, kind: type[T]) -> T:
+    """Decode the msgpack of a file or of an item. Raise C{ValueError} if it is damaged."""
+    try:
+        return msgspec.msgpack.decode(data, type=kind)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise ValueError(str(error)) from None
+
+
+def decode_file(data: bytes, bytes_max: int) -> FileContent:
+    """
+    Decode a file.
+
+    @param bytes_max: the limit for its data after decompression.
+    @raise ValueError: the file is damaged, or has another version.
+    """
     if len(data) < _HEAD_BYTES or not data.startswith(MAGIC):
         raise ValueError("it is incomplete, or not a file of the cache")
     if data[len(MAGIC)] != VERSION:
@@ -75,13 +90,17 @@ def decode_file(data: bytes) -> FileContent:
     body = memoryview(data)[_HEAD_BYTES:]
     if sha256(body).digest() != data[len(MAGIC) + 1 : _HEAD_BYTES]:
         raise ValueError("its checksum is wrong")
-    try:
-        content = msgspec.msgpack.decode(body, type=FileContent)
-        if content.is_compressed:
-            content = replace(content, data=zlib.decompress(content.data), is_compressed=False)
+    content = decode_value(body, FileContent)
+    if not content.is_compressed:
         return content
-    except (msgspec.DecodeError, zlib.error) as error:
+    unpacker = zlib.decompressobj()
+    try:
+        data = unpacker.decompress(content.data, bytes_max)
+    except zlib.error as error:
         raise ValueError(str(error)) from None
+    if not unpacker.eof:
+        raise ValueError(f"its compressed data is cut off, or has more than {bytes_max} bytes")
+    return replace(content, data=data, is_compressed=False)
 
 
 class DirectoryContent(NamedTuple):
@@ -124,7 +143,7 @@ class CacheDirectory(NamedTuple):
                     continue
                 with open_descriptor(self.files, path, os.O_RDONLY | os.O_NONBLOCK) as descriptor:
                     data = self.files.read(descriptor, min(self.files.size(descriptor), file_bytes_max), 0)
-                content = decode_file(data)
+                content = decode_file(data, file_bytes_max)
                 if file_name(content.kind, content.key) != name:
                     raise ValueError("it has the content of another file")
                 found.files[name] = content

@@ -21,7 +21,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.agent.stored.files import CacheDirectory, DirectoryContent, FileContent, file_name
+from txconsul.agent.stored.files import CacheDirectory, DirectoryContent, FileContent, decode_value, file_name
 from txconsul.agent.stored.item_records import ClusterMarks, ContactNote, StoredItem, loaded_item, version_of
 from txconsul.agent.stored.lazy_writes import LazyWrites
 from txconsul.agent.stored.write_queue import StoredFileQueue
@@ -508,8 +508,8 @@ class StoredItems(Service):
         """Return the note of the last contact, and the time of that."""
         try:
             if file is not None:
-                return msgspec.msgpack.decode(file.data, type=ContactNote), file.contact
-        except msgspec.DecodeError as error:
+                return decode_value(file.data, ContactNote), file.contact
+        except ValueError as error:
             self._warn_damaged(_CONTACT_FILE, error)
         return ContactNote(), -inf
 

@@ -16,6 +16,7 @@ import msgspec
 from twisted.internet.defer import Deferred, DeferredList
 from twisted.internet.interfaces import IReactorTime
 
+from txconsul.agent.stored.files import decode_value
 from txconsul.agent.stored.item_records import StoredItem
 from txconsul.agent.stored.items import StoredItems, secret_hash
 from txconsul.agent.stored.owners import TOKENS_MAX, ItemOwners
@@ -85,8 +86,8 @@ class StoredTokens:
         """Whether a stored token has ended. @param now: in ns since 1970."""
         item = self._stored.get(_KIND, secret_hash(secret))
         try:
-            end = None if item is None else msgspec.msgpack.decode(item.data, type=TokenPermissions).expires_at
-        except (msgspec.DecodeError, ValueError):
+            end = None if item is None else decode_value(item.data, TokenPermissions).expires_at
+        except ValueError:
             return True
         return end is not None and end <= now
 
@@ -97,8 +98,8 @@ class StoredTokens:
         if item is None or key in self._saving:
             return None
         try:
-            permissions = msgspec.msgpack.decode(item.data, type=TokenPermissions)
-        except (msgspec.DecodeError, ValueError) as error:
+            permissions = decode_value(item.data, TokenPermissions)
+        except ValueError as error:
             self._stored.drop_damaged(_KIND, key, error)
             return None
         self._stored.set_in_use(_KIND, key, True)
