@@ -49,6 +49,11 @@ class RepairTests(SynchronousTestCase):
         for data in (b"\xef\xbb\xbf", b"\xff\xfe[1]"):
             self.assertRaises(BadJSON, parse, data)
 
+    def test_manyMarks(self) -> None:
+        """Thousands of byte order marks are removed without recursion."""
+        for encoding in ("utf-8", "utf-16-le", "utf-16-be"):
+            self.assertEqual(parse(("\ufeff" * 5000 + "[1]").encode(encoding)), [1])
+
     def test_refused(self) -> None:
         """NaN, and characters that must be escaped, are refused."""
         for data in (b"NaN", b"[NaN] x", b'"\t"', b"[1,]", b"'a'", b"[01]", b"\xff"):

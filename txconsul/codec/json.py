@@ -305,7 +305,7 @@ def _parse(data: bytes) -> object:
         return _decoder.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         if data.startswith(_MARKS):  # a file saved by a Windows program, which Consul refuses
-            return _parse(decode_text(data, "the body", lambda _: None).encode())
+            return _parse(decode_text(data, "the body", lambda _: None).lstrip("\ufeff").encode())
         repaired = _repair_unicode(data) if len(data) <= REPAIRED_BYTES_MAX else data
         if repaired != data:
             return _parse(repaired)

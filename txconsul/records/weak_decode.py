@@ -279,7 +279,7 @@ class _Reader:
 
     def scalar(self, field: Field, expected: type, raw: Any, where: str) -> object:
         if raw is None:
-            return expected()
+            return None if field.time else expected()
         if isinstance(raw, dict | list) or not (self._weak or _has_type(expected, raw)):
             go_type, kind = _GO_TYPES[expected], _GO_TYPES[type(raw)]
             self.errors.append(f"'{where}' expected type '{go_type}', got unconvertible type '{kind}'{self.shown(raw)}")

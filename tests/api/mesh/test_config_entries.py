@@ -9,8 +9,10 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.api.asking import Asking
+from txconsul.api.mesh.config_entries import decode_entry
 from txconsul.driver import TimeSlicer
 from txconsul.records.weak_decode import STEP_ELEMENTS
+from txconsul.steps import finish
 
 WEB = {"Kind": "service-defaults", "Name": "web", "Protocol": "http"}
 
@@ -69,6 +71,11 @@ class ConfigTests(SynchronousTestCase):
             (b"", 400, "Request decoding failed: EOF"),
             (b"[]", 400, "Request decoding failed: '' expected a map, got 'slice'"),
             (b'{"Kind": "mystery"}', 400, "Request decoding failed: invalid config entry kind: mystery"),
+            (
+                b'{"Kind": "mesh", "A": 1%b}' % (b"0" * 400),
+                400,
+                "Request decoding failed: json: cannot unmarshal number into Go value of type float64",
+            ),
             (b'{"Kind": "service-defaults"}', 500, "Name is required"),
             (b'{"Kind": "bound-api-gateway", "Name": "g"}', 403, "Permission denied: only writeable by controller"),
             (
@@ -79,6 +86,11 @@ class ConfigTests(SynchronousTestCase):
             ),
         ):
             self.assertEqual(self.ask("PUT", "/v1/config", body), (status, text))
+
+    def test_nullTime(self) -> None:
+        """A block with only null is no time."""
+        body = b'{"Kind": "tcp-route", "Status": {"Conditions": [{"LastTransitionTime": [null]}]}}'
+        self.assertIsNone(finish(decode_entry(body)).status.conditions[0].last_transition_time)
 
     def test_missing(self) -> None:
         """A missing entry is not found. An invalid kind is an error."""

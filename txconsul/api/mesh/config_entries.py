@@ -93,7 +93,10 @@ def _all_as_floats(parsed: object) -> Steps[object]:
         container = containers.pop()
         for key, value in container.items() if type(container) is dict else enumerate(container):
             if type(value) is int:
-                container[key] = float(value)
+                try:
+                    container[key] = float(value)
+                except OverflowError:
+                    raise BadRequest("json: cannot unmarshal number into Go value of type float64") from None
             elif type(value) is dict or type(value) is list:
                 containers.append(value)
             count += 1

@@ -21,6 +21,8 @@ _UTC = -1
 _RFC3339 = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:[.,](\d+))?(?:Z|([+-])(\d\d):(\d\d))", re.ASCII)
 #: Seconds from year 1 to 1970.
 _EPOCH = 62135596800
+#: The first and the last Unix time in nanoseconds that RFC 3339 can express in UTC: the years 1 to 9999.
+_FIRST, _LAST = -_EPOCH * SECOND, 253402300800 * SECOND - 1
 
 
 class BadTime(ValueError):
@@ -49,10 +51,17 @@ def format_time(data: bytes) -> str:
     """
     Format Go's 15-byte time as RFC 3339 in UTC, with as many digits of the second as necessary.
 
+    A time outside the years 1 to 9999 gives the nearest one within, and invalid bytes give Go's zero time. Requests and
+    snapshots can store both, and one such object must not make a whole list fail.
+
     >>> format_time(pack_time(1_500_000_000))
     '1970-01-01T00:00:01.5Z'
     """
-    seconds, part = divmod(unpack_time(data), SECOND)
+    try:
+        nanoseconds = min(max(unpack_time(data), _FIRST), _LAST)
+    except Corrupt:
+        nanoseconds = _FIRST
+    seconds, part = divmod(nanoseconds, SECOND)
     whole = datetime(1970, 1, 1) + timedelta(0, seconds)
     fraction = f".{part:09d}".rstrip("0") if part else ""
     return f"{whole.isoformat()}{fraction}Z"

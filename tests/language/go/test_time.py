@@ -1,0 +1,29 @@
+"""Go's times in 15 bytes."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.language.go.time import format_time, pack_time, parse_time
+
+FIRST, LAST = "0001-01-01T00:00:00Z", "9999-12-31T23:59:59.999999999Z"
+
+
+class FormatTests(SynchronousTestCase):
+    """Whatever a request or a snapshot has stored can be shown."""
+
+    def test_outOfRange(self) -> None:
+        """A time outside the years 1 to 9999 is shown as the nearest one within."""
+        for text, shown in (
+            (FIRST, FIRST),
+            (LAST, LAST),
+            ("0001-01-01T00:00:00+01:00", FIRST),
+            ("9999-12-31T23:59:59-01:00", LAST),
+        ):
+            self.assertEqual(format_time(parse_time(text)), shown)
+        self.assertEqual(format_time(pack_time(1 << 90)), LAST)
+
+    def test_invalid(self) -> None:
+        """Bytes that are no time are shown as the zero time."""
+        for data in (b"", b"\1", b"\xff" * 15):
+            self.assertEqual(format_time(data), FIRST)
