@@ -21,6 +21,7 @@ from twisted.logger import globalLogPublisher
 from tests.agent.server.one_server import OneServer
 from tests.counting import at_most_lines
 from tests.dns.asking import NOW, TYPES, FakeNetwork
+from tests.fuzz.target import mutated
 from txconsul.dns.message import EDNS, Malformed, Message, Question, decode, encode, make_name
 from txconsul.dns.server import DNSServer
 from txconsul.dns.settings import DNSSettings
@@ -67,22 +68,6 @@ def questions(rng: Random) -> Iterator[bytes]:
         if (size := rng.choice(SIZES)) is not None:
             message.additional.append(EDNS(size, rng.choice(OPTIONS)).record())
         yield encode(message)
-
-
-def mutated(packet: bytes, rng: Random) -> bytes:
-    """A packet with some mistakes, or with none."""
-    data = bytearray(packet)
-    for _ in range(rng.choice((0, 1, 1, 1, 2, 3, 5))):
-        kind, at = rng.randrange(6), rng.randrange(len(data) + 1)
-        if kind < 3 and at < len(data):
-            data[at] = rng.choice((0, 1, 0xC0, 0xFF, 0x3F, 12, data[at] ^ 1 << rng.randrange(8), rng.randrange(256)))
-        elif kind == 3:
-            del data[at : at + rng.randrange(1, 9)]
-        elif kind == 4:
-            data[at:at] = rng.randbytes(rng.randrange(1, 9))
-        else:
-            data[at:at] = data[rng.randrange(len(data) + 1) :][:60]
-    return bytes(data)
 
 
 class Edge:

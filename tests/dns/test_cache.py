@@ -11,7 +11,8 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.dns.asking import Asking, many, question, show
-from tests.dns.fuzzing import mutated, questions
+from tests.dns.fuzzing import questions
+from tests.fuzz.target import mutated
 from txconsul.dns.authoritative_responses import Responder
 from txconsul.dns.cache import FORMS_MAX, VARIANTS, AnswerCache
 from txconsul.dns.message import CLIENT_SUBNET, NXDOMAIN, decode, decode_question

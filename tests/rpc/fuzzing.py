@@ -106,6 +106,7 @@ class Target:
     """
     A server under attack.
 
+    @ivar kinds: by name, functions that return the bytes of a connection.
     @ivar counts: the number of attacks by kind, and how often they ended the connection.
     @ivar faults: the server's logged exceptions.
     @ivar restarts: how often a false leader stopped the server.
@@ -122,7 +123,7 @@ class Target:
         self.cluster = MemoryCluster(seed=random.randrange(1 << 30)).start()
         self.cluster["server1"].ask("PUT", "/v1/kv/honest", b"1")
         self._encoder = RequestEncoder(_PEER)
-        self._kinds: dict[str, Callable[[], bytes]] = {
+        self.kinds: dict[str, Callable[[], bytes]] = {
             "calls": lambda: b"\x00" + self._calls(),
             "streams": lambda: b"\x04" + self._streams(),
             "frames": lambda: bytes([FirstByte.FRAMES]) + self._frames(),
@@ -251,10 +252,11 @@ class Target:
 
     def _raft(self) -> bytes:
         return b"".join(
-            self._damaged(self._encoder.encode(self._message()), 0.2) for _ in range(self.random.randrange(1, 5))
+            self._damaged(self._encoder.encode(self.raft_message()), 0.2) for _ in range(self.random.randrange(1, 5))
         )
 
-    def _message(self) -> Message:
+    def raft_message(self) -> Message:
+        """Return a request of Raft with numbers at their limits."""
         number, random = self._number, self.random
         entries = tuple(
             Entry(index=number(), term=number(), type=random.randrange(7), data=random.randbytes(random.randrange(30)))
@@ -302,17 +304,19 @@ class Target:
 
         @param raft: also send Raft messages: a Raft peer can take over the server, which then stops sometimes.
         """
-        kinds = [name for name in self._kinds if raft or name != "raft"]
+        kinds = [name for name in self.kinds if raft or name != "raft"]
         globalLogPublisher.addObserver(self._logged)
         try:
             for number in range(connections):
-                self._once(self.random.choice(kinds))
+                kind = self.random.choice(kinds)
+                self.send(kind, self.kinds[kind]())
                 if number % 20 == 19:
-                    self._probe()
+                    self.probe()
         finally:
             globalLogPublisher.removeObserver(self._logged)
 
-    def _once(self, kind: str) -> None:
+    def send(self, kind: str, data: bytes) -> None:
+        """Open a connection, and send data in two pieces."""
         attacker = _Attacker()
         factory: Any = Factory.forProtocol(lambda: attacker)  # type: ignore[arg-type]
         factory.noisy = False
@@ -320,10 +324,9 @@ class Target:
         try:
             cluster.result(cluster.client.connect("tcp:10.0.0.1:8300", factory))
         except ConnectionRefusedError:
-            self._probe()  # it has stopped
+            self.probe()  # it has stopped
             return
         transport: Any = attacker.transport
-        data = self._kinds[kind]()
         cut = self.random.randrange(len(data))
         for piece in (data[:cut], data[cut:]):
             transport.write(piece)
@@ -337,7 +340,7 @@ class Target:
             transport = self._lingering.popleft()
         transport.abortConnection()
 
-    def _probe(self) -> None:
+    def probe(self) -> None:
         """Check that a valid request succeeds. A server that a false leader has stopped is restarted."""
         server = self.cluster["server1"]
         self.cluster.advance(0.1)

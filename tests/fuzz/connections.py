@@ -1,0 +1,215 @@
+"""Targets for the protocols that carry calls: HTTP/1.1, HTTP/2 with gRPC, and yamux."""
+
+from __future__ import annotations
+
+import struct
+from typing import Any
+
+from hpack import Encoder
+from twisted.internet.address import IPv4Address
+from twisted.internet.protocol import connectionDone
+from twisted.internet.task import Clock
+
+from tests.fuzz.target import SEPARATOR, Target, choice_and_rest, in_pieces, words_of
+from tests.http.connected import Transport
+from tests.http.reading import READ, REFUSED, events, put
+from tests.yamux import framing
+from txconsul.errors import BadRequest, TxconsulError
+from txconsul.grpc.channel import Channel
+from txconsul.grpc.client import SingleCall
+from txconsul.grpc.framing import frame_message
+from txconsul.grpc.http2 import PREFACE, encode_headers
+from txconsul.grpc.metrics import GRPCClientMetrics
+from txconsul.grpc.server import GRPCServer
+from txconsul.http.response import HTTPResponse
+from txconsul.http.server import HTTPFactory
+from txconsul.metrics.metrics import Metrics
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.yamux.connection import Multiplex
+from txconsul.yamux.stream import YamuxStream
+
+_PEER = IPv4Address("TCP", "10.0.0.1", 5)
+
+
+def _receive(protocol: Any, clock: Clock, data: bytes) -> bytes:
+    """Pass data to a connected protocol, let its time limits pass, and disconnect it. Return what it has sent."""
+    transport = protocol.transport
+    for piece in in_pieces(data):
+        if not (transport.disconnecting or transport.aborted):
+            protocol.dataReceived(piece)
+            clock.advance(0)
+    if len(data) % 2:
+        clock.pump([1, 30, 600])
+    protocol.connectionLost(connectionDone)
+    return transport.value()
+
+
+def _read_http1(data: bytes) -> None:
+    whole, divided = events([data]), events(in_pieces(data))
+    assert whole[:-1] == divided[:-1], "the requests depend on how the bytes arrive"
+    clock = Clock()
+    factory = HTTPFactory(lambda request: HTTPResponse(200, b"", b"ok"), clock, now_utc=clock.seconds)
+    protocol = factory.buildProtocol(_PEER)
+    protocol.makeConnection(Transport())
+    assert _receive(protocol, clock, data)[:7] in (b"", b"HTTP/1."), "the response is not HTTP"
+
+
+def _http1_seeds() -> list[bytes]:
+    continued = put(b"Expect: 100-continue\r\nConnection: keep-alive, close\r\nContent-Length: 2", b"ab")
+    return [continued, *(data for data, _ in (*READ.values(), *REFUSED.values()) if len(data) < 1000)]
+
+
+class _Echo:
+    """One side of a gRPC call, which sends back each message that it receives."""
+
+    message_bytes_max = 1000
+
+    def __init__(self, call: Any, *messages: bytes) -> None:
+        self._call, self._messages, self._has_stopped = call, list(messages), False
+
+    def next(self) -> bytes | None:
+        return self._messages.pop(0) if self._messages else None
+
+    def received(self, message: bytes) -> None:
+        assert not self._has_stopped, "a message follows the end of its call"
+        if self._call is not None:
+            self._messages.append(message)
+            self._call.wake()
+
+    def finished(self) -> None:
+        self._call.end()
+
+    def stop(self) -> None:
+        self._has_stopped = True
+
+    def ended(self, error: BaseException) -> None:
+        assert not self._has_stopped, "a call ends twice"
+        self._has_stopped = True
+        if not isinstance(error, TxconsulError):
+            raise error
+
+
+def _serve(request: bytes, call: Any) -> _Echo:
+    if not request:
+        raise BadRequest("the request is empty")
+    return _Echo(call, request, bytes(70_000))  # more than a window
+
+
+def _http2_frames(data: bytes) -> bytes:
+    """Return settings, and a frame for each part of the data. Its first bytes are the type, flags and stream."""
+    parts = [part.ljust(3, b"\0") for part in (b"\4", *data.split(SEPARATOR))]
+    return b"".join([(len(part) - 3).to_bytes(3) + part[:2] + bytes(3) + part[2:] for part in parts])
+
+
+def _read_http2(data: bytes) -> None:
+    """Send bytes or frames to a server, to a client with many calls, or to one with a single call."""
+    choice, data = choice_and_rest(data, 6)
+    side, is_raw = divmod(choice, 2)
+    clock = Clock()
+    if not is_raw:
+        data = (b"" if side else PREFACE) + _http2_frames(data)
+    protocol: Any
+    if side == 0:
+        protocol = GRPCServer(clock, {"/a": _serve}, ThrottledLog(clock), {"/b": _Echo}).protocol(_PEER)
+    elif side == 1:
+        protocol = Channel(clock, GRPCClientMetrics(Metrics(), "internal"), id)
+    else:
+        protocol = SingleCall("/b", "a", lambda call: _Echo(call, bytes(70_000)))
+        protocol.ended.addErrback(lambda failure: failure.trap(TxconsulError))
+    protocol.makeConnection(Transport())
+    if side == 1:
+        for request in (b"a", bytes(70_000)):
+            protocol.call("/a", "a", request, _Echo(None))
+    _receive(protocol, clock, data)
+
+
+def _http2_seeds() -> list[bytes]:
+    usual = [(":method", "POST"), (":scheme", "http"), ("content-type", "application/grpc"), ("grpc-timeout", "1S")]
+    first, second = encode_headers([*usual, (":path", "/a")]), Encoder().encode([*usual, (":path", "/b")])
+    message, status = frame_message(b"hello"), [("grpc-status", "5"), ("grpc-message", "a%20b")]
+    others = [b"\4\0\0\0\4\0\2\0\0", b"\10\0\0\0\1\0\0", b"\10\0\1\0\1\0\0", b"\6\0\0pingping", b"\6\1\0txconsul"]
+    ends = [b"\3\0\3\0\0\0\10", b"\7\0\0\0\0\0\1\0\0\0\0"]
+    requests = [b"\1\4\1" + first, b"\0\1\1" + message, b"\1\0\3" + second[:9], b"\11\4\3" + second[9:]]
+    requests += [b"\0\10\3\2" + message + b"\0\0", *others, b"\0\1\3", *ends]
+    responses = [b"\1\4\1" + encode_headers([(":status", "200")]), b"\0\0\1" + message, *others]
+    responses += [b"\1\5\1" + Encoder().encode(status), *ends]
+    asked, responded = SEPARATOR.join(requests), SEPARATOR.join(responses)
+    raw = [b"\1" + PREFACE + _http2_frames(asked), b"\3" + _http2_frames(responded), b"\5" + _http2_frames(responded)]
+    return [b"\0" + asked, b"\2" + responded, b"\4" + responded, *raw]
+
+
+class _StreamEcho:
+    """The receiver of a yamux stream, which sends back what it receives."""
+
+    stream: YamuxStream
+
+    def __init__(self, connection: Multiplex) -> None:
+        self._connection = connection
+
+    def received(self, data: bytes) -> None:
+        self._connection.consumed(self.stream, len(data))
+        if data.startswith(b"reset"):
+            self._connection.reset(self.stream)
+        elif data.startswith(b"end"):
+            self._connection.end(self.stream)
+        else:
+            self._connection.write(self.stream, bytes(300_000) if data.startswith(b"long") else data)
+
+    def ended(self) -> None:
+        self._connection.end(self.stream)
+
+    def flushed(self) -> None:
+        pass
+
+    def broken(self, why: str) -> None:
+        pass
+
+
+def _read_yamux(data: bytes) -> None:
+    is_client, data = choice_and_rest(data, 2)
+    clock = Clock()
+
+    def accept(stream: YamuxStream) -> _StreamEcho | None:
+        echo = _StreamEcho(connection)
+        echo.stream = stream
+        return None if stream.id % 7 == 0 else echo
+
+    connection = Multiplex(clock, bool(is_client), accept=accept)
+    connection.makeConnection(Transport())
+    own = _StreamEcho(connection)
+    own.stream = connection.open(own)
+    try:
+        framing.frames(_receive(connection, clock, data))
+    except struct.error as error:
+        raise AssertionError("an incomplete frame was sent") from error
+
+
+def _yamux_seeds() -> list[bytes]:
+    frame, data, window = framing.frame, framing.data, framing.WINDOW
+    seeds = []
+    for is_client, own, other in ((0, 2, 1), (1, 1, 2)):
+        start = bytes([is_client]) + frame(window, 2, own) + frame(window, 1, other)
+        seeds.append(start + data(other, b"long") + frame(window, 0, other, 1 << 18) + data(other, b"a", 4))
+        seeds.append(start + data(own, b"end") + frame(window, 4, own) + data(other + 2, b"reset", 1))
+        seeds.append(start + frame(framing.PING, 1, 0, 7) + frame(window, 8, other) + frame(framing.AWAY))
+    return seeds
+
+
+TARGETS = {
+    "http1": Target(
+        _read_http1,
+        _http1_seeds,
+        ("http/parser.py", "http/body_reader.py", "http/connection.py"),
+        words=(
+            b"\r\n",
+            *words_of("HEAD Content-Length: Transfer-Encoding: chunked Expect: Connection: Host: HTTP/1.0"),
+        ),
+    ),
+    "http2": Target(
+        _read_http2,
+        _http2_seeds,
+        ("grpc/http2.py", "grpc/framing.py", "grpc/server.py", "grpc/channel.py", "grpc/client.py"),
+        words=tuple(encode_headers([(name, "0")]) for name in ("grpc-status", ":status", "grpc-timeout")),
+    ),
+    "yamux": Target(_read_yamux, _yamux_seeds, ("yamux/*.py",), words=words_of("long end reset")),
+}
