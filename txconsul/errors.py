@@ -107,14 +107,16 @@ class ACLDisabled(RequestRefused):
 
 
 class Forbidden(RequestRefused):
-    """The configuration does not allow this, whatever the token is. @ivar setting: the one that refuses it."""
+    """The configuration does not allow this to any client."""
 
     status = 403
     text = "Forbidden"
 
-    def __init__(self, text: str | None = None, setting: str = "") -> None:
-        super().__init__(text)
-        self.setting = setting
+
+class ForbiddenAddress(Forbidden):
+    """The client's address is not in C{allow_write_http_from}."""
+
+    text = "Access is restricted"
 
 
 class NotFound(RequestRefused):
@@ -172,6 +174,12 @@ class InvalidRequest(RequestRefused):
     """The request contradicts itself or the state. Consul returns status 500, and clients depend on these texts."""
 
     status = 500
+
+
+class Exhausted(InvalidRequest):
+    """The request is valid, but all ports or addresses of a range are in use."""
+
+    is_fault = True
 
 
 class ProviderFailed(InvalidRequest):

@@ -25,7 +25,7 @@ from txconsul.api.route_definition import Route
 from txconsul.api.service_instance_cache import RenderedInstances
 from txconsul.api.settings import HTTPSettings
 from txconsul.door.agent_context import Parser
-from txconsul.errors import Forbidden, TxconsulError, is_outage
+from txconsul.errors import ForbiddenAddress, TxconsulError, is_outage
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.interfaces import ICaller
@@ -176,7 +176,7 @@ class APIDispatcher(API):
     def _check_writer(self, request: Request) -> None:
         source = parse_ip(request.client.rpartition(":")[0].strip("[]"))
         if source is None or not any(source in network for network in self.settings.write_networks):
-            raise Forbidden("Access is restricted", "http_config.allow_write_http_from")
+            raise ForbiddenAddress()
 
     # ---- errors ----
 

@@ -214,7 +214,7 @@ class RequestResolver:
     def _refuse_blocked(self, verb: bytes, target: RequestTarget) -> None:
         blocked = self._settings.blocked
         if blocked and is_blocked(blocked, verb.decode("latin-1"), target):
-            raise Forbidden("Endpoint is blocked by agent configuration", "http_config.block_endpoints")
+            raise Forbidden("Endpoint is blocked by agent configuration")
 
     def _timer(self, method: str, path: bytes) -> Sample:
         timer = self._timers.get((method, path))

@@ -6,7 +6,6 @@ Each query has its own socket and a random ID, so responses are hard to forge (R
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Sequence
 from math import inf
 from random import Random
@@ -44,8 +43,8 @@ RECURSOR_QUERIES_MAX = 256
 PROBE_SECONDS, EVIDENCE_SECONDS = 2.0, 3.0
 #: Any response to it shows that a server runs. No such name can exist (RFC 6761 6.4).
 _PROBE = Question((b"txconsul-probe", b"invalid"), A)
-#: An error in response to a name counts once, since it may be the fault of that name. So many are remembered.
-_FAILED_NAMES_MAX = 16
+#: An error in a response may be the fault of its name. Errors count if so many names get one, and no query succeeds.
+_FAILED_NAMES_MIN = 3
 
 
 def _decode_response(packet: bytes, question: Question, id: int) -> Message | None:
@@ -145,8 +144,8 @@ class Recursor:
     def __init__(self, network: INetwork, settings: DNSSettings, rng: Random, entrance: Entrance | None = None) -> None:
         self._entrance = entrance or Entrance(RECURSORS, network.clock.seconds)
         self._responded_at = -inf
-        #: The last names for which all servers have responded with an error.
-        self._failed_names: deque[Name] = deque(maxlen=_FAILED_NAMES_MAX)
+        #: The first names since the last success for which all servers have responded with an error.
+        self._failed_names: set[Name] = set()
         self._network = network
         self._servers = settings.recursors
         self._timeout = settings.recursor_timeout
@@ -197,6 +196,7 @@ class Recursor:
             for server in servers:
                 results.append(result := await self._forward_to(packet, question, udp, server))
                 if not isinstance(result, str) and result[1].rcode in (NOERROR, NXDOMAIN):
+                    self._failed_names.clear()
                     self._count()
                     return result
         finally:
@@ -204,10 +204,10 @@ class Recursor:
         codes = [result[1].rcode for result in results if not isinstance(result, str)]
         if not codes:
             self._count(FAULT, "; ".join(map(str, results)))
-        elif (name := lower_name(question.name)) in self._failed_names:
+        elif len(self._failed_names) < _FAILED_NAMES_MIN:
+            self._failed_names.add(lower_name(question.name))
             self._count()
         else:
-            self._failed_names.append(name)
             self._count(FAULT, f"the response code is {codes[-1]}, for different names")
         return None
 

@@ -13,7 +13,7 @@ from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from txconsul.errors import Forbidden, PermissionDenied, RetryLater, TooManyRequests, TxconsulError
+from txconsul.errors import ForbiddenAddress, PermissionDenied, RetryLater, TooManyRequests, TxconsulError
 from txconsul.records.operator.entrances import ENTRANCES, FAULT, LIMIT, OWN_TOKEN, RECURSORS, SETTING, EntranceFailure
 
 T = TypeVar("T")
@@ -46,7 +46,7 @@ def cause_of(error: object, has_own_token: bool = False) -> str:
         return FAULT
     if has_own_token and isinstance(error, PermissionDenied) and _UNKNOWN_TOKEN.fullmatch(str(error)):
         return OWN_TOKEN
-    if isinstance(error, Forbidden):
+    if isinstance(error, ForbiddenAddress):
         return SETTING
     if isinstance(error, TooManyRequests | RetryLater) or error.is_limit:
         return LIMIT
@@ -55,8 +55,8 @@ def cause_of(error: object, has_own_token: bool = False) -> str:
 
 def _text_of(error: object) -> str:
     """Return the text of an error. That of an unexpected exception may quote anything, so only the log has it."""
-    if isinstance(error, Forbidden):
-        return f"{error} (see {error.setting})"
+    if isinstance(error, ForbiddenAddress):
+        return f"{error} by http_config.allow_write_http_from"
     if isinstance(error, TxconsulError | str):
         return str(error)
     return f"{TxconsulError.text} ({type(error).__name__}); the log has its traceback"

@@ -134,11 +134,11 @@ class EntranceTests(MeshTestCase):
         self.assertFound(self.client, '^RPC calls fail at server1.* the token of a prepared query for "web" does not')
 
     def test_settings(self):
-        """A size above the default limit is the caller's mistake, and so is a name of another domain."""
+        """A blocked endpoint, a size above the default limit and a name of another domain are the caller's mistake."""
         http = {"block_endpoints": ["/v1/catalog"], "allow_write_http_from": ["192.0.2.0/24"]}
         self.start(domain="consol", http_config=http, limits={"kv_max_value_size": 1000}, **DNS_PORT)
         for send, problem, pattern in (
-            (lambda _: self.ask("GET", "catalog/nodes", status=403), FAILING_REQUESTS, "nodes.*block_endpoints"),
+            (lambda _: self.ask("GET", "catalog/nodes", status=403), "", ""),
             (lambda _: self.ask("DELETE", "kv/a", status=403), FAILING_REQUESTS, "DELETE.*allow_write_http_from"),
             (lambda _: look_up(self.client, "a.service.consul"), FAILING_REQUESTS, "domain is consol"),
             (lambda _: self.ask("PUT", "kv/a", b"x" * 1001, status=413), RATE_LIMITED, "kv_max_value_size"),
@@ -151,6 +151,13 @@ class EntranceTests(MeshTestCase):
             else:
                 self.assertEqual(self.findings(self.client), [])
             self.cluster.advance(14)
+
+    def test_noPortForSidecar(self):
+        self.start(ports={"sidecar_min_port": 21000, "sidecar_max_port": 21000})
+        service = {"Port": 80, "Connect": {"SidecarService": {}}}
+        self.ask("PUT", "agent/service/register", service | {"Name": "web"})
+        self.repeat(lambda _: self.ask("PUT", "agent/service/register", service | {"Name": "db"}, status=500))
+        self.assertFound(self.client, "^HTTP requests fail at client1.* none left in the configured range")
 
     def test_shortTimes(self):
         self.start(session_ttl_min="1m", http_config={"write_timeout": "1s"})
@@ -175,7 +182,7 @@ class EntranceTests(MeshTestCase):
         self.cluster.result(self.cluster.wire.host("recursor", RECURSOR).datagrams("udp:53", udp))
         self.repeat(lambda _: look_up(self.client, "one.example"))
         self.assertEqual(self.findings(self.client), [])
-        self.repeat(lambda second: look_up(self.client, f"name{second}.example"))
+        self.repeat(lambda second: look_up(self.client, f"name{second % 3}.example"), 14)
         self.assertFound(self.server, "^DNS queries to the recursors fail at client1")
 
     def test_noisyClient(self):
@@ -253,9 +260,10 @@ class EntranceTests(MeshTestCase):
             (lambda: self.ask("PUT", "agent/service/register", database | {"Connect": {"SidecarService": {}}}), ""),
             (resolve, "no proxy of it is in the subset new"),
             (lambda: resolve(Failover={"*": {"ServiceSubset": "all"}}), ""),
+            (lambda: self.write("service-resolver", "db", Redirect={"Datacenter": "dc9"}), "know no datacenter dc9"),
         ):
             change()
-            self.cluster.advance(7)
+            self.cluster.advance(14)
             if pattern:
                 self.assertFound(self.client, pattern)
             else:

@@ -181,6 +181,10 @@ class Queries:
         """The same for the certificate of a terminating gateway's linked service."""
         self.sources.leaves.keep_for(self._proxy_id, name)
 
+    def has_failed(self, kind: type[Exception]) -> bool:
+        """Return whether a query that the present function for L{cached} has used fails with this kind of error."""
+        return any(isinstance(watch.error, kind) for watch in self._used)
+
     def cached(
         self, compute: Callable[Concatenate[Queries, P], T], key: Hashable, /, *arguments: P.args, **keywords: P.kwargs
     ) -> T:

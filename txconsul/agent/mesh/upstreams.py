@@ -10,6 +10,7 @@ from txconsul.agent.mesh.prepared_queries import query_upstream
 from txconsul.agent.mesh.queries import Queries
 from txconsul.agent.mesh.service_queries import known_instances, known_mesh_gateways, service_instances
 from txconsul.endpoints.mesh import discovery_chain
+from txconsul.errors import NoPathToDatacenter
 from txconsul.records.catalog.services import MeshGatewayConfig, PeeringServiceMeta, Upstream
 from txconsul.records.config_entry.locality import FAILOVER
 from txconsul.records.config_entry.resolver import ServiceResolverSubset
@@ -63,7 +64,10 @@ def _resolve_upstream(
 
 
 def _outside_of_mesh(queries: Queries, chain: CompiledDiscoveryChain) -> str:
-    """Describe a target that has no instance in the mesh, although its service is healthy; empty if there is none."""
+    """Return why no target has an instance in the mesh; empty if their services just do not run."""
+    if queries.has_failed(NoPathToDatacenter):
+        names = {target.datacenter for target in (chain.targets or {}).values()} - {queries.datacenter, ""}
+        return f"the servers know no datacenter {' or '.join(sorted(names))}"
     for target in (chain.targets or {}).values():
         name, datacenter = target.service, target.datacenter
         in_mesh = None if target.peer else known_instances(queries, name, target.subset, datacenter)

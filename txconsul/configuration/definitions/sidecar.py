@@ -10,7 +10,7 @@ from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 
 import msgspec
 
-from txconsul.errors import InvalidRequest
+from txconsul.errors import Exhausted, InvalidRequest
 from txconsul.language.ip_addresses import LOOPBACK_IPV4, LOOPBACK_IPV6
 from txconsul.records.catalog.proxy_config import settings
 from txconsul.records.catalog.services import (
@@ -118,7 +118,7 @@ def free_port(low: int, high: int, used: Container[int]) -> int:
     for port in range(low, high + 1):
         if port not in used:
             return port
-    raise InvalidRequest(f"no port provided for sidecar_service and none left in the configured range [{low}, {high}]")
+    raise Exhausted(f"no port provided for sidecar_service and none left in the configured range [{low}, {high}]")
 
 
 def checks_or_defaults(

@@ -14,7 +14,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from txconsul.errors import InvalidRequest
+from txconsul.errors import Exhausted
 from txconsul.records.catalog.services import ServiceAddress
 from txconsul.records.config_entry.terminating_gateway import TerminatingGatewayConfigEntry
 from txconsul.records.mesh.virtual_ip import (
@@ -109,7 +109,7 @@ class VirtualIPs:
         else:
             number = 1 + (0 if counter is None else _ip_to_number(counter.ip))
             if number >= _COUNT:
-                raise InvalidRequest("cannot allocate any more unique service virtual IPs")
+                raise Exhausted("cannot allocate any more unique service virtual IPs")
             ip = _IPV4_IN_16 + number.to_bytes(4, "big")
             free.put(True, FreeVirtualIP(ip=ip, is_counter=True))
         service = PeeredServiceName(peer=peer, service_name=ServiceName(name=name))

@@ -67,7 +67,7 @@ class ResolvedUpstream(Record, frozen=True):
     An upstream with all that is known about it. C{targets} are by their ids in the chain.
 
     @ivar failover_orders: the failover targets of those whose policy sorts them.
-    @ivar unreachable: why no target has an instance, although a service of theirs runs; empty otherwise.
+    @ivar unreachable: why no target has an instance, unless their services just do not run.
     """
 
     upstream: Upstream

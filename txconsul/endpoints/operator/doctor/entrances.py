@@ -81,7 +81,7 @@ _CAUSES = {
         "Stop the client that holds the connections, or raise the agent's limit of open files and restart it.",
     ),
     NO_ROUTE: (
-        "an upstream needs a mesh gateway or a proxy that does not exist",
+        "an upstream needs a mesh gateway, proxy or datacenter that does not exist",
         "Start the part that the log there names. Or change the upstream's MeshGateway mode, or its service-resolver.",
     ),
 }
