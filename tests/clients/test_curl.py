@@ -1,7 +1,7 @@
 """
-The commands of docs/getting-started.md, one by one, with curl, dig, HAProxy, serf, our own command line and py-consul:
+The commands of docs/getting-started.md, one by one, with curl, dig, HAProxy, our own command line and py-consul:
 first on one server, then on a datacenter of four agents. Where the page starts or kills the agent, this test does it in
-its own way.
+its own way. The commands of the gossip pool in docs/extending.md run here too, with serf.
 """
 
 from __future__ import annotations
@@ -39,7 +39,6 @@ class TourTests(PageTestCase):
             "127.0.0.1:8443": f"{mesh_host}:{mesh_port}",
             "web:8181": f"web:{shop_host}:{shop_port}",
             "localhost:8181": f"{shop_host}:{shop_port}",
-            "127.0.0.1:790": f"{self.bind_host}:790",
             "--bind 127.0.0.1 --directory site 8000": f"--bind {site_host} --directory site {site_port}",
             'address = "127.0.0.1"': f'address = "{site_host}"',
             "port    = 8000": f"port = {site_port}",
@@ -94,3 +93,16 @@ class DatacenterTests(PageTestCase):
             "127.0.0.1:": f"{self.host}:",
         }
         self.assertGreater(self.follow(PAGE.read_text().partition(DATACENTER)[2].partition(SECURED)[0]), 5)
+
+
+class GossipPoolTests(PageTestCase):
+    """A gossip pool without an agent."""
+
+    page, programs = ROOT / "docs" / "extending.md", ("serf",)
+
+    def test_nodeKilled(self) -> None:
+        """Three nodes form a pool with HashiCorp's serf, and the others see a killed node as failed."""
+        self.host, self.port = self.own_address()
+        self.places = {"127.0.0.1:790": f"{self.bind_host}:790"}
+        section = self.page.read_text().partition("\n## Gossip without an agent\n")[2].partition("\n## ")[0]
+        self.assertEqual(self.follow(section), 3)
