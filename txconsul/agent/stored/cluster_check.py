@@ -29,7 +29,12 @@ CHECK_SECONDS, RETRY_SECONDS = 300.0, 3.0
 
 
 class ClusterCheck(Service):
-    """Asks a server for the roots of the mesh: when one joins, and at intervals. Without items, it asks nothing."""
+    """
+    Checks that a client agent's stored items belong to the cluster of its servers.
+
+    It asks a server for the root certificates of the mesh when a server joins, and at intervals. While no item is
+    stored, it asks nothing.
+    """
 
     jobs = NoJob("a failure means that no server responds, which other jobs report")
     _log = Logger("txconsul.cache")
@@ -37,7 +42,11 @@ class ClusterCheck(Service):
     def __init__(
         self, stored: StoredItems, ask: Ask, server_ids: Callable[[], list[str]], datacenter: str, clock: IReactorTime
     ) -> None:
-        """@param server_ids: returns the node IDs of the servers that are alive."""
+        """
+        Prepare the checks, and arrange for a check when the first item is stored.
+
+        @param server_ids: returns the node IDs of the servers that are alive.
+        """
         self._stored = stored
         self._ask = ask
         self._server_ids = server_ids
@@ -50,7 +59,10 @@ class ClusterCheck(Service):
         stored.on_first_item = self._check_soon
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
-        """Check when a server joins or changes, since it may be of another cluster."""
+        """
+        Schedule a check when gossip shows that a server has joined or changed, since the server may be of another
+        cluster.
+        """
         if (
             isinstance(event, MemberEvent)
             and event.kind in (EventKind.JOIN, EventKind.UPDATE)
@@ -60,10 +72,12 @@ class ClusterCheck(Service):
             self._check_soon()
 
     def startService(self) -> None:
+        """Schedule the first check of the stored items' cluster, if any items are stored."""
         super().startService()
         self._check_soon()
 
     def stopService(self) -> None:
+        """Cancel the running check of the stored items' cluster, and the timer for the next check."""
         super().stopService()
         self._alarm.cancel()
         cancel(self._check)

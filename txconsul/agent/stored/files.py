@@ -34,13 +34,13 @@ T = TypeVar("T")
 
 class FileContent(msgspec.Struct, frozen=True):
     """
-    One item, with what limits its use.
+    The content of a stored item's file: the item, and the facts that limit its use.
 
     @ivar contact: the agent's last contact with a server when it wrote the file, in seconds since 1970.
-    @ivar is_compressed: whether C{data} is, with zlib. That is so only in the file.
+    @ivar is_compressed: whether C{data} is compressed with zlib. Data is compressed only in the file, not in memory.
     @ivar confirmed: the item's last confirmation when the file was written. Release 0.3.0 wrote none.
     @ivar version: see L{txconsul.agent.stored.item_records.StoredItem}.
-    @ivar node_id: of the agent that wrote the file. Release 0.3.0 wrote none.
+    @ivar node_id: the node ID of the agent that wrote the file. Release 0.3.0 wrote none.
     """
 
     kind: str
@@ -56,12 +56,12 @@ class FileContent(msgspec.Struct, frozen=True):
 
 
 def file_name(kind: str, key: str) -> str:
-    """The name of an item's file."""
+    """Return the name of an item's file: the item's kind, and a hash of its key."""
     return f"{kind}-{sha256(key.encode('utf-8', 'surrogatepass')).hexdigest()[:32]}"
 
 
 def encode_file(content: FileContent) -> bytes:
-    """The bytes of a file."""
+    """Return the bytes of an item's file, with a header and a checksum. Long data is compressed."""
     if len(content.data) >= COMPRESSED_BYTES_MIN:
         content = replace(content, data=zlib.compress(content.data, 1), is_compressed=True)
     body = msgspec.msgpack.encode(content)
@@ -69,7 +69,7 @@ def encode_file(content: FileContent) -> bytes:
 
 
 def decode_value(data: bytes | memoryview, kind: type[T]) -> T:
-    """Decode the msgpack of a file or of an item. Raise C{ValueError} if it is damaged."""
+    """Return the value of type C{kind} that msgpack data encodes. Raise C{ValueError} if the data is damaged."""
     try:
         return msgspec.msgpack.decode(data, type=kind)
     except (msgspec.DecodeError, RecursionError) as error:
@@ -78,7 +78,7 @@ def decode_value(data: bytes | memoryview, kind: type[T]) -> T:
 
 def decode_file(data: bytes, bytes_max: int) -> FileContent:
     """
-    Decode a file.
+    Return the content of an item's file, after checking its header and checksum and decompressing its data.
 
     @param bytes_max: the limit for its data after decompression.
     @raise ValueError: the file is damaged, or has another version.
@@ -104,14 +104,22 @@ def decode_file(data: bytes, bytes_max: int) -> FileContent:
 
 
 class DirectoryContent(NamedTuple):
-    """@ivar errors: by name, why a file cannot be used."""
+    """
+    The result of reading the directory of stored items: the usable files by name, and the errors of the others.
+
+    @ivar errors: by name, why a file cannot be used.
+    """
 
     files: dict[str, FileContent]
     errors: dict[str, str]
 
 
 class ChangeResult(NamedTuple):
-    """@ivar errors: by name, why a file was not changed as requested."""
+    """
+    The result of changing the files of stored items: the number of bytes written, and the errors.
+
+    @ivar errors: by name, why a file was not changed as requested.
+    """
 
     bytes_written: int
     errors: dict[str, str]
@@ -119,9 +127,9 @@ class ChangeResult(NamedTuple):
 
 class CacheDirectory(NamedTuple):
     """
-    The directory of the items. Its methods block, so they must run in C{worker}.
+    Reads and changes the files in the directory of stored items. The methods block, so they must run in C{worker}.
 
-    @ivar path: it is created with the first file.
+    @ivar path: the directory, which is created when the first file is written.
     """
 
     path: str
@@ -130,8 +138,10 @@ class CacheDirectory(NamedTuple):
 
     def read(self, file_bytes_max: int) -> DirectoryContent:
         """
-        Read all files.
+        Read all files of the directory, and return their contents, or the error for each unusable file. Files that an
+        earlier run left half written are deleted.
 
+        @param file_bytes_max: the limit for the size of one file, also after decompression.
         @raise OSError: the directory cannot be listed.
         """
         found = DirectoryContent({}, {})
@@ -153,10 +163,14 @@ class CacheDirectory(NamedTuple):
 
     def change(self, changes: Mapping[str, FileContent | None], sync_contents: bool) -> ChangeResult:
         """
-        Replace files, or delete them (None). A file that cannot be replaced is deleted. Afterwards, the old contents do
-        not return even after a power failure.
+        Write and delete files, and return the number of bytes written and the errors.
 
-        @param sync_contents: otherwise a power failure may leave the new files damaged. That needs only one sync.
+        A file that cannot be replaced is deleted. Afterwards, the old contents do not return even after a power
+        failure.
+
+        @param sync_contents: whether to sync each new file. If false, only the directory is synced, and a power failure
+            may leave the new files damaged.
+        @param changes: by the name of a file, its new content; None deletes the file.
         """
         written, errors = 0, {}
         for name, content in changes.items():

@@ -23,7 +23,12 @@ class ClusterMarks(msgspec.Struct, frozen=True):
     servers: tuple[str, ...] = ()
 
     def is_same_cluster(self, other: ClusterMarks) -> bool:
-        """Compare the roots, which survive a restore on new servers; without a mesh, the servers."""
+        """
+        Return whether two sets of marks describe the same cluster.
+
+        They do if they share a root certificate, since the roots survive a restore on new servers. Without a mesh there
+        are no roots, and the marks must share a server.
+        """
         if self.roots and other.roots:
             return not set(self.roots).isdisjoint(other.roots)
         return not set(self.servers).isdisjoint(other.servers)
@@ -45,7 +50,7 @@ class ContactNote(msgspec.Struct, frozen=True):
 @dataclass(slots=True, eq=False)
 class StoredItem:
     """
-    One item.
+    A piece of data that a client agent keeps over a restart, such as a certificate or a cached response.
 
     @ivar owners: the IDs of the services that need it; empty if the agent does.
     @ivar put_at: when it came from a server, by the reactor's clock; minus infinity if it was loaded.
@@ -63,12 +68,20 @@ class StoredItem:
 
 
 def version_of(name: str, time: float, number: int = 0) -> bytes:
-    """Return the version for data that a file gets at a time. The number tells apart changes at the same time."""
+    """
+    Return an identifier of 8 bytes for the data that the file C{name} gets at C{time}. C{number} tells apart changes
+    that have the same time.
+    """
     return sha256(f"{name} {time} {number}".encode()).digest()[:8]
 
 
 def loaded_item(name: str, file: FileContent, note: ContactNote, noted_at: float) -> StoredItem:
-    """Return the item of a file. Its last confirmation is in the file or in the note, whichever is later."""
+    """
+    Return the stored item for a file that was read at the agent's start.
+
+    The time at which a server last confirmed the item is taken from the item's file or from the note of the last
+    contact with a server, whichever is later.
+    """
     version = file.version or version_of(name, file.contact)
     if note.confirmed is not None:
         noted = note.confirmed.get(version, -inf)

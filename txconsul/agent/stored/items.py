@@ -47,18 +47,21 @@ _CONTACT_FILE = file_name(_CONTACT, "")
 
 
 def secret_hash(secret: str) -> str:
-    """What stands for the secret of a token in stored items."""
+    """Return the SHA-256 hash of a token's secret. Stored items contain this hash in place of the secret."""
     return sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()
 
 
 class StoredItems(Service):
     """
-    Stores and loads the items. Each has a kind, which is a word, and a key. Neither they nor the data may have a token.
+    Keeps a client agent's certificates, permissions and cached responses in its data directory, and loads them at the
+    start.
 
-    @ivar is_enabled: otherwise nothing is stored, and existing files are deleted at the start.
+    Each item has a kind, which is a word, a key and data. None of the three may contain a token.
+
+    @ivar is_enabled: if false, nothing is stored, and existing files are deleted at the start.
     @ivar loaded: whether the files have been read.
     @ivar had_files: whether an earlier run has left files, usable or not.
-    @ivar started_at: by the reactor's clock.
+    @ivar started_at: when the service started, by the reactor's clock.
     @ivar has_contact: whether a server has responded since the start.
     @ivar on_services_removed: called after the items of deregistered services were deleted.
     @ivar on_late_contact: called when a server responds after the maximum age, so that what is in use is stored again.
@@ -80,6 +83,8 @@ class StoredItems(Service):
         is_enabled: bool = True,
     ) -> None:
         """
+        Begin without items. The files are read when the service starts.
+
         @param directory: None if the agent has no data directory.
         @param max_age: seconds after its last confirmation at which an item is dropped.
         """
@@ -118,7 +123,7 @@ class StoredItems(Service):
 
     @property
     def jobs(self) -> list[Job]:
-        """The job of writing, once there is something to write."""
+        """Return the background job that writes the files, or no job while there is nothing to write."""
         return [self._job] if self._items or self._cluster is not None else []
 
     def __len__(self) -> int:
@@ -137,44 +142,53 @@ class StoredItems(Service):
         return self._waiting_for_load[-1]
 
     def get(self, kind: str, key: str) -> StoredItem | None:
-        """Return an item, unless it is too old."""
+        """Return the stored item with a kind and a key; None if it is missing or older than the maximum age."""
         item = self._items.get(file_name(kind, key)) if self._items else None
         return item if item is not None and self.age(item) <= self.max_age else None
 
     def items(self, kind: str) -> list[StoredItem]:
-        """Return the items of a kind that are not too old."""
+        """Return the stored items of a kind that are not older than the maximum age."""
         return [item for item in self._items.values() if item.kind == kind and self.age(item) <= self.max_age]
 
     def keys(self, kind: str) -> list[str]:
-        """Return the keys of all items of a kind, also of those that wait to be written."""
+        """Return the keys of all stored items of a kind, including the items that wait to be written."""
         return [*dict.fromkeys(item.key for item in (*self._items.values(), *self._lazy) if item.kind == kind)]
 
     @property
     def note_seconds(self) -> float:
-        """The seconds between two notes of the contact."""
+        """Return the seconds between two writes of the file that notes the last contact with a server."""
         return min(CONTACT_SECONDS, self.max_age / 10)
 
     def age(self, item: StoredItem | None = None) -> float:
-        """Seconds since the last contact with a server, or since an item is outdated if that is longer."""
+        """
+        Return the seconds since the last contact with a server. For an item that is marked as outdated, return the
+        seconds since a server last confirmed the item, if that is longer.
+        """
         now = self._now_utc()
         age = max(self._clock.seconds() - self._contact_at, now - self._contact_utc)
         return age if item is None or item.outdated_since is None else max(age, now - item.outdated_since)
 
     def on_dropped(self, kind: str, callback: Callable[[StoredItem], object]) -> None:
-        """Call back for each item of a kind that must not be used any more: it is too old, or of another cluster."""
+        """Register a callback for each item of a kind that is dropped because it is too old or of another cluster."""
         self._listeners.setdefault(kind, []).append(callback)
 
     def set_in_use(self, kind: str, key: str, is_in_use: bool) -> None:
-        """Note whether the agent uses an item that no server has confirmed. Storing or deleting it ends that too."""
+        """
+        Note whether the agent uses a stored item that no server has confirmed. The mark is also removed when the item
+        is stored again or deleted.
+        """
         self._set_in_use(file_name(kind, key), is_in_use)
 
     @property
     def in_use(self) -> int:
-        """The number of items that the agent uses although no server has confirmed them."""
+        """Return the number of stored items that the agent uses although no server has confirmed them."""
         return len(self._in_use)
 
     def gauges(self) -> Iterator[Gauge]:
-        """The size of the items, and whether the agent runs on them."""
+        """
+        Yield the metrics of the stored items: their number and size, how many are used without a server's confirmation,
+        and their age during such use.
+        """
         if self.is_enabled:
             yield Gauge("cache.stored.items", len(self._items))
             yield Gauge("cache.stored.bytes", self._bytes)
@@ -183,7 +197,7 @@ class StoredItems(Service):
 
     @property
     def bytes_written(self) -> int:
-        """The bytes of all files that were written since the start."""
+        """Return the total size in bytes of the files that were written since the start."""
         return 0 if self._queue is None else self._queue.bytes_written
 
     def _set_in_use(self, name: str, is_in_use: bool) -> None:
@@ -208,9 +222,11 @@ class StoredItems(Service):
         self, kind: str, key: str, data: bytes, owners: Iterable[str] = (), *, from_server: bool = True
     ) -> Deferred[None]:
         """
-        Store what a server has just sent, before it is applied.
+        Store an item that a server has just sent. Call this before the agent applies the item's data.
 
-        @param from_server: False if it came earlier, so that this is no contact.
+        @param from_server: False if the data arrived earlier, so that the call does not count as a contact with a
+            server.
+        @param owners: the IDs of the services that need the item; empty if the agent itself needs it.
         @return: a Deferred that fires when a restart cannot find an older version any more, or after a second.
         """
         if not self.is_enabled:
@@ -229,7 +245,10 @@ class StoredItems(Service):
         return self._write_now(name, is_changed)
 
     def put_later(self, kind: str, key: str, encode: Callable[[], Steps[bytes]], owners: Iterable[str] = ()) -> None:
-        """Store what a server has just sent within some seconds. Only the last version of that time is encoded."""
+        """
+        Store an item that a server has just sent, after a delay of some seconds. If the item changes again during the
+        delay, only its last version is encoded and written.
+        """
         if self.is_enabled and self.running:
             name = file_name(kind, key)
             self.note_contact()
@@ -237,7 +256,9 @@ class StoredItems(Service):
             self._lazy.put(name, StoredItem(kind, key, b"", frozenset(owners), self._clock.seconds()), encode)
 
     def confirm(self, kind: str, key: str) -> bool:
-        """A server has sent again what was stored last. Return whether the item exists."""
+        """
+        Mark an item as current, because a server has sent its data again unchanged. Return whether the item exists.
+        """
         name = file_name(kind, key)
         self._set_in_use(name, False)
         for item in self._versions(name):
@@ -245,18 +266,18 @@ class StoredItems(Service):
         return bool(self._versions(name))
 
     def has(self, kind: str, key: str) -> bool:
-        """Whether an item is stored, or waits for that."""
+        """Return whether an item is stored, or waits to be stored."""
         return bool(self._versions(file_name(kind, key)))
 
     def _versions(self, name: str) -> list[StoredItem]:
-        """An item, and the one that waits to replace it."""
+        """Return the stored version of an item and the version that waits to replace it, if they exist."""
         return [item for item in (self._items.get(name), self._lazy.get(name)) if item is not None]
 
     def delete(self, kind: str, key: str) -> Deferred[None]:
         """
-        Delete an item, before a refusal is applied.
+        Delete a stored item. If a server has refused the item, call this before the agent applies the refusal.
 
-        @return: as L{put}.
+        @return: a Deferred that fires when a restart cannot find the item any more, or after a second.
         """
         if not self.is_enabled:
             return succeed(None)
@@ -270,7 +291,7 @@ class StoredItems(Service):
         self.delete(kind, key)
 
     def set_owners(self, kind: str, key: str, owners: Iterable[str]) -> None:
-        """Replace the owners of an item, if it exists."""
+        """Replace the IDs of the services that need an item. Do nothing if the item does not exist."""
         name, owners = file_name(kind, key), frozenset(owners)
         if (lazy := self._lazy.get(name)) is not None:
             lazy.owners = owners
@@ -280,16 +301,20 @@ class StoredItems(Service):
             self._queue.write(name)
 
     def set_outdated(self, kind: str, key: str) -> None:
-        """Note that the agent does not follow an item's changes now. It ages in spite of other contacts."""
+        """
+        Mark an item as outdated, because the agent no longer follows its changes. From now on the item ages, even while
+        the agent has contact with servers.
+        """
         for item in self._versions(file_name(kind, key)):
             if item.outdated_since is None:
                 item.outdated_since = self._contact_utc
 
     def keep_confirmed(self, kind: str, key: str) -> None:
         """
-        Let each contact confirm an item, since the agent or a service uses it, until L{set_outdated}.
+        Stop an item from aging while the agent has contact with servers, because the agent or a service uses it. This
+        lasts until L{set_outdated} is called.
 
-        Call this only from L{on_checked}: a use during an outage must not make an item younger.
+        Call this method only from a callback in L{on_checked}: a use during an outage must not make an item younger.
         """
         if (item := self.get(kind, key)) is not None:
             item.outdated_since = None
@@ -364,7 +389,10 @@ class StoredItems(Service):
     # ---- the limits of their use ----
 
     def note_contact(self) -> None:
-        """A server has responded. The disk learns that once an hour."""
+        """
+        Record that a server has just responded, which resets the age of the items that are not outdated. The time of
+        the contact is written to the disk only about once an hour.
+        """
         if not self.is_enabled or not self.running:
             return
         self.has_contact, is_late = True, self.max_age < self.age() < inf
@@ -383,9 +411,9 @@ class StoredItems(Service):
 
     def note_cluster(self, cluster: ClusterMarks, met_at: float) -> None:
         """
-        A server has shown which cluster it belongs to. Drop the items that may be of another one.
+        Record which cluster the servers belong to, and drop the stored items that may be of another cluster.
 
-        @param met_at: since when the agent has talked to this cluster at least, by the reactor's clock.
+        @param met_at: a time, by the reactor's clock, since which the agent has talked only to this cluster.
         """
         known, self._cluster = self._cluster, cluster
         if known is None:
@@ -411,12 +439,20 @@ class StoredItems(Service):
         self._drop(expired, "it is older than cache.persist_max_age")
 
     def follow_services(self, is_registered: Callable[[str], bool]) -> None:
-        """The agent has loaded its services. From now on, delete the items whose owners are not registered."""
+        """
+        Delete the stored items that no registered service needs, now and after later changes. Call this when the agent
+        has loaded its services.
+
+        @param is_registered: returns whether the agent has the service with an ID.
+        """
         self._is_registered = is_registered
         self._delete_ownerless()
 
     def on_service_removed(self) -> None:
-        """Delete the items of a deregistered service, after this turn: it may only be replaced."""
+        """
+        Schedule the deletion of the items that only deregistered services need. The deletion waits for the next turn of
+        the reactor, because a service that is being replaced is registered again at once.
+        """
         if self.running and self.is_enabled:
             self._owner_alarm.start(0.0)
 
@@ -448,7 +484,7 @@ class StoredItems(Service):
     # ---- starting and stopping ----
 
     def startService(self) -> None:
-        """Read the files in the background."""
+        """Begin to read the files of the stored items in the background."""
         super().startService()
         self.started_at = self._clock.seconds()
         if self._directory is not None:
@@ -527,7 +563,7 @@ class StoredItems(Service):
             done.callback(None)
 
     def stopService(self) -> Deferred[None]:
-        """Write what is pending, and the time of the last contact."""
+        """Write the pending changes and the time of the last contact with a server, and store nothing afterwards."""
         super().stopService()
         self._lazy.close()
         if self._items:

@@ -24,7 +24,7 @@ Item = TypeVar("Item")
 
 
 class LazyWrites(Generic[Item]):
-    """The items that wait to be encoded, by the names of their files. The first version of an item does not wait."""
+    """Delays the encoding and writing of items that change often. The first version of an item is not delayed."""
 
     _log = Logger("txconsul.cache")
 
@@ -32,8 +32,10 @@ class LazyWrites(Generic[Item]):
         self, clock: IReactorTime, exists: Callable[[str], bool], write: Callable[[str, Item, bytes], bool]
     ) -> None:
         """
-        @param exists: whether a version is stored.
-        @param write: stores an item with its data, and returns whether that has changed.
+        Begin with no waiting items.
+
+        @param exists: returns whether any version of the item with a file name is stored already.
+        @param write: stores an item with its encoded data, and returns whether the item has changed.
         """
         self._clock = clock
         self._exists = exists
@@ -48,11 +50,11 @@ class LazyWrites(Generic[Item]):
         return (item for item, _ in self._waiting.values())
 
     def get(self, name: str) -> Item | None:
-        """The item that waits."""
+        """Return the item that waits to be written to the file C{name}, or None."""
         return self._waiting[name][0] if name in self._waiting else None
 
     def put(self, name: str, item: Item, encode: Callable[[], Steps[bytes]]) -> None:
-        """Add an item, in place of an earlier version."""
+        """Schedule an item to be encoded and written to the file C{name}, in place of any version that still waits."""
         now = self._clock.seconds()
         if not self._waiting:
             self._due_at = max(self._due_at, now + LAZY_SECONDS)
@@ -62,11 +64,11 @@ class LazyWrites(Generic[Item]):
         self._waiting[name] = item, encode
 
     def discard(self, name: str) -> None:
-        """Do not write an item."""
+        """Cancel the waiting write to the file C{name}, if there is such a write."""
         self._waiting.pop(name, None)
 
     def close(self) -> None:
-        """Write all items now."""
+        """Encode and write all waiting items at once, and cancel the timer."""
         cancel(self._encoding)
         self._alarm.cancel()
         finish(self._encode(is_due=True))
@@ -77,7 +79,11 @@ class LazyWrites(Generic[Item]):
             self._encoding.addErrback(self._on_failure).addCallback(self._on_encoded)
 
     def _encode(self, is_due: bool) -> Steps[None]:
-        """@param is_due: otherwise only new items are written."""
+        """
+        Encode and write the waiting items, in steps.
+
+        @param is_due: if false, only the items without a stored version are written.
+        """
         size = 0
         for name in [name for name in self._waiting if is_due or not self._exists(name)]:
             if (waiting := self._waiting.get(name)) is None:

@@ -31,12 +31,17 @@ class ServiceTable(Protocol):
     """The part of L{LocalState<txconsul.agent.local.local_state.LocalState>} that says who needs an item."""
 
     @property
-    def services(self) -> Mapping[str, _Registered]: ...
-    def service(self, id: str) -> NodeService | None: ...
+    def services(self) -> Mapping[str, _Registered]:
+        """Return the entries of the agent's local services, by their IDs."""
+        ...
+
+    def service(self, id: str) -> NodeService | None:
+        """Return the local service with an ID, or None if it is not registered."""
+        ...
 
 
 class ItemOwners(Service):
-    """The IDs of the local services, by their names, kinds and tokens."""
+    """Finds the local services that need a stored item, by their names, kinds and tokens."""
 
     jobs = NoJob("it only keeps an index")
 
@@ -48,10 +53,10 @@ class ItemOwners(Service):
         clock: IReactorTime,
     ) -> None:
         """
-        Begin with no noted tokens. The index is made at its first use.
+        Begin with no noted tokens. The index of the services is made at its first use.
 
-        @param agent_tokens: returns L{agent_tokens}.
-        @param is_proxy_token: whether a token is the last one of a registered proxy.
+        @param agent_tokens: returns the tokens of the agent itself, of DNS, and of requests without a token.
+        @param is_proxy_token: returns whether a token is the token that a registered proxy used last.
         """
         self._is_proxy_token = is_proxy_token
         self._local = local
@@ -68,16 +73,19 @@ class ItemOwners(Service):
         self._work: Deferred[None] | None = None
 
     def stopService(self) -> None:
+        """Cancel the scheduled run of the listeners, and a run that is in progress."""
         super().stopService()
         self._alarm.cancel()
         cancel(self._work)
 
     def listen(self, listener: Callable[[], Steps[None]]) -> None:
-        """Run a listener soon after an item may have got an owner."""
+        """Register a function to run soon after each change that may make a local service need a stored item."""
         self._listeners.append(listener)
 
     def call_listeners(self) -> None:
-        """Run the listeners soon."""
+        """
+        Schedule a run of the functions that were registered with L{listen}. Calls in quick succession share one run.
+        """
         if self.running and not self._is_due:
             self._is_due = True
             self._alarm.start(COLLECT_SECONDS)
@@ -98,14 +106,17 @@ class ItemOwners(Service):
             yield from listener()
 
     def add_service(self, service_id: str) -> None:
-        """A service was registered or changed."""
+        """Add a registered or changed service to the index of names, kinds and tokens, and schedule the listeners."""
         if self._index is not None:
             for key in self._keys_of(service_id):
                 self._index.setdefault(key, set()).add(service_id)
         self.call_listeners()
 
     def add_token(self, service_id: str, token: str) -> None:
-        """Note that a proxy or an application was authorized for a service with a token."""
+        """
+        Note that a proxy or an application was authorized for a local service with a token. Only the last L{TOKENS_MAX}
+        tokens of a service are kept.
+        """
         if token in self._used.get(service_id, ()):
             self._used[service_id][token] = self._used[service_id].pop(token)
         elif self.running and self.is_registered(service_id):
@@ -116,7 +127,7 @@ class ItemOwners(Service):
             self.add_service(service_id)
 
     def add_link(self, gateway_id: str, name: str) -> None:
-        """Note that a terminating gateway represents a service."""
+        """Note that the local terminating gateway C{gateway_id} represents the service C{name}."""
         if self.running and name not in self._linked.get(gateway_id, ()) and self.is_registered(gateway_id):
             self._linked.setdefault(gateway_id, set()).add(name)
             if self._index is not None:
@@ -124,20 +135,26 @@ class ItemOwners(Service):
             self.call_listeners()
 
     def is_registered(self, service_id: str) -> bool:
-        """Whether the agent has a service."""
+        """Return whether the service with an ID is registered at this agent."""
         return self._local.service(service_id) is not None
 
     @property
     def agent_tokens(self) -> set[str]:
-        """The tokens of the agent itself, of DNS, and of requests without one. The anonymous token is empty."""
+        """
+        Return the tokens of the agent itself, of DNS, and of requests without a token. The empty string stands for the
+        anonymous token.
+        """
         return set(self._agent_tokens())
 
     def service_tokens(self) -> list[str]:
-        """The tokens that services use."""
+        """Return the tokens with which local services were registered or authorized."""
         return [value for key, value in self._current_index() if key == "token"]
 
     def current_tokens(self) -> set[str]:
-        """The tokens of the agent, and of each service that of its registration, of its proxy, and the last one."""
+        """
+        Return the tokens that are in use now. These are the agent's tokens and, for each local service, the token of
+        its registration, the token of its proxy, and the token that was last authorized for it.
+        """
         current = self.agent_tokens | {entry.token for entry in self._local.services.values() if not entry.deleted}
         for id, used in self._used.items():
             if self.is_registered(id):
@@ -145,23 +162,26 @@ class ItemOwners(Service):
         return current
 
     def service_names(self) -> set[str]:
-        """The names for which L{of_name} or L{of_link} may find a service."""
+        """
+        Return the names of the services that are registered here, or that a local sidecar or terminating gateway
+        represents.
+        """
         return {value for key, value in self._current_index() if key in ("name", "link")}
 
     def of_token(self, token: str) -> set[str]:
-        """The services that use a token."""
+        """Return the IDs of the local services that use a token."""
         return self._find("token", token)
 
     def of_name(self, name: str) -> set[str]:
-        """The services with a name, and their sidecars."""
+        """Return the IDs of the local services with a name, and of their sidecars."""
         return self._find("name", name)
 
     def of_link(self, name: str) -> set[str]:
-        """The terminating gateways that represent a service."""
+        """Return the IDs of the local terminating gateways that represent the service C{name}."""
         return self._find("link", name)
 
     def of_kind(self, kind: str) -> set[str]:
-        """The proxies or gateways of a kind."""
+        """Return the IDs of the local proxies or gateways of a kind."""
         return self._find("kind", kind)
 
     def _find(self, key: str, value: str) -> set[str]:

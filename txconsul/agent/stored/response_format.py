@@ -22,18 +22,21 @@ _HEAD = struct.Struct(">Q?")
 
 
 def item_key(key: ResponseKey) -> str:
-    """The key of the item: the method, and hashes of the request and the token."""
+    """Return the key under which a cached response is stored: the method, and hashes of the request and the token."""
     method, request, token = key
     return f"{method} {sha256(request).hexdigest()} {secret_hash(token)}"
 
 
 def request_of(key: str) -> str:
-    """What the keys of items have in common that differ only by the token."""
+    """Return a stored response's key without the hash of its token, so that equal requests give equal results."""
     return key.rpartition(" ")[0]
 
 
 def encode_response(method: str, request: Record, response: ReadResponse[object]) -> Steps[bytes]:
-    """The data of the item."""
+    """
+    Return the bytes that are stored for a response: its index, whether ACLs hid rows, and its value. The value is
+    encoded in steps.
+    """
     body = CALLED[method].reply.encode(ReadResponse(0, response.value), request)
     pieces = [_HEAD.pack(response.index, response.hidden)]
     for piece in (body,) if isinstance(body, bytes) else body:
@@ -43,7 +46,11 @@ def encode_response(method: str, request: Record, response: ReadResponse[object]
 
 
 def decode_response(method: str, request: Record, data: bytes) -> Steps[ReadResponse[object]]:
-    """@raise BadMessage: the data is no response of this method."""
+    """
+    Return the response that L{encode_response} has encoded as C{data}. A long value is decoded in steps.
+
+    @raise BadMessage: the data is no response of this method.
+    """
     form, body = CALLED[method].reply, data[_HEAD.size :]
     try:
         index, hidden = _HEAD.unpack_from(data)
@@ -57,15 +64,15 @@ def decode_response(method: str, request: Record, data: bytes) -> Steps[ReadResp
 
 
 def index_of(data: bytes) -> int:
-    """The index at which the value was first seen."""
+    """Return the Raft index of an encoded response, which is the index at which its value was first seen."""
     return int.from_bytes(data[:8], "big")
 
 
 def has_hidden_rows(data: bytes) -> bool:
-    """Whether ACLs hid rows."""
+    """Return whether ACLs hid rows from an encoded response."""
     return data[8:9] == b"\x01"
 
 
 def value_of(data: bytes) -> bytes:
-    """All but the index."""
+    """Return the bytes of an encoded response without its index, so that responses can be compared by content."""
     return data[8:]

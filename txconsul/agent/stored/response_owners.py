@@ -12,19 +12,25 @@ TOKENS_MAX = 8
 
 
 class ResponseOwners:
-    """The IDs of the services that have read each response."""
+    """Remembers which local services have read each cached response. These services are its owners."""
 
     def __init__(self) -> None:
+        """Begin with no responses and no services."""
         self._owners: dict[ResponseKey, set[str]] = {}
         #: By service and token; the token that was used last is last.
         self._keys: dict[str, dict[str, set[ResponseKey]]] = {}
 
     def of(self, key: ResponseKey) -> set[str] | frozenset[str]:
-        """The owners of a response."""
+        """Return the IDs of the local services that have read a cached response."""
         return self._owners.get(key) or frozenset()
 
     def add(self, service_id: str, key: ResponseKey) -> set[ResponseKey]:
-        """Add an owner, and return the responses that it has lost, since it has too many tokens."""
+        """
+        Note that a service has read a cached response, and return the responses that the service no longer owns.
+
+        If a service has used more than L{TOKENS_MAX} tokens, it loses the responses for the token that it used longest
+        ago.
+        """
         self._owners.setdefault(key, set()).add(service_id)
         by_token = self._keys.setdefault(service_id, {})
         keys = by_token[key[2]] = by_token.pop(key[2], set())
@@ -36,7 +42,7 @@ class ResponseOwners:
         return lost
 
     def keep_only(self, is_registered: Callable[[str], bool]) -> None:
-        """Forget the services that were deregistered."""
+        """Forget which responses a service has read, for each service that is no longer registered."""
         for service_id in [id for id in self._keys if not is_registered(id)]:
             for keys in self._keys.pop(service_id).values():
                 self._remove(service_id, keys)

@@ -24,24 +24,30 @@ class _Versions:
         self.by_value: dict[bytes, dict[str, int]] = {}
 
     def discard(self, key: str) -> None:
+        """Forget the item with a key."""
         for digest, indexes in [*self.by_value.items()]:
             if indexes.pop(key, None) is not None and not indexes:
                 del self.by_value[digest]
 
 
 class ResponseVersions:
-    """The indexes and values of stored responses, by their requests. Each proxy may have a token of its own."""
+    """
+    Finds the stored responses that a newer response to the same request outdates.
+
+    One request can have many stored responses, because each proxy may have a token of its own.
+    """
 
     def __init__(self) -> None:
+        """Begin with no known responses."""
         self._requests: dict[str, _Versions] = {}
 
     def highest_index(self, key: str) -> int:
-        """The highest index that any token has got for the request of an item."""
+        """Return the highest index that any token has got for the request in an item's key; 0 if none is known."""
         versions = self._requests.get(request_of(key))
         return 0 if versions is None else versions.index
 
     def add(self, key: str, data: bytes) -> None:
-        """Note an item that is stored."""
+        """Remember the index and a digest of a stored response, to compare later responses to its request with them."""
         versions = self._requests.setdefault(request_of(key), _Versions())
         versions.discard(key)
         versions.by_value.setdefault(_digest(data), {})[key] = index_of(data)
@@ -49,9 +55,10 @@ class ResponseVersions:
 
     def replace(self, key: str, data: bytes) -> list[str]:
         """
-        Note a new response. If its index is lower than an earlier one, it must be from the leader.
+        Remember a new response, and return the keys of the responses for other tokens that must be deleted.
 
-        @return: the keys of the other items that it outdates, or that are from before a restore. They are forgotten.
+        These responses are older and have another value, or are from before the restore of a snapshot. They are
+        forgotten here. If the new response has a lower index than an earlier response, it must be from the leader.
         """
         versions = self._requests.setdefault(request_of(key), _Versions())
         versions.discard(key)
@@ -69,14 +76,14 @@ class ResponseVersions:
         return outdated
 
     def discard(self, key: str) -> None:
-        """Forget an item."""
+        """Forget the index and the digest of the stored response with a key."""
         if (versions := self._requests.get(request_of(key))) is not None:
             versions.discard(key)
             if not versions.by_value:
                 del self._requests[request_of(key)]
 
     def keep_only(self, exists: Callable[[str], bool]) -> None:
-        """Forget the items that were deleted."""
+        """Forget each response that is no longer stored. C{exists} returns whether a key is still stored."""
         keys = [key for versions in self._requests.values() for keys in versions.by_value.values() for key in keys]
         for key in keys:
             if not exists(key):

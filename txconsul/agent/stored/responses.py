@@ -58,11 +58,11 @@ _INSTANCES = frozenset(
 
 class StoredResponses:
     """
-    The stored items of the agent cache.
+    Stores responses of the agent cache in the data directory, and loads them when no server responds.
 
     @ivar on_dropped: called with the key of a response in use that must not be used any more.
-    @ivar has_expired: whether a token is known to have ended.
-    @ivar lacks_token: whether a token should be stored and is not, so that its end is unknown.
+    @ivar has_expired: returns whether a token is known to have expired.
+    @ivar lacks_token: returns whether a token should be stored and is not, so that its expiry is unknown.
     """
 
     def __init__(
@@ -76,7 +76,11 @@ class StoredResponses:
         has_expired: Callable[[str], bool],
         lacks_token: Callable[[str], bool],
     ) -> None:
-        """@param uses_dns: whether DNS uses the cache at the start. Otherwise its responses are deleted."""
+        """
+        Subscribe to the changes of the stored items, and index the stored responses once they are loaded.
+
+        @param uses_dns: whether DNS uses the cache at the start. If not, the responses stored for DNS are deleted.
+        """
         self.on_dropped: Callable[[ResponseKey], object] = lambda key: None
         self.has_expired = has_expired
         self.lacks_token = lacks_token
@@ -116,7 +120,10 @@ class StoredResponses:
     # ---- which responses are stored ----
 
     def add_owner(self, service_id: str, key: ResponseKey) -> bool:
-        """Store a response for as long as a service is registered. Return whether its present value is needed."""
+        """
+        Keep a response stored for as long as a service is registered. Return whether the service is a new owner of a
+        response that is not stored yet, so that the caller must fetch the response again.
+        """
         if service_id in self._owners.of(key) or not self._services.is_registered(service_id):
             return False
         for lost in self._owners.add(service_id, key):
@@ -124,7 +131,10 @@ class StoredResponses:
         return not self._set_owners(key)
 
     def add_dns_request(self, key: ResponseKey) -> bool:
-        """Store a response for DNS. Return as L{add_owner}."""
+        """
+        Note that DNS has requested a response, so that the response will be stored. Return whether this is the first
+        such request, in which case the caller must fetch the response again.
+        """
         is_new = key not in self._for_dns
         self._for_dns.add(key)
         if (name := item_key(key)) in self._dns_items:
@@ -132,7 +142,10 @@ class StoredResponses:
         return is_new
 
     def add_authorization(self, key: ResponseKey, request: IntentionQueryRequest) -> bool:
-        """Store the intentions with which local services authorize connections, and the token. As L{add_owner}."""
+        """
+        Keep the intentions and the token stored with which local services authorize connections. Return whether the
+        caller must fetch the intentions again, because they are not stored yet.
+        """
         assert request.match is not None and request.match.entries
         is_needed = False
         for service_id in sorted(self._services.of_name(request.match.entries[0].name)):
@@ -153,7 +166,10 @@ class StoredResponses:
         return item is not None
 
     def _owners_of(self, key: ResponseKey, item: StoredItem | None) -> set[str]:
-        """Those of an earlier run count too: their Envoys may not have connected yet."""
+        """
+        Return the services that need a response. Owners from an earlier run count too: their Envoys may not have
+        connected yet.
+        """
         owners = {*self._owners.of(key), *(item.owners if item else ())}
         return set(filter(self._services.is_registered, owners))
 
@@ -165,9 +181,11 @@ class StoredResponses:
 
     def is_behind(self, key: ResponseKey, index: int, is_first: bool) -> bool:
         """
-        Whether a response might undo a stored denial: its server is behind, or a snapshot was restored.
+        Return whether a new response may be older than the stored responses to its request, and so might undo a stored
+        denial. This happens if its server is behind, or if a snapshot was restored.
 
-        @param is_first: the cache has no response yet. It may get an owner only afterwards.
+        @param is_first: whether the cache has no response yet. A service may become the response's owner only
+            afterwards.
         """
         if key[0] in _INSTANCES:
             return False
@@ -179,10 +197,10 @@ class StoredResponses:
         self, key: ResponseKey, request: ReadRequest, response: ReadResponse[object], before: object, is_roots: bool
     ) -> Deferred[None] | None:
         """
-        Store what a server has sent, if it is needed.
+        Store a response that a server has sent, if a local service or DNS needs it, or if it has the mesh's roots.
 
-        @param before: the response that it replaces in memory, if that was from a server too.
-        @return: a Deferred if the response must not be applied before that fires.
+        @param before: the response that the new response replaces in memory, if a server has sent that too.
+        @return: None, or a Deferred that must fire before the agent applies the response.
         """
         self._items.note_contact()
         self._trying_since.pop(request.datacenter or self._datacenter, None)
@@ -224,9 +242,10 @@ class StoredResponses:
 
     def delete(self, key: ResponseKey, is_token_gone: bool) -> Deferred[None]:
         """
-        Delete a response that a server has refused. The refusal must not be applied before the Deferred fires.
+        Delete a stored response whose request a server has refused. The agent must not apply the refusal before the
+        returned Deferred fires.
 
-        @param is_token_gone: delete all responses for its token.
+        @param is_token_gone: whether to delete all responses for the request's token.
         """
         self._dropped.discard(key)
         return self.delete_token(key[2]) if is_token_gone and key[2] else self._delete([item_key(key)])
@@ -244,17 +263,23 @@ class StoredResponses:
         return _when_all([self._items.delete(kind, name) for name in names for kind in (MESH, DNS)])
 
     def on_failure(self, key: ResponseKey) -> bool:
-        """A fetch has failed, so the response ages. Return whether it was in use and had to be dropped."""
+        """
+        Mark a stored response as outdated, because fetching it from the servers has failed. Return whether the agent
+        was using the stored response and has had to drop it.
+        """
         self._set_outdated(item_key(key))
         return key in self._dropped
 
     def on_fetched_once(self, key: ResponseKey) -> None:
-        """A response is not refreshed in the background. So it ages, unless a proxy repeats the request."""
+        """
+        Mark a stored response as outdated, because the cache does not refresh it in the background. A response that a
+        local service owns is not marked, since the service's proxy repeats the request.
+        """
         if not self._owners.of(key):
             self._set_outdated(item_key(key))
 
     def on_removed(self, key: ResponseKey) -> None:
-        """The agent does not follow a response any more."""
+        """Mark a stored response as outdated and unused, because the agent cache no longer follows its changes."""
         name = item_key(key)
         self._for_dns.discard(key)
         self._in_use.pop(name, None)
@@ -269,21 +294,25 @@ class StoredResponses:
     # ---- reading ----
 
     def has(self, key: ResponseKey) -> bool:
-        """Whether a response is stored, and its token may still be valid."""
+        """Return whether a response is stored for a request, and the request's token may still be valid."""
         item = self._find(item_key(key)) if len(self._items) else None
         if item is None or (item.kind == DNS and self.lacks_token(key[2])):
             return False
         return not self.has_expired(key[2])
 
     def on_servers_tried(self) -> None:
-        """No server has resolved a token in time. The requests that have waited for it do not wait again."""
+        """
+        Note that no server has resolved a token in time, so that the requests that waited for the token get their
+        stored responses without waiting for the servers again.
+        """
         self._tried_at = self._clock.seconds()
 
     async def load(self, key: ResponseKey, request: ReadRequest) -> tuple[ReadResponse[object], float] | None:
         """
-        Wait until the servers have been tried long enough. That time counts once for all requests.
+        Return a stored response and its age in seconds, or None if no usable response is stored any more.
 
-        @return: the stored response and its age in seconds; None if there is none any more.
+        The method first waits until the servers have been tried for C{TRY_SECONDS}. This time counts once for all
+        requests.
         """
         now, name = self._clock.seconds(), item_key(key)
         first = now if self._items.has_contact else self._items.started_at
@@ -319,7 +348,7 @@ class StoredResponses:
 
 
 def _has_answer(value: object) -> bool:
-    """Names that do not exist are not stored, since they would displace the others."""
+    """Return whether a response has a result. Names that do not exist are not stored: they would displace others."""
     return bool(getattr(value, "nodes", value))
 
 
@@ -335,18 +364,21 @@ def _is_unchanged(before: ReadResponse[object], response: ReadResponse[object]) 
 
 
 def _without_order(result: PreparedQueryExecuteResponse) -> object:
-    """Each execution of a prepared query shuffles its instances."""
+    """Return a query's result in a comparable form. Each execution of a prepared query shuffles its instances."""
     nodes = {instance_key(node): node for node in result.nodes or ()}
     return nodes, replace(result, nodes=(), index=0, last_contact=0, known_leader=False)
 
 
 def _without_status(peering: Peering) -> Peering:
-    """The status of its stream has the time of the last heartbeat."""
+    """Return a peering without the status of its stream, which changes with each heartbeat."""
     return replace(peering, stream_status=Peering().stream_status)
 
 
 def _may_be_revocation(before: object, response: ReadResponse[object]) -> bool:
-    """Whether a token may have lost the permission to read instances. The anonymous one only sees that none is left."""
+    """
+    Return whether a token may have lost the permission to read instances. The anonymous token only sees that no
+    instance is left.
+    """
     if not isinstance(before, ReadResponse):
         return response.hidden or not _has_answer(response.value)
     return (response.hidden and not before.hidden) or (_has_answer(before.value) and not _has_answer(response.value))

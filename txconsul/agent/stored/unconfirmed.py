@@ -14,11 +14,12 @@ TRY_SECONDS = 2.0
 
 
 class UnconfirmedItems(Service):
-    """The items that the agent uses before its first contact with a server."""
+    """Reports the stored items that the agent uses before its first contact with a server."""
 
     jobs = NoJob("it only reports")
 
     def __init__(self, stored: StoredItems, clock: IReactorTime) -> None:
+        """Begin with no items in use."""
         self._stored = stored
         self._clock = clock
         self._started_at = clock.seconds()
@@ -26,20 +27,25 @@ class UnconfirmedItems(Service):
         self._alarm = Alarm(clock, self._report)
 
     def startService(self) -> None:
+        """Note the time of the start, from which the servers have L{TRY_SECONDS} to respond."""
         super().startService()
         self._started_at = self._clock.seconds()
 
     def stopService(self) -> None:
+        """Cancel the timer that reports stored items as in use."""
         super().stopService()
         self._alarm.cancel()
 
     @property
     def uptime(self) -> float:
-        """Seconds since the agent's start."""
+        """Return the seconds since the agent's start."""
         return self._clock.seconds() - self._started_at
 
     def add(self, kind: str, key: str) -> None:
-        """The agent has begun to use an item."""
+        """
+        Note that the agent has begun to use a stored item. The item is reported as in use if no server has responded
+        L{TRY_SECONDS} after the agent's start.
+        """
         self._items.add((kind, key))
         if self.running:
             self._alarm.start(max(TRY_SECONDS - self.uptime, 0.0))

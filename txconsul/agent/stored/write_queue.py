@@ -31,15 +31,19 @@ SYNCED_FILES_MAX = 2
 
 class StoredFileQueue:
     """
-    Makes the files equal to the items in memory.
+    Writes and deletes files in the background, until the files match the stored items in memory.
 
-    @ivar bytes_written: since the start.
+    @ivar bytes_written: the total size of the files that were written since the start.
     """
 
     def __init__(
         self, directory: CacheDirectory, clock: IReactorTime, content_of: Callable[[str], FileContent | None], job: Job
     ) -> None:
-        """@param content_of: returns the present content for a file's name; None if the file must be deleted."""
+        """
+        Begin with an empty queue of changes to the files in C{directory}.
+
+        @param content_of: returns the present content for a file's name; None if the file must be deleted.
+        """
         self.bytes_written = 0
         self._directory = directory
         self._clock = clock
@@ -59,12 +63,14 @@ class StoredFileQueue:
         self._is_closed = False
 
     def is_pending(self, name: str) -> bool:
-        """Whether an older content may still be on the disk."""
+        """
+        Return whether a change of a file is waiting, running or has failed, so that the disk may have older content.
+        """
         return name in self._urgent or name in self._other or name in self._writing or name in self._failed
 
     def write_now(self, *names: str) -> Deferred[None]:
         """
-        Change files before all others.
+        Write or delete the named files urgently, before the changes that were queued with L{write}.
 
         @return: a Deferred that fires when their old contents are gone, or after L{DISK_SECONDS}.
         """
@@ -78,13 +84,16 @@ class StoredFileQueue:
         return done
 
     def write(self, name: str) -> None:
-        """Change a file when the disk has time."""
+        """Queue a file to be written or deleted after all urgent changes."""
         if name not in self._urgent:
             self._other[name] = None
             self._drain()
 
     def close(self, seconds: float) -> Deferred[None]:
-        """Make the waiting changes, for so many seconds at most, and then no more."""
+        """
+        Write the waiting changes, and then stop writing. Return a Deferred that fires when the changes are written, or
+        after C{seconds}.
+        """
         done = self._wait(self._flushing, seconds)
         self._repeat_failed()
         return done.addCallback(self._on_closed)
