@@ -8,14 +8,20 @@ from txconsul.serf.outputs import Event, EventKind, MemberEvent
 
 
 class ServersWithACLs:
-    """At an agent without ACLs, warns for as long as a server has them. A server that has failed still counts."""
+    """
+    Warns at an agent without ACLs for as long as a server has ACLs enabled. A server that has failed still counts.
+    """
 
     def __init__(self, warnings: AgentWarnings) -> None:
+        """Begin with no known servers. The warning will be added to C{warnings}."""
         self._warnings = warnings
         self._servers: set[tuple[object, str]] = set()
 
     def on_event(self, pool: object, event: Event) -> None:
-        """Follow the members of a gossip pool. In the WAN pool, these are the servers of all datacenters."""
+        """
+        Update the set of servers with ACLs from a gossip event, and start or end the warning that this agent has no
+        ACLs. The events of the WAN pool cover the servers of all datacenters.
+        """
         if not isinstance(event, MemberEvent):
             return
         member, was_known = event.member, bool(self._servers)

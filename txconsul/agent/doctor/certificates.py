@@ -27,7 +27,7 @@ from txconsul.records.operator.doctor import (
 
 
 def lifetime(name: str, certificate: Certificate) -> CertificateLife:
-    """@param name: its purpose."""
+    """Return when a certificate's validity begins and ends, under a name that says what the certificate is for."""
     return CertificateLife(
         name=name,
         begins=int(certificate.not_valid_before_utc.timestamp()),
@@ -39,9 +39,12 @@ def file_certificates(
     chain: Sequence[Certificate], trusted: Sequence[Certificate], listeners: Iterable[ListenerCertificates]
 ) -> Iterator[CertificateLife]:
     """
-    Those that an operator must replace. An authority is named once, also if several listeners depend on it.
+    Yield the lifetimes of the certificates from files, which an operator must replace before they expire.
 
-    @param chain, trusted: of C{tls.internal_rpc}; see L{authorities_in_use}.
+    These are the certificates of the agent and of its listeners, and their authorities. An authority is named once,
+    also if several listeners depend on it.
+
+    @param chain, trusted: the agent's certificates and the trusted authorities of C{tls.internal_rpc}.
     """
     if chain:
         yield lifetime(AGENT_CERTIFICATE, chain[0])
@@ -59,10 +62,12 @@ def file_certificates(
 
 def authorities_in_use(chain: Sequence[Certificate], trusted: Sequence[Certificate]) -> list[Certificate]:
     """
-    The authorities on which an agent depends: the issuers of its certificate, or else the one that ends last. Others in
-    C{ca_file} may end without harm, as the old one does after a change.
+    Return the certificate authorities on which an agent depends.
 
-    @param chain: the agent's certificate and the intermediate ones; empty if it has none from a file.
+    These are the issuers of the agent's certificate or, if no issuer is found, the trusted authority that expires last.
+    Other authorities in C{ca_file} may expire without harm, as the old authority does after a change.
+
+    @param chain: the agent's certificate and the intermediate certificates; empty if no file gives a certificate.
     """
     return _issuers(chain, trusted) or _by_end(trusted)[-1:]
 
@@ -83,8 +88,8 @@ def _issuers(chain: Sequence[Certificate], trusted: Sequence[Certificate]) -> li
 
 def secured_certificates(issued: Identity, now: float) -> Iterator[CertificateLife]:
     """
-    Yield a secured agent's active root and its own certificate if they are not valid yet. It renews both before their
-    ends by itself.
+    Yield the lifetimes of a secured agent's active root and own certificate, but only if they are not valid yet. Their
+    expiry needs no report, because the agent renews both by itself.
 
     @param now: in seconds since 1970.
     """
@@ -94,7 +99,10 @@ def secured_certificates(issued: Identity, now: float) -> Iterator[CertificateLi
 
 
 def mesh_certificates(roots: Iterable[CARoot]) -> Iterator[CertificateLife]:
-    """The active root certificate of the service mesh, and the intermediate one if that signs."""
+    """
+    Yield the lifetime of the service mesh's active root certificate, and of its intermediate certificate if the
+    intermediate does the signing.
+    """
     for root in roots:
         if root.active:
             begins, ends = unpack_time(root.not_before) // SECOND, unpack_time(root.not_after) // SECOND

@@ -68,9 +68,10 @@ class _Stored(NamedTuple):
 
 
 class ClientReports:
-    """Takes the reports of client agents, and groups them with what gossip shows."""
+    """Keeps the problems that client agents report to a server, and groups them with the problems that gossip shows."""
 
     def __init__(self, context: ServerContext, pools: Pools, routing: Routing, wall_ns: Callable[[], int]) -> None:
+        """Begin with no reports, and subscribe to the events of the gossip pools."""
         self._context = context
         self._lan = pools.lan
         self._routing = routing
@@ -85,7 +86,12 @@ class ClientReports:
         pools.listen(self._on_event)
 
     def take(self, request: ReportProblemsRequest, token: str) -> ReportProblemsReply:
-        """See L{txconsul.door.agent_context.AgentExaminer.take_report}."""
+        """
+        Store a client agent's report of its problems, and relay the report to the other servers. Return this server's
+        time, with which the agent compares its clock.
+
+        @raise InvalidRequest: the report has problems, but no living client agent has its node name.
+        """
         member = self._lan.core.members.get(request.node)
         if member is None or not _is_living_client(member):
             if request.problems:
@@ -107,7 +113,10 @@ class ClientReports:
         return _Stored(tuple(problems), seconds + MISSED_MAX * repeat_seconds(len(self._lan.core.members)))
 
     def _relay(self, request: ReportProblemsRequest, token: str) -> None:
-        """Each server checks the token itself. One that misses the report gets the next one."""
+        """
+        Send a report to the other servers. Each checks the token itself, and a server that misses the report gets the
+        next.
+        """
         for server in self._routing.router.locals():
             if PROBLEM_REPORTS in server.flags and server.name != self._context.own_name:
                 call = self._routing.forwarder.ask(server, report_problems.name, request, token)
@@ -130,12 +139,15 @@ class ClientReports:
             self._reports.pop(name, None)
 
     def troubled(self, count: int) -> list[str]:
-        """The client agents that have last reported a problem or been unable to; at most C{count} of each."""
+        """
+        Return the names of the client agents that most recently reported a problem, and of the agents that most
+        recently became unable to report. Each of the two groups has at most C{count} names.
+        """
         return [name for names in (self._reports, self._unreported_since) for name in islice(reversed(names), count)]
 
     async def summarize(self, authorizer: Authorizer, missed: Iterable[str]) -> MemberProblems:
         """
-        The problems of all members, with the names that a token may read.
+        Return the problems of all gossip members, grouped by kind, with only the names that a token may read.
 
         @param missed: the servers that have failed, and are still missed.
         """
@@ -156,7 +168,11 @@ class ClientReports:
         )
 
     def add_clients(self, groups: ProblemGroups) -> Steps[tuple[int, int]]:
-        """@return: the numbers of living client agents that report problems, and that do not."""
+        """
+        Add the problems of all living client agents to C{groups}, in steps.
+
+        @return: the number of these agents that support reports of problems, and the number that do not.
+        """
         counts, now = [0, 0], self._context.clock.seconds()
         for number, member in enumerate(self._lan.core.members, 1):
             if _is_living_client(member):

@@ -19,14 +19,25 @@ EVIDENCE_SECONDS = 1.0
 
 
 class CommitProbe:
-    """Uses the writes of users if there are any, or else a barrier, which changes no state and wakes no watcher."""
+    """
+    Checks at the leader that Raft commits entries.
+
+    A recent write of a user is enough evidence. Without such a write, the probe commits a barrier, which changes no
+    state and wakes no watcher.
+    """
 
     def __init__(self, consensus: Consensus, clock: IReactorTime) -> None:
+        """Prepare to probe C{consensus}. Concurrent probes will share one barrier."""
         self._consensus = consensus
         self._barriers: SharedResults[int] = SharedResults(clock, lambda _: EVIDENCE_SECONDS, float("inf"))
 
     def commit(self) -> Deferred[CommittedEntry]:
-        """Fires when an entry is committed, however long that takes. No barrier follows one that still waits."""
+        """
+        Return a Deferred that fires when the leader has committed a Raft entry, however long that takes.
+
+        If no entry was committed recently, a barrier is proposed, unless an earlier barrier still waits. The Deferred
+        fails if this server is not the leader, or while a snapshot is being restored.
+        """
         consensus = self._consensus
         if not consensus.is_leader:
             return fail(NoLeader())

@@ -38,11 +38,14 @@ _Claim = tuple[Address, str]
 
 class CopyAnnouncer:
     """
-    Tells the servers and the other agent of this one when both have the same name. No member passes on an address that
-    it has ignored, so in a large pool the servers would not hear of it.
+    Announces this agent to the servers and to another agent, when the other agent has this agent's name.
+
+    No member passes on an address that it has ignored, so in a large pool the servers would otherwise not hear of the
+    conflict.
     """
 
     def __init__(self, pool: GossipPool) -> None:
+        """Subscribe to the name conflicts of a gossip pool."""
         self._pool = pool
         self._announced_at = -inf
         pool.on_conflict.append(self._on_conflict)
@@ -62,9 +65,10 @@ class CopyAnnouncer:
 
 
 class CopyFinder:
-    """The claims that a server has seen in its LAN pool."""
+    """Finds agents that run twice, from the conflicting names and node IDs that a server sees in its LAN pool."""
 
     def __init__(self, pool: GossipPool) -> None:
+        """Begin with no suspected copies, and subscribe to the name conflicts of a gossip pool."""
         self._pool = pool
         #: By the name of the member that may have a copy.
         self._claims: dict[str, dict[_Claim, None]] = {}
@@ -74,7 +78,10 @@ class CopyFinder:
         pool.on_conflict.append(lambda seen: self._add_claim(seen.other.name, (seen.other.address, seen.other.name)))
 
     def on_member(self, member: Member, is_present: bool) -> None:
-        """Note that a member has joined or changed, or is gone."""
+        """
+        Track the node ID of a member that has joined, changed or gone. If another member already has the ID, remember
+        this member as a possible copy.
+        """
         if not (id := member.tags.get("id")):
             return
         first = self._pool.core.members.get(self._names.get(id, ""))
@@ -95,7 +102,10 @@ class CopyFinder:
             del self._claims[next(iter(self._claims))]
 
     def add_to(self, groups: ProblemGroups) -> Deferred[list[None]]:
-        """Add the members for which several agents respond."""
+        """
+        Ping the addresses of all suspected copies, and add a problem to C{groups} for each member as which several
+        agents respond.
+        """
 
         def add(addresses: list[str], name: str) -> None:
             if len(addresses) > 1:

@@ -82,7 +82,10 @@ class _LimitedDiagnosis(Unavailable):
 
 
 class Examiner:
-    """See L{txconsul.door.agent_context.AgentExaminer}."""
+    """
+    Responds to the doctor's requests at one agent: it collects the reports of this agent and of the servers, and makes
+    a diagnosis. It implements L{txconsul.door.agent_context.AgentExaminer}.
+    """
 
     def __init__(
         self,
@@ -93,6 +96,7 @@ class Examiner:
         wall_ns: Callable[[], int],
         tokens: AgentTokens,
     ) -> None:
+        """Keep the parts of the agent that a diagnosis needs. Nothing is examined before a request."""
         self._tokens = tokens
         self._reporter = reporter
         self._pools = pools
@@ -109,19 +113,33 @@ class Examiner:
         )
 
     def report(self, authorizer: Authorizer) -> Deferred[AgentReport]:
+        """Return this agent's report for the doctor, with only the names that the caller's token may read."""
         self._asked_at = self._clock.seconds()
         return Deferred.fromCoroutine(self._reporter.report(authorizer))
 
     def signs(self) -> list[tuple[str, ...]]:
-        """The reasons to examine for the timeline. Some faults have no sign, but an operator's diagnosis is one."""
+        """
+        Return the signs of trouble that make a server examine its datacenter for the timeline of findings.
+
+        A recent request for a diagnosis counts as a sign, because some faults show no other sign.
+        """
         was_asked = self._clock.seconds() - self._asked_at < _ASKED_SECONDS
         return self._reporter.signs_of_trouble() + ([("asked",)] if was_asked else [])
 
     async def examine_alone(self) -> Diagnosis:
-        """Examine without a request, and so without a token: all of this server, and what others say to any caller."""
+        """
+        Return a diagnosis of this datacenter that the server makes by itself, without a request or a token. It covers
+        everything about this server, but only what the other servers tell any caller.
+        """
         return await self._examine(None, ALLOW_ALL)
 
     async def diagnose(self, datacenter: str, token: str) -> Diagnosis:
+        """
+        Return the doctor's diagnosis of a datacenter; an empty name means this agent's datacenter.
+
+        The token needs C{operator:read}. If no server can check the token, the diagnosis is limited. An agent that was
+        removed from a secured cluster reports only its removal.
+        """
         if not self._reporter.is_removed:
             diagnosis = await self._diagnose(datacenter, token)
         # An idle agent learns of its removal by the calls of this diagnosis.
@@ -143,23 +161,35 @@ class Examiner:
         return await self._diagnoses.get(key, lambda: Deferred.fromCoroutine(self._examine(token, authorizer)))
 
     def take_report(self, request: ReportProblemsRequest, token: str) -> ReportProblemsReply:
+        """Store a client agent's report of its problems at this server, and return the reply with the server's time."""
         assert self._reporter.clients is not None, "only servers have the method"
         return self._reporter.clients.take(request, token)
 
     def probe_commit(self) -> Deferred[CommittedEntry]:
+        """Return a Deferred that fires when this server, which must be the leader, has committed a Raft entry."""
         return self._reporter.outcomes.commit()
 
     def on_coordinate(self, node: str) -> None:
+        """Note that this server has accepted a node's network coordinate, which shows that the node's writes arrive."""
         if self._reporter.clients is not None:
             self._reporter.clients.last_writes.add(node)
 
     def replication(self) -> ReplicationState:
+        """Return whether this datacenter replicates from the primary datacenter. Only the leader knows the answer."""
         return self._reporter.replication()
 
     def dismiss(self, node: str) -> str:
+        """
+        Stop reporting a node as missing, at this agent only. Return the ID of a failed server, the name of an agent
+        that the leader has not seen, or an empty string if the node was not missing.
+        """
         return self._reporter.dismiss(node)
 
     async def dismiss_everywhere(self, node: str, token: str) -> bool:
+        """
+        Stop reporting a node as missing, at this agent and at all living txconsul servers. Return whether any of them
+        had missed the node. Do nothing for a client agent that gossip knows.
+        """
         member = self._pools.lan.core.members.get(node)
         if member is not None and server_of(member) is None:
             return False
@@ -171,7 +201,7 @@ class Examiner:
     # ---- calls ----
 
     def _other_servers(self) -> list[ServerParts]:
-        """Those of this datacenter. One that gossip has marked as failed may respond again, and comes last."""
+        """Return the other servers of this datacenter. Failed servers may respond again, and come last."""
         return _alive_first([server for server in self._reporter.servers() if server.name != self._context.own_name])
 
     def _ask(self, server: ServerParts, method: str, request: Record, token: str) -> Deferred[Any]:
@@ -221,7 +251,11 @@ class Examiner:
         return diagnosis if token is None else self._start_times.add_to(diagnosis, self._clock.seconds())
 
     async def _diagnose_without_token(self, is_own: bool) -> Diagnosis:
-        """@param is_own: the caller has this agent's own token or its recovery token, and may know its faults."""
+        """
+        Return the limited diagnosis for a caller whose token cannot be checked.
+
+        @param is_own: the caller has this agent's own token or its recovery token, and may know its faults.
+        """
         reporting = Deferred.fromCoroutine(self._reporter.report_alone()) if is_own else succeed(AgentReport())
         calls = self._server_calls("Status.Leader", DCSpecificRequest(datacenter=self._datacenter), "")
         replies = await DeferredList([within(CALL_SECONDS, self._clock, call()) for call in calls], consumeErrors=True)
@@ -262,7 +296,11 @@ class Examiner:
             return self._explain_remote_failure(datacenter, failure.errors)
 
     def _servers_of(self, datacenter: str) -> list[ServerParts]:
-        """@raise NoPathToDatacenter: none is known."""
+        """
+        Return the servers of another datacenter, the living servers first.
+
+        @raise NoPathToDatacenter: none is known.
+        """
         wan = self._pools.wan
         servers = [] if wan is None or wan.node is None else servers_in(wan.node.members, datacenter)
         if not servers:
@@ -282,7 +320,9 @@ class Examiner:
 
 
 def _without_replaced(servers: Sequence[ServerParts]) -> list[ServerParts]:
-    """A client agent remembers a failed server for days, also if a living one with another name has its address."""
+    """
+    Leave out each failed server whose address a living server has. A client agent remembers failed servers for days.
+    """
     taken = {server.address for server in servers if server.status is MemberStatus.ALIVE}
     return [server for server in servers if server.status is MemberStatus.ALIVE or server.address not in taken]
 

@@ -46,13 +46,14 @@ _NAMES_PER_STEP = 200
 
 class KeyComparison:
     """
-    Compares the keys of one pool's members, while this server leads.
+    Compares the gossip keys of one pool's members, while this server is the leader.
 
-    The members of a secured cluster confirm their keys by a tag. Others are asked by Serf's query, which Consul's
-    agents know too. It is sent only for a diagnosis, and all viewers share it.
+    The members of a secured cluster confirm their keys by a tag. Other members are asked by Serf's query, which
+    Consul's agents know too. The query is sent only for a diagnosis, and all viewers share it.
     """
 
     def __init__(self, context: ServerContext, pools: Pools, pool: GossipPool, wall_ns: Callable[[], int]) -> None:
+        """Prepare to compare the keys of the members of C{pool}, and subscribe to gossip events."""
         self._context = context
         self._pool = pool
         self._name = "LAN" if pool is pools.lan else "WAN"
@@ -90,7 +91,10 @@ class KeyComparison:
                 self._behind.pop(member.name, None)
 
     def add_to(self, groups: ProblemGroups) -> Deferred[bool]:
-        """Add the members that lack a key. The result is whether they are known."""
+        """
+        Add a problem to C{groups} for each member that lacks a gossip key. Return whether the keys could be compared,
+        which needs an encrypted pool and this server as the leader.
+        """
         if self._pool.node is None or self._pool.keyring is None or not self._context.status.is_leader:
             return succeed(False)
         return Deferred.fromCoroutine(self._compare(groups))
@@ -147,19 +151,23 @@ class KeyComparison:
 
 class PingedMembers:
     """
-    Pings the members that have failed last, over a stream. One that runs with another key or with a refused certificate
-    still responds, with an error. This server opens the connection, so no other host can cause the result.
+    Finds out why members have failed, by pinging the most recently failed members over a stream.
+
+    A member that runs with another gossip key or with a refused certificate still responds, with an error. This server
+    opens the connection, so no other host can cause the result.
     """
 
     def __init__(self, pool: GossipPool) -> None:
+        """Prepare to ping members of C{pool}. Each result will be reused for L{PINGED_SECONDS}."""
         self._pool = pool
         self._pings: SharedResults[str] = SharedResults(pool.clock, lambda _: PINGED_SECONDS, 2 * PING_SECONDS)
 
     def add_to(self, groups: ProblemGroups, servers: Iterable[str]) -> Deferred[list[None]]:
         """
-        Add the members whose responses show why they have failed.
+        Ping failed members, and add a problem to C{groups} for each member whose response shows a wrong gossip key or a
+        refused certificate.
 
-        @param servers: those that have failed. Gossip shows them as left when autopilot has removed them.
+        @param servers: the names of the failed servers. Gossip shows them as left when autopilot has removed them.
         """
         members = self._pool.core.members
 

@@ -53,9 +53,10 @@ Ignoring = dict[str, tuple[str, ...]]
 
 
 class IgnoredSettings:
-    """Compares the config entries with what the agents of the datacenter support."""
+    """Finds the agents that ignore settings of config entries, because their version does not support the settings."""
 
     def __init__(self, context: DoorContext) -> None:
+        """Prepare the searches for affected proxies. Each result will be reused for L{PROXIES_SECONDS}."""
         self._context = context
         self._datacenter = context.status.datacenter
         self._searches: SharedResults[Ignoring] = SharedResults(
@@ -64,7 +65,10 @@ class IgnoredSettings:
 
     async def ignoring_agents(self, token: str, members: Iterable[Member]) -> Ignoring:
         """
-        Servers count without proxies, since any dataplane may use them.
+        Return, for each mesh setting in use, the names of the agents that do not support the setting although their
+        proxies need it.
+
+        A server that lacks the support counts even without proxies, since any dataplane may use the server.
 
         @param token: only the entries and services that it may read are found.
         """
@@ -90,7 +94,11 @@ class IgnoredSettings:
     async def _search_proxies(
         self, context: Context, older: Sequence[Member], users: Mapping[str, frozenset[str]]
     ) -> Ignoring:
-        """@param users: for each setting, the services that have it."""
+        """
+        Return, for each setting, the older agents that are servers or have a proxy that needs the setting.
+
+        @param users: for each setting, the services that have it.
+        """
         lacking = {member.name: _lacking(member.tags.get("build")) for member in older}
         servers = [member.name for member in older if member.tags.get("role") == "consul"]
         found = {setting: {name for name in servers if setting in lacking[name]} for setting in users}
@@ -166,7 +174,10 @@ def _prioritizes(entry: ProxyConfigEntry | ServiceResolverConfigEntry) -> bool:
 
 
 def _may_call(proxy: NodeService, services: frozenset[str]) -> bool:
-    """The registration of a gateway or of a transparent proxy does not name its upstreams."""
+    """
+    Return whether a proxy may call any of the services. Gateways and transparent proxies may call all services, since
+    their registrations do not name their upstreams.
+    """
     if proxy.kind != _SIDECAR or proxy.proxy.mode == "transparent":
         return True
     upstreams = {upstream.destination_name.lower() for upstream in proxy.proxy.upstreams or ()}

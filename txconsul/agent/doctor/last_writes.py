@@ -14,12 +14,15 @@ LATE_SECONDS = 30.0
 
 class LastWrites:
     """
-    Such agents cannot report, but they send their coordinates with their agent token. Only accepted ones count, so a
-    caller without permission cannot change the result. An agent that has sent none yet may have
-    C{disable_coordinates}, and does not count.
+    Finds client agents whose writes no longer reach the leader, by the time of their last network coordinate.
+
+    Agents of Consul and of older releases cannot report problems, but they send their coordinates with their agent
+    token. Only accepted coordinates count, so a caller without permission cannot change the result. An agent that has
+    sent no coordinate yet may have C{disable_coordinates}, and does not count.
     """
 
     def __init__(self, context: ServerContext, pool: GossipPool) -> None:
+        """Begin with no watched members."""
         self._context = context
         self._pool = pool
         #: By member: when its last coordinate was accepted; infinite before the first.
@@ -28,28 +31,33 @@ class LastWrites:
         self._term = 0, 0.0
 
     def watch(self, name: str) -> None:
-        """Follow the coordinates of a member that has joined or changed."""
+        """
+        Begin to track when a member's network coordinates arrive. Call this when the member has joined or changed.
+        """
         self._times[name] = inf
 
     def forget(self, name: str) -> None:
-        """Stop following them."""
+        """Stop tracking when a member's network coordinates arrive."""
         self._times.pop(name, None)
 
     def add(self, name: str) -> None:
-        """This server has accepted a node's coordinate."""
+        """Record that this server has just accepted a network coordinate from a member, if the member is watched."""
         self._term_start()
         if name in self._times:
             self._times[name] = self._context.clock.seconds()
 
     def is_overdue(self, name: str) -> bool:
-        """Whether a member's coordinates have stopped. Only the leader knows that."""
+        """
+        Return whether a watched member has sent no network coordinate for too long. Only the leader can know this, so
+        other servers return False.
+        """
         if name not in self._times or not self._context.status.is_leader:
             return False
         waited = self._context.clock.seconds() - max(self._times[name], self._term_start())
         return waited > 2 * interval(len(self._pool.core.members)) + LATE_SECONDS
 
     def _term_start(self) -> float:
-        """Earlier coordinates may have gone to another leader."""
+        """Return when this server first saw the current term. Earlier coordinates may have gone to another leader."""
         if self._term[0] != (term := self._context.consensus.term):
             self._term = term, self._context.clock.seconds()
         return self._term[1]

@@ -34,7 +34,7 @@ FILE_NAME = "removed-servers.json"
 
 
 def known_server(server: ServerParts) -> KnownServer:
-    """Describe a server for the doctor."""
+    """Return the doctor's record of a server: its name, ID, address and version, and whether it is a read replica."""
     program, numbers = ("txconsul", server.release) if any(server.release) else ("Consul", server.build)
     return KnownServer(
         node=server.short_name,
@@ -56,13 +56,13 @@ class _Lost(NamedTuple):
 
     @property
     def is_missed(self) -> bool:
-        """Whether it was removed, and nothing has taken its place."""
+        """Return whether the server was removed from the Raft group, and no other server has taken its place."""
         return self.server.removed_at is not None and not self.server.dismissed
 
 
 class MemberHistory:
     """
-    Follows the events of the LAN pool.
+    Remembers which servers and client agents have failed, from the events of the LAN gossip pool.
 
     @ivar failed_clients: the times of their failures by name, the oldest first. Gossip limits their number.
     """
@@ -79,9 +79,11 @@ class MemberHistory:
         writer: FileWriter,
     ) -> None:
         """
+        Load the removed servers that an earlier run has stored in the file.
+
         @param group: returns the Raft group; empty in a client agent.
         @param zone_tag: returns the C{redundancy_zone_tag} that is in effect.
-        @param directory: for the file; empty for none.
+        @param directory: the directory of the file; empty if no file is kept.
         """
         self._pool = pool
         self._wall_ns = wall_ns
@@ -94,7 +96,9 @@ class MemberHistory:
         self._lost = {lost.server.node: lost for lost in self._stored}
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
-        """See L{txconsul.agent.pools.pools.Pools.listen}."""
+        """
+        Update the history when a member of the LAN pool joins, fails, leaves or is reaped. Ignore all other events.
+        """
         if pool is not self._pool or not isinstance(event, MemberEvent) or event.kind is EventKind.UPDATE:
             return
         member, kind = event.member, event.kind
@@ -116,15 +120,16 @@ class MemberHistory:
         self._store()
 
     def lost_servers(self) -> tuple[LostServer, ...]:
-        """The servers that have failed, and have not come back."""
+        """Return the servers that have failed, and have not come back."""
         self._dismiss_replaced()
         return tuple([lost.server for lost in self._lost.values()])
 
     def dismiss(self, name: str) -> str:
         """
-        Stop missing a server. It stays in the reports, since other servers may not have learned of this.
+        Mark a failed server as dismissed, so that the doctor no longer reports it as missing. The server stays in this
+        agent's reports with the mark, since other servers may not have learned of the dismissal.
 
-        @return: its ID; empty if it was not missed.
+        @return: the server's ID; empty if the server was not missing.
         """
         lost = self._lost.get(name)
         if lost is None or lost.server.dismissed:
@@ -143,7 +148,10 @@ class MemberHistory:
             return []
 
     def _store(self) -> None:
-        """Dismissed servers are not stored: after a long absence of this agent, they would hide a new failure."""
+        """
+        Write the missing servers to the file. Dismissed servers are left out: after a long absence of this agent, they
+        would hide a new failure.
+        """
         missed = [lost for lost in self._lost.values() if lost.is_missed]
         if self._path is not None and missed != self._stored:
             self._stored = missed

@@ -38,10 +38,16 @@ _ANONYMOUS = Context(source="probe")
 
 
 class OtherDatacenters:
-    """What a server knows of the other datacenters. The calls need no token, so they work without replicated ACLs."""
+    """
+    Asks the other datacenters whether they replicate. The calls need no token, so they work without replicated ACLs.
+    """
 
     def __init__(self, pools: Pools, context: DoorContext, primaries: Callable[[], Sequence[PrimaryChoice]]) -> None:
-        """@param primaries: returns those that the servers of all datacenters are known to have."""
+        """
+        Prepare to ask the other datacenters. Concurrent requests will share one round of calls.
+
+        @param primaries: returns the primary datacenters that the servers of all datacenters are known to have.
+        """
         self._pools = pools
         self._context = context
         self._primaries = primaries
@@ -50,7 +56,10 @@ class OtherDatacenters:
         )
 
     def links(self) -> Deferred[list[DatacenterLink]]:
-        """The other datacenters by name, without the results of probes. A client agent knows none."""
+        """
+        Return a record for each other datacenter, sorted by name, with its numbers of servers, its primary and its
+        state of replication. The records have no results of probes. At a client agent, the list is empty.
+        """
         return self._rounds.get(None, self._ask_all)
 
     def _ask_all(self) -> Deferred[list[DatacenterLink]]:

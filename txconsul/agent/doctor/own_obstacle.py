@@ -25,7 +25,10 @@ _SERVERS_MAX = 5
 
 
 def obstacle_in(errors: Iterable[str]) -> str:
-    """The code for the errors of connections to other agents; empty if they are about neither keys nor TLS."""
+    """
+    Return the problem code for a wrong gossip key or a refused certificate, if errors of connections to other agents
+    show such a cause. Otherwise return an empty string.
+    """
     found = {
         WRONG_GOSSIP_KEY if is_key_error(error) else REFUSED_CERTIFICATE if "tls: " in error else "" for error in errors
     }
@@ -34,10 +37,10 @@ def obstacle_in(errors: Iterable[str]) -> str:
 
 async def find_obstacle(pools: Pools) -> str:
     """
-    If gossip has no living server, ping those that have failed, and the addresses that have refused a join. Otherwise
-    check this agent's own address.
+    Return the code of the problem that keeps this agent out of the cluster, or an empty string if none is found.
 
-    @return: the code that their errors show, or empty.
+    If gossip has no living server, ping the failed servers and the addresses that have refused a join: their errors may
+    show a wrong gossip key or a refused certificate. Otherwise check whether this agent advertises a wrong address.
     """
     pool = pools.lan
     if not pools.is_lost():

@@ -41,7 +41,7 @@ _NOT_FOUND = "ACL not found"
 
 
 class OwnProblems:
-    """Reads the state of this agent. It sends nothing."""
+    """Finds a client agent's problems in its own state. It sends nothing."""
 
     def __init__(
         self,
@@ -54,7 +54,12 @@ class OwnProblems:
         warnings: AgentWarnings,
         entrances: Entrances,
     ) -> None:
-        """@param refused: see L{txconsul.records.operator.doctor.AgentReport}."""
+        """
+        Keep the parts of the agent in which L{find} looks for problems.
+
+        @param refused: the errors of the registrations that servers have refused, as in
+            L{txconsul.records.operator.doctor.AgentReport}.
+        """
         self._local = local
         self._refused = refused
         self._jobs = jobs
@@ -66,11 +71,13 @@ class OwnProblems:
 
     def find(self, ahead: float) -> tuple[list[ClientProblem], int]:
         """
-        Failures for lack of a leader are left out: the servers know that, and all agents would report it.
+        Return this agent's own problems: its warnings, and faults of its disk, certificates, tokens, jobs and requests.
+
+        Failures for lack of a leader are left out, because the servers know of that, and all agents would report it.
 
         @param ahead: the seconds by which this agent's clock is wrong.
-        @return: the problems, and the time of the last failed write to the catalog (0 if the last ones succeeded). Such
-            a failure may mean that the agent cannot report.
+        @return: the problems, and the time of the last failed write to the catalog (0 if the last writes succeeded).
+            Such a failure may mean that the agent cannot report.
         """
         now = self._now_utc()
         jobs = [job for job in self._jobs() if job.state in (RETRYING, FAILING) and NoLeader.text not in job.last_error]
@@ -110,7 +117,11 @@ class OwnProblems:
         return [*found]
 
     def _service_of(self, about: str) -> str:
-        """@param about: such as C{service=ID} or C{check=ID, ID}."""
+        """
+        Return the name of the service to which a refused registration belongs, or an empty string.
+
+        @param about: such as C{service=ID} or C{check=ID, ID}.
+        """
         kind, _, ids = about.partition("=")
         if kind == "service" and (service := self._local.services.get(ids)) is not None:
             return service.service.service
@@ -120,7 +131,10 @@ class OwnProblems:
         return ""
 
     def _is_explained(self, job: JobStatus) -> bool:
-        """A coordinate needs the same permission as a report. So a server that takes the report would take it, too."""
+        """
+        Return whether a job's failure is reported in another way. A coordinate needs the same permission as a report,
+        so a server that takes the report would take the coordinate, too.
+        """
         if job.name == "coordinates_send":
             return _NOT_FOUND in job.last_error or PermissionDenied.text in job.last_error
         return job.name == "anti_entropy" and bool(self._refused)

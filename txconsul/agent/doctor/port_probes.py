@@ -29,15 +29,20 @@ class _Probe(Protocol):
     """Closes a connection as soon as it is made."""
 
     def connectionMade(self) -> None:
+        """Close the connection, which has shown that the port is open."""
         assert self.transport is not None
         self.transport.loseConnection()
 
 
 class PortProbes:
-    """The connections from this agent to the servers."""
+    """Checks whether this agent can connect to the RPC and gossip ports of servers."""
 
     def __init__(self, network: INetwork, dialer: Dialer) -> None:
-        """@param network: that of LAN gossip."""
+        """
+        Prepare to try ports. An open port will not be tried again for L{OPEN_SECONDS}.
+
+        @param network: the network that LAN gossip uses.
+        """
         self._network = network
         self._dialer = dialer
         self._probes: SharedResults[ClosedPort | None] = SharedResults(
@@ -45,7 +50,7 @@ class PortProbes:
         )
 
     async def closed_ports(self, servers: Iterable[ServerParts]) -> list[ClosedPort]:
-        """The ports that refuse a connection, or do not respond."""
+        """Try the RPC port and the gossip port of each server, and return the ports that refuse or do not respond."""
         probes = []
         for server in servers:
             host = f"[{server.host}]" if ":" in server.host else server.host
@@ -58,7 +63,10 @@ class PortProbes:
         return [port for _, port in results if isinstance(port, ClosedPort)]
 
     def explain(self, silent: SilentServer) -> SilentServer:
-        """Add the error of TLS, if the server has refused this agent's certificate."""
+        """
+        Return the record of a server that did not respond, with the TLS error as its reason if the server has refused
+        this agent's certificate.
+        """
         return replace(silent, error=self._dialer.refusal(silent.address) or silent.error)
 
     def _connect_rpc(self, server: ServerParts) -> Deferred[None]:
@@ -74,7 +82,7 @@ class PortProbes:
     def _probe(
         self, server: ServerParts, address: str, purpose: str, connect: Callable[[ServerParts], Deferred[None]]
     ) -> Deferred[ClosedPort | None]:
-        """The result is None if the port is open."""
+        """Connect to a port, and return the record of its failure; None if the port is open."""
 
         def failed(reason: Failure) -> ClosedPort | None:
             if reason.check(ConnectionDone):

@@ -48,13 +48,14 @@ class PrimaryComparison(PeriodicService):
     """
     Warns if the servers of the WAN pool have different primary datacenters.
 
-    Servers of Consul and of older releases do not announce theirs. A datacenter that has only such servers is asked,
-    with methods that need no token.
+    Servers of Consul and of older releases do not announce their primary. A datacenter that has only such servers is
+    asked, with methods that need no token.
     """
 
     jobs = NoJob("it only logs; the doctor compares the primaries itself")
 
     def __init__(self, pools: Pools, routing: Routing, clock: IReactorTime) -> None:
+        """Prepare to compare the servers' primary datacenters every L{COMPARE_SECONDS}."""
         super().__init__(clock, COMPARE_SECONDS, "Comparing the primary datacenters has stopped", now=False)
         self._pools = pools
         self._routing = routing
@@ -65,18 +66,24 @@ class PrimaryComparison(PeriodicService):
         self._logged_cause, self._repeat_at = "", inf
 
     def stopService(self) -> object:
-        """Cancel the open questions."""
+        """Stop comparing, and cancel the running calls that ask other datacenters for their primary."""
         for asking in self._asking.values():
             cancel(asking)
         return super().stopService()
 
     def choices(self) -> tuple[PrimaryChoice, ...]:
-        """The known primaries of the living servers, by datacenter. Empty if they all have the same."""
+        """
+        Return which primary datacenter the living servers of each datacenter have, but only if the servers disagree. If
+        all servers have the same primary, return an empty tuple.
+        """
         choices = self.all_choices()
         return choices if len({choice.primary for choice in choices}) > 1 else ()
 
     def all_choices(self) -> tuple[PrimaryChoice, ...]:
-        """The known primaries of the living servers, by datacenter."""
+        """
+        Return which primary datacenter the living servers of each datacenter have. Servers whose primary is not known
+        are left out.
+        """
         groups: dict[tuple[str, str], list[ServerParts]] = {}
         for server in self._living_servers():
             reply = self._replies.get(server.datacenter, _PrimaryReply())
@@ -94,7 +101,10 @@ class PrimaryComparison(PeriodicService):
         )
 
     def _living_servers(self) -> list[ServerParts]:
-        """Without those that gossip suspects: after a promotion, a lost primary can be in that state for minutes."""
+        """
+        Return the living servers of the WAN pool that gossip does not suspect. After a promotion, the servers of a lost
+        primary can be suspected for minutes.
+        """
         wan = self._pools.wan
         if wan is None or wan.node is None:
             return []
@@ -134,7 +144,10 @@ class PrimaryComparison(PeriodicService):
         self._replies[server.datacenter] = _PrimaryReply(primary, confirmed, ask_at)
 
     async def _primary_of(self, server: ServerParts) -> str:
-        """With ACLs, each secondary replicates them. Without, only a primary signs with the key of a root."""
+        """
+        Ask a server for its primary datacenter. With ACLs, each secondary names the source of its replication. Without
+        ACLs, only a primary signs with the key of a root.
+        """
         ask, request = self._routing.forwarder.ask, DCSpecificRequest(datacenter=server.datacenter)
         if server.has_acls:
             status = await ask(server, "ACL.ReplicationStatus", request)

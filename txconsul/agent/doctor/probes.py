@@ -106,7 +106,8 @@ class _Latest(NamedTuple):
 
 class Probes:
     """
-    The probes of one agent. They run only on request, and all requests share them.
+    Tries what users need of this agent, such as a write and a read. The probes run only on request, and all requests
+    share them.
 
     A client agent only reads and compares leaders. A follower has the leader commit an entry, and waits until it has
     stored that itself, so a disk that hangs shows at once, even in an idle cluster.
@@ -123,9 +124,11 @@ class Probes:
         primaries: Callable[[], tuple[PrimaryChoice, ...]],
     ) -> None:
         """
+        Prepare the probes, without running any.
+
         @param consensus: None in a client agent.
-        @param servers: returns those of this datacenter.
-        @param primaries: returns those that the servers of all datacenters are known to have.
+        @param servers: returns the servers of this datacenter.
+        @param primaries: returns the primary datacenters that the servers of all datacenters are known to have.
         """
         self._context = context
         self._clock = context.clock
@@ -142,11 +145,17 @@ class Probes:
         self._latest: Mapping[tuple[str, str], _Latest] = {}
 
     def run(self) -> Deferred[tuple[ProbeResult, ...]]:
-        """Make all probes. This takes at most L{PROBE_SECONDS}, and does not fail."""
+        """
+        Run all probes of this agent, such as a write and a read, and return their results. This takes at most
+        L{PROBE_SECONDS}, and the Deferred does not fail.
+        """
         return self._rounds.get(None, lambda: Deferred.fromCoroutine(self._run()))
 
     def can_read(self) -> Deferred[bool]:
-        """Make only the probe of a read. One that a rate limit refuses has reached a server, and counts."""
+        """
+        Try a consistent read, and return whether it worked. A read that a rate limit refuses counts as working, because
+        it has reached a server.
+        """
 
         async def read() -> bool:
             [result] = await self._probe(READ, self._read)
@@ -155,23 +164,26 @@ class Probes:
         return self._reads.get(None, lambda: Deferred.fromCoroutine(read()))
 
     def refresh_gauges(self) -> Deferred[object]:
-        """Make all probes for a scrape. It does not wait for slow ones: the next scrape has their results."""
+        """
+        Run all probes to update their metrics for a scrape of Prometheus. The returned Deferred fires after at most
+        L{SCRAPE_SECONDS}; the next scrape has the results of slower probes.
+        """
         return self.run().addTimeout(SCRAPE_SECONDS, self._clock, lambda *_: None)  # type: ignore[return-value]
 
     def gauges(self) -> Iterator[Gauge]:
-        """Whether each probe has failed, if it was made recently."""
+        """Yield the gauge C{probe.failing} for each probe that ran recently: 1 if the probe failed, and otherwise 0."""
         for result, at in self._latest.values():
             if self._clock.seconds() - at <= _SERIES_SECONDS:
                 labels = (("name", result.name), ("subject", result.subject))
                 yield Gauge("probe.failing", int(result.state == PROBE_FAILED), labels[: 2 if result.subject else 1])
 
     def commit(self) -> Deferred[CommittedEntry]:
-        """At the leader: see L{CommitProbe.commit}."""
+        """Return a Deferred that fires when this server, which must be the leader, has committed a Raft entry."""
         assert self._commits is not None
         return self._commits.commit()
 
     def unfinished(self) -> tuple[UnfinishedWork, ...]:
-        """The writes to this server's disk that hang."""
+        """Return the writes to this server's disk that have been running for L{HANGING_SECONDS} or longer."""
         ages = {} if self._consensus is None else self._consensus.unfinished_writes()
         return tuple(
             [UnfinishedWork(work=work, age=int(age * SECOND)) for work, age in ages.items() if age >= HANGING_SECONDS]
@@ -211,7 +223,11 @@ class Probes:
         subject: str = "",
         seconds: float = PROBE_SECONDS,
     ) -> list[ProbeResult]:
-        """@param attempt: raises if the probe fails. Its result is True if requests of users were the evidence."""
+        """
+        Run one probe with a time limit, and return its result.
+
+        @param attempt: raises if the probe fails. Its result is True if requests of users were the evidence.
+        """
         result, started = ProbeResult(name=name, subject=subject, state=PROBE_OK), self._clock.seconds()
         try:
             from_traffic = await within(seconds, self._clock, Deferred.fromCoroutine(self._twice(attempt)))
@@ -223,7 +239,9 @@ class Probes:
         return [replace(result, duration=int((self._clock.seconds() - started) * SECOND))]
 
     async def _twice(self, attempt: Callable[[], Awaitable[bool | None]]) -> bool | None:
-        """A change of the leader is no failure, nor is the loss of one server."""
+        """
+        Make an attempt, and repeat it once if the leader has changed or one server was lost. Neither is a failure.
+        """
         try:
             return await attempt()
         except (NoLeader, LeadershipLost, ServerUnreachable, CallLost):
@@ -305,7 +323,10 @@ class Probes:
             raise NoLeader()
 
     async def _send_unknown_token(self, datacenter: str) -> None:
-        """A server that can check tokens responds that there is no such token. Others apply C{down_policy}."""
+        """
+        Check that another datacenter can resolve tokens. If it can, it responds that the probe's token does not exist.
+        Otherwise it applies C{down_policy}.
+        """
         request = KeyRequest(datacenter=datacenter, key=b"txconsul probe")
         try:
             await self._routing.forwarder.send(NextHop.DATACENTER, keys.get.name, request, _NO_SUCH_TOKEN)
@@ -317,7 +338,10 @@ class Probes:
         await (await methods.browser_login(method)).probe()
 
     async def _compare_leaders(self) -> None:
-        """Servers that do not respond are left out. A difference counts if it is still there after a pause."""
+        """
+        Raise an error unless all servers name the same leader. Servers that do not respond are left out. A difference
+        counts if it is still there after a pause.
+        """
         groups = await self._servers_by_leader()
         if len(groups) > 1:
             await deferLater(self._clock, _RETRY_SECONDS)

@@ -12,7 +12,11 @@ from txconsul.records.operator.client_problems import GROUP_NAMES_MAX, OF_SERVIC
 
 @dataclass
 class _Group:
-    """@ivar last: the member that was counted last."""
+    """
+    The members that have one kind of problem.
+
+    @ivar last: the member that was counted last.
+    """
 
     figure: int
     since: int
@@ -24,9 +28,13 @@ class _Group:
 
 
 class ProblemGroups:
-    """Its size does not grow with the number of members."""
+    """
+    Counts the members that have each kind of problem, and keeps a few of their names. Its size does not grow with the
+    number of members.
+    """
 
     def __init__(self, authorizer: Authorizer) -> None:
+        """Begin with no problems. Only the names that C{authorizer} may read will be kept."""
         self._authorizer = authorizer
         self._groups: dict[tuple[str, str], _Group] = {}
 
@@ -40,11 +48,12 @@ class ProblemGroups:
         addresses: Iterable[str] = (),
     ) -> None:
         """
-        Add a problem. Those of one member and one kind must be added one after the other.
+        Count a member's problem in the group for its kind. If a member has several problems of one kind, add them one
+        after the other, so that the member is counted once.
 
-        @param since: in seconds since 1970; 0 if it is not known.
-        @param is_server: its name needs no permission.
-        @param addresses: those of the member. They are shown only with its name.
+        @param since: when the problem began, in seconds since 1970; 0 if that is not known.
+        @param is_server: whether the member is a server, whose name is shown without a permission for the node.
+        @param addresses: the member's addresses. They are shown only if its name is shown.
         """
         may, of_service = self._authorizer.may, problem.code in OF_SERVICES
         kind = problem.code, "" if of_service else problem.name
@@ -61,7 +70,7 @@ class ProblemGroups:
             group.services.add(problem.name)
 
     def result(self) -> tuple[ProblemGroup, ...]:
-        """The groups, by code and name."""
+        """Return one record for each kind of problem that was added, sorted by the problem's code and name."""
         return tuple(
             ProblemGroup(
                 code=code,

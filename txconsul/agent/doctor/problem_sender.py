@@ -58,7 +58,7 @@ _JUMP = SECOND // 2
 
 def repeat_seconds(members: int) -> float:
     """
-    The seconds after which an agent repeats its report.
+    Return the seconds after which a client agent repeats its report of problems, in a pool with a number of members.
 
     >>> repeat_seconds(10), repeat_seconds(5000)
     (15.0, 50.0)
@@ -67,7 +67,12 @@ def repeat_seconds(members: int) -> float:
 
 
 def obstacle_of(errors: Sequence[BaseException]) -> str:
-    """Why an agent's calls fail, from the error of each server; empty if the servers are at fault."""
+    """
+    Return the problem code that explains why this agent's calls to all servers fail: a refused token, a refused
+    certificate or unreachable servers. Return an empty string if the servers are at fault.
+
+    @param errors: the error from each server.
+    """
     if any(isinstance(error, PermissionDenied) for error in errors):
         return REFUSED_TOKEN
     if not errors or not all(isinstance(error, ServerUnreachable | CallLost | CallTimedOut) for error in errors):
@@ -90,7 +95,11 @@ class _Report(NamedTuple):
 
 
 class ProblemSender(Service):
-    """It has no timer: it looks at the agent when a gossip probe ends, so that an idle agent does not wake for it."""
+    """
+    Reports a client agent's problems to the servers.
+
+    The sender has no timer. It looks at the agent when a gossip probe ends, so that an idle agent does not wake for it.
+    """
 
     jobs = NoJob("its failures are in a gossip tag, which the doctor reports")
     _log = Logger("txconsul.agent")
@@ -98,7 +107,11 @@ class ProblemSender(Service):
     def __init__(
         self, own: OwnProblems, pools: Pools, routing: Routing, token: Callable[[], str], wall_ns: Callable[[], int]
     ) -> None:
-        """@param token: returns the agent's own."""
+        """
+        Arrange to look for problems whenever a probe of LAN gossip ends.
+
+        @param token: returns the agent's own token.
+        """
         self._own = own
         self._pools = pools
         self._routing = routing
@@ -168,7 +181,10 @@ class ProblemSender(Service):
         return self._wall_ns() - round(self._clock.seconds() * SECOND)
 
     async def _send(self, problems: list[ClientProblem], report: _Report, servers: Sequence[RoutableServer]) -> None:
-        """One server passes the report on. The clock counts as wrong only if it differs from that of each server."""
+        """
+        Send a report to one server, which passes it on. If that fails or the clocks differ, try the next server: this
+        agent's clock counts as wrong only if it differs from the clock of each server.
+        """
         router, token, offset = self._routing.router, self._token(), self._present_offset()
         request = ReportProblemsRequest(
             datacenter=router.datacenter, node=self._pools.lan.core.name, problems=tuple(problems)
@@ -194,14 +210,18 @@ class ProblemSender(Service):
         self._pools.set_lan_tag(UNREPORTED_TAG, "")
 
     async def _send_to(self, server: RoutableServer, request: ReportProblemsRequest, token: str) -> int:
-        """@return: the nanoseconds by which this clock is at least ahead of the server's; negative for behind."""
+        """
+        Send a report to a server, and compare the clocks.
+
+        @return: the nanoseconds by which this clock is at least ahead of the server's; negative for behind.
+        """
         before = self._wall_ns()
         call = self._routing.forwarder.ask(server, report_problems.name, request, token).addErrback(raise_own_class)
         reply: ReportProblemsReply = await within(REPLY_SECONDS, self._clock, call)
         return max(before - reply.time, 0) or min(self._wall_ns() - reply.time, 0)
 
     def _on_failure(self, obstacle: str, token: str) -> None:
-        """The tag is set at the second failure with the same reason."""
+        """Schedule the next report after a failure. At the second failure with the same reason, set the gossip tag."""
         is_confirmed = obstacle in ("", self._obstacle)
         is_refused = obstacle in (REFUSED_TOKEN, REFUSED_CERTIFICATE)
         self._obstacle, self._failed_token = obstacle, token

@@ -56,7 +56,12 @@ _STALE = QueryOptions(allow_stale=True)
 
 
 class PromotionChecker:
-    """The leader responds if it can, since only it knows the state of replication. Otherwise another server does."""
+    """
+    Checks whether this secondary datacenter can become the primary datacenter.
+
+    The leader makes the check if it can, since only the leader knows the state of replication. Otherwise another server
+    makes it.
+    """
 
     def __init__(
         self,
@@ -68,7 +73,11 @@ class PromotionChecker:
         jobs: Callable[[], Sequence[JobStatus]],
         validate_as_primary: Callable[[CAConfiguration], Deferred[None]],
     ) -> None:
-        """@param validate_as_primary: fails if a CA with this configuration cannot work in a primary datacenter."""
+        """
+        Keep the parts of the agent that the check of a promotion needs.
+
+        @param validate_as_primary: fails if a CA with this configuration cannot work in a primary datacenter.
+        """
         self._configuration = configuration
         self._datacenter = configuration.datacenter
         self._pools = pools
@@ -80,8 +89,11 @@ class PromotionChecker:
 
     async def check(self, request: PromotionCheckRequest) -> PromotionCheck:
         """
+        Return an assessment of whether this datacenter can become the primary. A client agent asks its servers, and a
+        follower first asks the leader.
+
         @raise PermissionDenied: the token lacks C{operator:read} or C{acl:read}.
-        @raise InvalidRequest: the request is for another datacenter, or this one is the primary.
+        @raise InvalidRequest: the request is for another datacenter, or this datacenter is the primary already.
         """
         if request.datacenter not in ("", self._datacenter):
             raise InvalidRequest("Only an agent of the datacenter that should become the primary can check that")

@@ -85,7 +85,8 @@ _HIDDEN_NAME, _HIDDEN_ERROR = "(hidden)", "the error is hidden, since the token 
 
 class Reporter:
     """
-    Describes this agent. A report has only the names that its token may read; C{operator:read} shows those of servers.
+    Makes this agent's report for the doctor. A report has only the names that the caller's token may read;
+    C{operator:read} is enough for the names of servers.
 
     @ivar outcomes: tries what users need.
     @ivar ports: tries the connections to the servers.
@@ -121,7 +122,9 @@ class Reporter:
         restored: RestoredObjects | None,
     ) -> None:
         """
-        @param listener_certificates: returns those that nothing renews by itself.
+        Keep the sources of the report, and begin to record the failures of members.
+
+        @param listener_certificates: returns the certificates of listeners that nothing renews automatically.
         @param directory, writer: for the file of L{MemberHistory}.
         @param refused, unencrypted_wan, primaries: see L{AgentReport}.
         @param syncs: for a maximum age in seconds, returns the durations of the Raft log's recent syncs.
@@ -153,26 +156,29 @@ class Reporter:
 
     @property
     def primary(self) -> str:
-        """The primary datacenter, as configured."""
+        """Return the name of the configured primary datacenter, or of this agent's datacenter if none is configured."""
         return self._configuration.primary_datacenter or self._configuration.datacenter
 
     @property
     def is_removed(self) -> bool:
-        """Whether this agent was removed from a secured cluster."""
+        """Return whether this agent was removed from a secured cluster."""
         return REMOVED_AGENT in self._warnings.codes
 
     def replication(self) -> ReplicationState:
-        """At the leader: whether this datacenter copies from the primary."""
+        """Return whether this datacenter replicates from the primary datacenter. Only the leader knows the answer."""
         if self.primary == self._configuration.datacenter:
             return ReplicationState(state=NOTHING_TO_COPY)
         return replication_of_jobs(self._jobs(), self.primary)
 
     def servers(self) -> list[ServerParts]:
-        """The servers of this datacenter that have not left, by name."""
+        """Return the servers of this datacenter that have not left, sorted by name."""
         return servers_in(self._pools.lan.core.members, self._configuration.datacenter)
 
     async def report(self, authorizer: Authorizer) -> AgentReport:
-        """Make the probes and try the ports of all servers, then describe this agent."""
+        """
+        Run the probes and try the ports of all servers, then return this agent's full report for the doctor. The report
+        has only the names that C{authorizer} may read.
+        """
         configuration, servers = self._configuration, self.servers()
         name = configuration.node_name
         entering = Deferred.fromCoroutine(self._entrances(authorizer))
@@ -243,7 +249,10 @@ class Reporter:
         return self._with_raft(self.with_public_facts(report))
 
     async def report_alone(self) -> AgentReport:
-        """What may keep this agent from the servers. It needs none of them."""
+        """
+        Return a short report of what may keep this agent from the servers: its certificates, its warnings, and a wrong
+        gossip key or address. The report needs no response from a server.
+        """
         certificates, issued = [*self.certificates()], self._tls.certificate
         if self._configuration.tls.automatic and issued is not None:
             certificates.append(lifetime(ISSUED_CERTIFICATE, issued))
@@ -258,7 +267,10 @@ class Reporter:
         )
 
     def with_public_facts(self, report: AgentReport) -> AgentReport:
-        """Add whether this agent is secured, and whether it runs on stored data. That needs no permission."""
+        """
+        Return a copy of a report that also says whether this agent is secured, and whether it runs on stored data.
+        These facts need no permission.
+        """
         stored, report = self._stored, replace(report, is_secured=self._configuration.is_secured)
         if not stored.in_use:
             return report
@@ -270,7 +282,10 @@ class Reporter:
         return "" if member is None else join_address(host_of(member.addr), member.port)
 
     def dismiss(self, node: str) -> str:
-        """Stop missing an agent. Return the ID of a failed server, or the name of an unseen agent; empty for others."""
+        """
+        Stop reporting a node as missing. Return the ID of a failed server, the name of an agent that the leader has not
+        seen, or an empty string if the node was not missing.
+        """
         server, id = self._server, self.history.dismiss(node)
         if server is None or not server.status.is_leader or not server.unseen.since(node):
             return id
@@ -314,7 +329,12 @@ class Reporter:
         return found if found.total else None
 
     def signs_of_trouble(self) -> list[tuple[str, ...]]:
-        """What a server can see of findings without a call, for its timeline. A healthy one has none."""
+        """
+        Return the signs of trouble that this server sees without a call, such as a missing leader or a failing job.
+
+        The signs tell the server when to examine its datacenter for the timeline of findings. A healthy server has
+        none.
+        """
         server = self._server
         assert server is not None
         if self._pools.lan.node is None:  # it is still starting
@@ -408,7 +428,10 @@ class Reporter:
         return tuple(sorted(failed - {server.datacenter for server in servers if server.status is MemberStatus.ALIVE}))
 
     def certificates(self) -> Iterator[CertificateLife]:
-        """Those that an operator must replace, and those of the service mesh."""
+        """
+        Yield the lifetimes of the certificates that an operator must replace, and of the mesh's signing certificates. A
+        secured agent's certificates are included while they are not valid yet.
+        """
         identity = self._tls.configured_identity
         chain = [] if self._configuration.tls.automatic else [entry.to_cryptography() for entry in identity.chain]
         trusted = [entry.to_cryptography() for entry in identity.trusted]
@@ -446,7 +469,10 @@ class Reporter:
         return silent
 
     def _refused_writes(self, authorizer: Authorizer) -> dict[str, str]:
-        """These name services and checks by their IDs, which rules do not match."""
+        """
+        Return the refused registrations that a token may read. They name services and checks by their IDs, which ACL
+        rules do not match.
+        """
         refused = dict(islice(self._refused.items(), ROWS_MAX))
         if authorizer.reads_every("service") or all(about.startswith("node=") for about in refused):
             return refused
@@ -468,7 +494,10 @@ class Reporter:
 
 
 def servers_in(members: Iterable[Member], datacenter: str) -> list[ServerParts]:
-    """The servers of a datacenter among the members of a pool, by name; without those that have left."""
+    """
+    Return the servers of a datacenter among the members of a gossip pool, sorted by name. Servers that have left are
+    not included.
+    """
     servers = [server_of(member) for member in members if member.status is not MemberStatus.LEFT]
     return sorted(
         [server for server in servers if server is not None and server.datacenter == datacenter],

@@ -29,19 +29,24 @@ _PARTIAL_AFTER_SECONDS = 0.5
 
 
 def runs_txconsul(server: ServerParts) -> bool:
-    """Whether it has txconsul's own methods. The gossip of Consul, and of txconsul 0.1.0, names no release."""
+    """
+    Return whether a server has txconsul's own RPC methods, as the release in its gossip tags shows. The tags of Consul,
+    and of txconsul 0.1.0, name no release.
+    """
     return any(server.release)
 
 
 class ServerReports:
-    """The requests of one examination."""
+    """Requests the doctor's reports from the other servers, for one examination."""
 
     def __init__(
         self, routing: Routing, clock: IReactorTime, servers: Sequence[ServerParts], token: str | None
     ) -> None:
         """
-        @param servers: all of the datacenter.
-        @param token: None to ask only what needs none.
+        Prepare the requests of one examination.
+
+        @param servers: all servers of the datacenter.
+        @param token: the caller's token; None to ask only for the facts that need no token.
         """
         self._routing = routing
         self._clock = clock
@@ -50,7 +55,9 @@ class ServerReports:
         self._has_token = token is not None
 
     def request(self, server: ServerParts) -> Deferred[AgentReport | SilentServer]:
-        """The report of one server, or why there is none."""
+        """
+        Ask a server for its report, and return the report, or a C{SilentServer} that says why the server gave none.
+        """
         alive = server.status is MemberStatus.ALIVE
         seconds = REPORT_SECONDS if alive else FAILED_REPORT_SECONDS
 
@@ -66,8 +73,8 @@ class ServerReports:
 
     async def _full_report(self, server: ServerParts, seconds: float) -> AgentReport:
         """
-        A server that has had no leader since its start cannot check the token, and so does not report. It still counts
-        for the quorum, so its partial report is used then.
+        Return a server's full report. A server that has had no leader since its start cannot check the token, and so
+        does not report. It still counts for the quorum, so its partial report is used then.
         """
         request = DCSpecificRequest(datacenter=server.datacenter)
         full: Deferred[AgentReport] = self._routing.forwarder.ask(server, "Operator.AgentReport", request, self._token)
@@ -84,7 +91,7 @@ class ServerReports:
             partial.cancel()
 
     async def _partial_report(self, server: ServerParts) -> AgentReport:
-        """What Consul's own servers tell, too."""
+        """Return a report with the facts that Consul's own servers tell, too."""
         forwarder, request = self._routing.forwarder, DCSpecificRequest(datacenter=server.datacenter)
         leader = await forwarder.ask(server, "Status.Leader", request)
         voters = [address for address in await self._routing.peers(server) if address not in self._replicas]

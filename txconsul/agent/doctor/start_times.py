@@ -17,7 +17,12 @@ UNSEEN_SECONDS = 600.0
 
 
 class _Seen(NamedTuple):
-    """@ivar first: a time of day. @ivar last: by the reactor's clock."""
+    """
+    When a finding was first and last seen.
+
+    @ivar first: a time of day.
+    @ivar last: by the reactor's clock.
+    """
 
     first: bytes
     last: float
@@ -27,10 +32,16 @@ class StartTimes:
     """Remembers when this agent first saw each of the present findings."""
 
     def __init__(self) -> None:
+        """Begin with no remembered findings."""
         self._seen: dict[tuple[str, ...], _Seen] = {}
 
     def add_to(self, diagnosis: Diagnosis, now: float) -> Diagnosis:
-        """@param now: by the reactor's clock."""
+        """
+        Return the diagnosis with a start time for each finding that lacks it: the time at which this agent first saw
+        the finding.
+
+        @param now: the present time, by the reactor's clock.
+        """
         earlier = {key: seen for key, seen in self._seen.items() if now - seen.last < UNSEEN_SECONDS}
         self._seen = {key: seen for key, seen in earlier.items() if now - seen.last < ABSENT_SECONDS}
         time = pack_time(unpack_time(diagnosis.time) // SECOND * SECOND)

@@ -29,9 +29,12 @@ ServerCalls = Callable[[str, Record, str], Sequence[Callable[[], Deferred[Any]]]
 
 async def permissions_of(token: str, context: DoorContext, server_calls: ServerCalls) -> Authorizer | None:
     """
-    If the usual server is slow, all are asked. If none responds, C{acl.down_policy} decides, as for other requests.
+    Return the authorizer for a token, without waiting long for any one server.
 
-    @return: None if no server can check the token, and this agent may not go on without that.
+    If the usual server is slow, all servers are asked. If no server responds, C{acl.down_policy} decides, as for other
+    requests.
+
+    @return: None if no server can check the token, and this agent may not go on without the check.
     @raise PermissionDenied: there is no such token.
     """
     try:

@@ -22,7 +22,10 @@ HEAD_START_SECONDS = 0.5
 
 
 def within(seconds: float, clock: IReactorTime, waiting: Deferred[T]) -> Deferred[T]:
-    """Cancel a Deferred after some time. It then fails with a L{CallTimedOut} that says how long that was."""
+    """
+    Give a Deferred a time limit, and return it. After C{seconds} it is cancelled, and fails with a L{CallTimedOut} that
+    names the limit.
+    """
 
     def timed_out(result: object, seconds: float) -> NoReturn:
         raise CallTimedOut(f"no answer within {seconds:g} s")
@@ -31,27 +34,38 @@ def within(seconds: float, clock: IReactorTime, waiting: Deferred[T]) -> Deferre
 
 
 def after(seconds: float, clock: IReactorTime, call: Callable[[], Deferred[T]]) -> Deferred[T]:
-    """Make a call later, unless the result is cancelled before."""
+    """
+    Call a function after C{seconds}, and return a Deferred of its result. Cancelling the Deferred earlier prevents the
+    call.
+    """
     waiting: Deferred[None] = deferLater(clock, seconds)
     return waiting.addCallback(lambda _: call())
 
 
 def error_message(reason: Failure, address: str = "") -> str:
-    """The cause of an error, without the address that was dialed."""
+    """Return the text of a failure for a report, without the prefix that names the dialed address."""
     text = dial_error(reason, f"tcp {address}") or reason.getErrorMessage()
     return plain_error(text.rpartition(f"dial tcp {address}: ")[2])
 
 
 def raise_own_class(reason: Failure) -> NoReturn:
-    """Raise the error of another server as if it were this one's."""
+    """
+    Raise the local exception that matches another server's C{RemoteError}, so that callers can catch it by its class.
+    Other failures are raised unchanged.
+    """
     reason.trap(RemoteError)
     raise error_from_message(plain_error(str(reason.value)))
 
 
 class AllFailed(Unavailable):
-    """No attempt has succeeded. @ivar errors: of all attempts."""
+    """
+    No attempt of L{first_result} has succeeded in time.
+
+    @ivar errors: the errors of the attempts that failed.
+    """
 
     def __init__(self, errors: Sequence[BaseException]) -> None:
+        """Keep the errors of the failed attempts."""
         super().__init__("no server responds")
         self.errors = errors
 
@@ -60,7 +74,8 @@ def first_result(
     attempts: Sequence[Callable[[], Deferred[T]]], seconds: float, clock: IReactorTime, head_start: float = 0.0
 ) -> Deferred[T]:
     """
-    Run several attempts, and cancel the others when one has succeeded, or was refused for its token.
+    Run several attempts, and return the result of the first attempt that succeeds. The other attempts are then
+    cancelled, as they are when an attempt is refused for its token.
 
     @param seconds: the time limit of all of them together.
     @param head_start: seconds for which the first attempt runs alone.

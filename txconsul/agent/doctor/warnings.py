@@ -10,19 +10,23 @@ _log = Logger("txconsul.agent")
 
 
 class AgentWarnings:
-    """The doctor gets only the codes, and has its own words for them. Paths and IDs are only in the log."""
+    """
+    The present warnings of an agent. The doctor gets only their codes, and has its own words for them. Paths and IDs
+    are only in the log.
+    """
 
     def __init__(self) -> None:
+        """Begin with no warnings."""
         self._texts: dict[str, str] = {}
 
     @property
     def codes(self) -> tuple[str, ...]:
-        """The codes of the present warnings."""
+        """Return the codes of the present warnings."""
         return tuple(self._texts)
 
     def add(self, code: str, text: str) -> None:
         """
-        Start a warning, and log its text unless that is the same as before.
+        Start or update the warning with a code. Its text is logged, unless the warning already has this text.
 
         @param code: one of L{WARNINGS}.
         """
@@ -32,5 +36,5 @@ class AgentWarnings:
             _log.warn("{text}", text=text)
 
     def remove(self, code: str) -> None:
-        """End a warning, if there is one."""
+        """End the warning with a code, so that the doctor no longer reports it. Do nothing if it is not present."""
         self._texts.pop(code, None)

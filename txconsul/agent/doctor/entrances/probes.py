@@ -38,7 +38,7 @@ _TOKEN_SECONDS = 1.5
 
 
 class EntranceProbes:
-    """Tries the agent's own tokens and its recursors, for a report of the doctor."""
+    """Tries the agent's default token, its DNS token and its DNS recursors, for a report of the doctor."""
 
     def __init__(
         self,
@@ -47,13 +47,21 @@ class EntranceProbes:
         tokens: AgentTokens,
         dns: Callable[[], DNSServer | None],
     ) -> None:
+        """
+        Keep what the probes need. Nothing is tried before L{failures} is called.
+
+        @param dns: returns the agent's DNS server, or None.
+        """
         self._has_dns = bool(configuration.dns_addresses)
         self._context = context
         self._tokens = tokens
         self._dns = dns
 
     async def failures(self, authorizer: Authorizer) -> tuple[EntranceFailure, ...]:
-        """Return the counted failures and those of the probes, with the errors that a token may read."""
+        """
+        Return the failures of requests to this agent: the failures that were counted, and the failures that probes of
+        its tokens and DNS recursors find now. An error is hidden if it may have names that the caller may not read.
+        """
         dns, tokens = self._dns() if self._has_dns else None, self._tokens
         probes = [self._try_token(HTTP, tokens.default)]
         if dns is not None:
@@ -90,7 +98,10 @@ class EntranceProbes:
 
 
 def hides_all_from_dns(context: DoorContext, tokens: AgentTokens) -> bool | None:
-    """Return whether DNS uses the anonymous token, and that may read no instance; None while this is not known."""
+    """
+    Return whether ACLs hide all service instances from DNS, because DNS uses the anonymous token and that token may
+    read no instance. Return None while the token's permissions are not known.
+    """
     if context.token_resolver is None or tokens.dns:
         return False
     try:
@@ -121,7 +132,7 @@ def _readable(failure: EntranceFailure, authorizer: Authorizer) -> EntranceFailu
 
 
 def too_low_limits(configuration: AgentConfiguration) -> Iterator[EntranceFailure]:
-    """Return the limits of sizes and times that even a small and quick request exceeds."""
+    """Yield a failure for each configured limit of size or time that even a small and quick request would exceed."""
     limits, has_https = configuration.limits, bool(configuration.https_addresses)
     body_bytes = limits.http_max_request_body_size
     for entrance, key, is_too_low in (

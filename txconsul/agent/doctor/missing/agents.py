@@ -21,7 +21,8 @@ AWAITED_SECONDS = 60.0
 
 def unseen_agents(server: ServerContext, authorizer: Authorizer, now: float) -> Steps[tuple[ProblemGroup, ...]]:
     """
-    Group the agents that the leader has not seen. The servers of the Raft group have other rules.
+    Return the expected agents that the leader has not seen in gossip, grouped as still awaited or as missing. Servers
+    of the Raft group are left out, because other rules report them.
 
     @param now: in seconds since 1970.
     """
@@ -37,7 +38,10 @@ def unseen_agents(server: ServerContext, authorizer: Authorizer, now: float) -> 
 
 
 def lost_servers(history: MemberHistory, server: ServerContext | None) -> tuple[LostServer, ...]:
-    """Return the servers that have failed. Those that an operator has removed from a secured cluster are dismissed."""
+    """
+    Return the servers that have failed and not come back. A server that an operator has removed from a secured cluster
+    is first marked as dismissed, so that the doctor does not report it as missing.
+    """
     if server is not None and server.secure is not None:
         state = secure_state(server.store)
         for lost in history.lost_servers():

@@ -28,7 +28,10 @@ _log = Logger("txconsul.agent")
 
 
 class DataFiles:
-    """Compares the data directory with what the agent has in use. The warning ends when all is back."""
+    """
+    Warns when files that the agent needs are deleted from its data directory or replaced. The warning ends when all
+    files are back.
+    """
 
     def __init__(
         self,
@@ -39,9 +42,10 @@ class DataFiles:
         warnings: AgentWarnings,
     ) -> None:
         """
-        Make the first comparison. Without a data directory, there is none.
+        Start the first check of the data directory, which records the files in use. Without a data directory, nothing
+        is checked.
 
-        @param stores: those of Raft. The ones of plugins name no files.
+        @param stores: the stores of Raft. Stores from plugins name no files, and are ignored.
         @param texts: by the name of a file, a text in lower case that shows that the file is this agent's.
         """
         self._directory = directory
@@ -56,7 +60,10 @@ class DataFiles:
         self.compare()
 
     def compare(self) -> None:
-        """Start a comparison in the worker, unless one is running."""
+        """
+        Start a check in the worker thread for needed files that were deleted or replaced, and update the warning with
+        the result. Do nothing if a check is running already.
+        """
         directory = self._directory
         if directory is None or self._is_busy:
             return
@@ -114,7 +121,7 @@ def _has_text(path: Path, text: str) -> bool:
 
 
 def _is_lost(is_intact: Callable[..., object], *arguments: object) -> bool:
-    """Other errors, such as a lack of descriptors, say nothing about the file."""
+    """Return whether a file is gone or changed. Other errors, such as a lack of descriptors, say nothing about it."""
     with suppress(OSError):
         try:
             return not is_intact(*arguments)
