@@ -45,7 +45,10 @@ _WITH_AGENT_TOKEN = ("anti_entropy", "coordinates_send")
 
 
 def check_agents(examination: Examination, datacenter: str) -> Iterator[Finding]:
-    """All rules of this module."""
+    """
+    Yield the findings about single agents: wrong clocks, failed reports, full or slow disks, the use of stored data,
+    refused tokens, and mesh settings that older agents ignore.
+    """
     yield from _check_clocks(examination)
     for rule in (_check_report, _check_disk_space, _check_disk_speed, check_stored_data):
         for report in examination.reports:
@@ -60,7 +63,10 @@ def _area(report: AgentReport) -> str:
 
 
 def check_stored_data(report: AgentReport) -> Iterator[Finding]:
-    """Report a client agent that uses what it stored before its last start."""
+    """
+    Yield a warning if a client agent runs on data that it stored before its last start, and that no server has
+    confirmed.
+    """
     if report.stored_items:
         name = report.node or "This agent"
         age, left = report.stored_age // SECOND, max(report.stored_max_age - report.stored_age, 0) // SECOND
@@ -103,7 +109,10 @@ def _check_clocks(examination: Examination) -> Iterator[Finding]:
 
 
 def _check_report(report: AgentReport) -> Iterator[Finding]:
-    """A server that has no leader cannot check the token. That has a finding of its own."""
+    """
+    Report a server that has a leader, but gave no full report. A server without a leader cannot check the token, and
+    has another finding.
+    """
     if report.error and report.leader:
         yield Finding(
             problem="unexamined-server",
@@ -120,7 +129,11 @@ def _check_report(report: AgentReport) -> Iterator[Finding]:
 
 
 def is_nearly_full(free: int, total: int) -> bool:
-    """@param free, total: bytes; both 0 if they are not known."""
+    """
+    Return whether a disk's free space is below both L{FREE_BYTES} and the share L{FREE_SHARE} of its size.
+
+    @param free, total: the free space and the size in bytes; both 0 if they are not known.
+    """
     return free < min(FREE_BYTES, total * FREE_SHARE)
 
 
@@ -167,7 +180,10 @@ def _format_milliseconds(nanoseconds: int) -> str:
 
 
 def _check_permissions(report: AgentReport, datacenter: str) -> Iterator[Finding]:
-    """The node is written with the agent's token, and each service and check with its own. So the advice differs."""
+    """
+    Report the writes to the catalog that were refused for their token. The advice differs, because the node is written
+    with the agent's token, and each service and check with its own.
+    """
     refused = dict(report.refused)
     for job in report.jobs or ():
         if job.name in _WITH_AGENT_TOKEN and job.is_failing and _UNKNOWN_TOKEN in job.last_error:
@@ -199,7 +215,7 @@ def _check_permissions(report: AgentReport, datacenter: str) -> Iterator[Finding
 
 
 def _agent_token_advice(report: AgentReport, datacenter: str, error: str) -> tuple[str, tuple[str, ...]]:
-    """What to do, and its commands."""
+    """Return the advice for a refused agent token, and the commands in the advice."""
     use = SET_AGENT_TOKEN
     if _UNKNOWN_TOKEN not in error and not error.partition(": ")[2].startswith("anonymous token"):
         return f"Give the agent's token this permission, or the agent another token: {use}", (use,)
@@ -208,7 +224,7 @@ def _agent_token_advice(report: AgentReport, datacenter: str, error: str) -> tup
 
 
 def service_token_advice() -> tuple[str, tuple[str, ...]]:
-    """What to do if the token of a service or check is refused, and its commands."""
+    """Return the advice for a service or check whose token is refused, and the commands that the advice names."""
     create = "txconsul acl token create -service-identity SERVICE"
     register = "txconsul services register -token SECRET_ID FILE"
     return (

@@ -60,7 +60,8 @@ _DEFAULT_ACTION = ("Replace the certificate, and run at each such agent", _RELOA
 
 def expires_soon(not_before: float, not_after: float, now: float) -> bool:
     """
-    Whether a certificate should be replaced, or has expired. All times are in seconds.
+    Return whether a certificate has expired, or is so near its expiry that it should be replaced. All times are in
+    seconds.
 
     >>> expires_soon(0, 365 * 86400, 300 * 86400), expires_soon(0, 365 * 86400, 340 * 86400)
     (False, True)
@@ -69,14 +70,22 @@ def expires_soon(not_before: float, not_after: float, now: float) -> bool:
 
 
 def agreed_time(examination: Examination) -> int:
-    """The time of day by the middle one of three or more clocks, since that of the asked agent may be wrong."""
+    """
+    Return the time of an examination, in nanoseconds since 1970.
+
+    The clock of the asked agent may be wrong. So with three or more clocks, their median is used if it differs from
+    that agent's clock by more than C{CLOCK_MAX}.
+    """
     ahead = sorted(examination.clocks.values())
     middle = ahead[(len(ahead) - 1) // 2] if len(ahead) > 2 else 0
     return examination.reports[0].time + (middle if abs(middle) > CLOCK_MAX else 0)
 
 
 def summarize_certificates(examination: Examination) -> list[CertificateSummary]:
-    """The certificates by their ends. Those with the same purpose and times count as one."""
+    """
+    Return a summary of each certificate that the agents report, sorted by expiry. Certificates with the same purpose
+    and the same period of validity share one summary.
+    """
     now = agreed_time(examination) // SECOND
     nodes: dict[CertificateLife, list[str]] = {}
     for report in examination.reports:
@@ -95,7 +104,11 @@ def summarize_certificates(examination: Examination) -> list[CertificateSummary]
 
 
 def check_certificates(certificates: Iterable[CertificateSummary], now: int) -> Iterator[Finding]:
-    """@param now: in nanoseconds since 1970."""
+    """
+    Yield a finding for each certificate that expires soon or has expired.
+
+    @param now: the present time, in nanoseconds since 1970.
+    """
     for certificate in certificates:
         if not certificate.expiring:
             continue

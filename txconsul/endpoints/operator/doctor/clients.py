@@ -106,7 +106,10 @@ _BROKEN = {
 
 
 def is_known_problem(problem: ClientProblem) -> bool:
-    """Whether a client agent of this release can report it. That limits the number of findings."""
+    """
+    Return whether a reported problem has a code, name and figure that a client agent of this release can send.
+    Accepting only such problems limits the number of findings.
+    """
     if problem.code in _OF_CERTIFICATES:
         return problem.name in CERTIFICATE_NAMES and 0 <= problem.figure <= FIGURE_MAX
     if problem.code == FAILING_REQUESTS:
@@ -119,16 +122,20 @@ def is_known_problem(problem: ClientProblem) -> bool:
 
 
 def worst_figure(code: str, one: int, other: int) -> int:
-    """The larger difference of clocks, the earlier end of a certificate, or the less free space."""
+    """
+    Return the worse of two figures for the problem C{code}: the larger difference of clocks, and otherwise the smaller
+    figure, such as the earlier expiry of a certificate or the less free space.
+    """
     return max(one, other, key=abs) if code == codes.CLOCK_SKEW else min(one, other)
 
 
 def with_member_findings(findings: Sequence[Finding], examination: Examination, datacenter: str) -> list[Finding]:
     """
-    Add one finding for each kind of problem that members have.
+    Return the findings, with one more finding for each kind of problem that gossip members have.
 
-    Other rules may have found the same kind. If it is only at the asked client agent, it becomes a part of the new
-    finding. A job or certificate that fails at servers too takes the new finding as a consequence.
+    Other rules may have found the same kind of problem. If their finding is only about the asked client agent, it
+    becomes a part of the new finding. If a job or certificate fails at servers too, the new finding becomes a
+    consequence of the servers' finding.
     """
     own, result, added = examination.reports[0], list(findings), list[Finding]()
     for group in merge_groups(examination):
@@ -169,13 +176,16 @@ def _is_same_kind(one: Finding, other: Finding) -> bool:
 
 
 def check_obstacle(report: AgentReport) -> Iterator[Finding]:
-    """Report an agent that has found out by itself why the servers do not accept it."""
+    """Yield a finding if an agent's report says why the servers do not accept the agent, such as a wrong gossip key."""
     if report.obstacle in _WORDS:
         yield _to_finding(ProblemGroup(code=report.obstacle, nodes=(report.node,), count=1), report.time, "")
 
 
 def check_cut_off_agent(report: AgentReport) -> Iterator[Finding]:
-    """Report what keeps an agent from the servers. It needs no other agent's report."""
+    """
+    Yield the findings that explain why an agent cannot reach the servers: certificates that have expired or are not
+    valid yet, and a wrong gossip key or address. Only the agent's own report is needed.
+    """
     for life in report.certificates:
         if life.name in (AGENT_CERTIFICATE, AUTHORITY, ISSUED_CERTIFICATE) and life.ends * SECOND <= report.time:
             ends = pack_time(life.ends * SECOND)
@@ -189,7 +199,12 @@ def check_cut_off_agent(report: AgentReport) -> Iterator[Finding]:
 
 
 def merge_groups(examination: Examination) -> list[ProblemGroup]:
-    """Each server has all reports, unless it has just started. Agents that name their own obstacle are left out."""
+    """
+    Return the problems of members, merged from the servers' reports into one group for each kind of problem.
+
+    The servers' lists overlap, since each server has all reports unless it has just started. A group is left out if all
+    its agents name the problem in their own reports.
+    """
     merged: dict[tuple[str, str], ProblemGroup] = {}
     named = {(report.obstacle, report.node) for report in examination.reports}
     for report in witnesses_of_clients(examination):
@@ -211,7 +226,11 @@ def merge_groups(examination: Examination) -> list[ProblemGroup]:
 
 
 def _to_finding(group: ProblemGroup, now: int, datacenter: str) -> Finding:
-    """@param now: in nanoseconds since 1970."""
+    """
+    Return the finding for a group of members that have the same problem.
+
+    @param now: in nanoseconds since 1970.
+    """
     only = group.nodes[0] if group.count == len(group.nodes) == 1 else ""
     counted = "1 agent" if group.count == 1 else f"{group.count} agents"
     names = join_names(group.nodes, group.count) if group.nodes else f"{counted} (names need node:read)"
@@ -369,7 +388,10 @@ def _missing_key(group: ProblemGroup, who: str, names: str) -> Finding:
 
 
 def checked_members(examination: Examination) -> Iterator[str]:
-    """What is known of the other members, in words."""
+    """
+    Yield phrases that tell the operator what the doctor has checked about gossip members: the problems that client
+    agents report, and the gossip keys.
+    """
     known = [report.members for report in witnesses_of_clients(examination) if report.members]
     if count := max([members.reporting for members in known], default=0):
         yield f"problems that {count} client {'agent reports' if count == 1 else 'agents report'}"
@@ -378,7 +400,9 @@ def checked_members(examination: Examination) -> Iterator[str]:
 
 
 def unchecked_members(examination: Examination) -> Iterator[str]:
-    """What is not, each with its reason."""
+    """
+    Yield phrases that tell the operator which problems and gossip keys of members the doctor could not check, and why.
+    """
     witnesses = witnesses_of_clients(examination)
     known = [report.members for report in witnesses if report.members]
     if witnesses and not known:

@@ -22,52 +22,81 @@ PRIMARY = "primary"
 
 
 def reachable(node: str) -> str:
-    """The agent runs, and has what it needs to talk to others, such as a valid certificate and the gossip key."""
+    """
+    Return the name of the condition that an agent runs and can talk to other agents, for example with a valid
+    certificate and the gossip key. Findings list such names in C{breaks} and C{needs}.
+    """
     return f"reachable {node}"
 
 
 def link(one: str, other: str) -> str:
-    """The network carries the traffic between two agents, in both directions."""
+    """
+    Return the name of the condition that the network carries traffic between two agents, in both directions. Findings
+    list such names in C{breaks} and C{needs}.
+    """
     return f"link {sorted((one, other))}"
 
 
 def disk(node: str) -> str:
-    """The agent can write to its data directory in time."""
+    """
+    Return the name of the condition that an agent can write to its data directory in time. Findings list such names in
+    C{breaks} and C{needs}.
+    """
     return f"disk {node}"
 
 
 def clock(node: str) -> str:
-    """The agent's time of day is right."""
+    """
+    Return the name of the condition that an agent's clock is right. Findings list such names in C{breaks} and C{needs}.
+    """
     return f"clock {node}"
 
 
 def registers(node: str) -> str:
-    """The agent's node, services and checks reach the catalog."""
+    """
+    Return the name of the condition that an agent's node, services and checks reach the catalog. Findings list such
+    names in C{breaks} and C{needs}.
+    """
     return f"registers {node}"
 
 
 def token(node: str) -> str:
-    """The agent's own token exists, and may write its node."""
+    """
+    Return the name of the condition that an agent's own token exists and may write the agent's node. Findings list such
+    names in C{breaks} and C{needs}.
+    """
     return f"token {node}"
 
 
 def follows(node: str) -> str:
-    """The server has the leader, and keeps up with it."""
+    """
+    Return the name of the condition that a server knows the leader and keeps up with the leader's log. Findings list
+    such names in C{breaks} and C{needs}.
+    """
     return f"follows {node}"
 
 
 def responds(datacenter: str) -> str:
-    """Another datacenter responds."""
+    """
+    Return the name of the condition that another datacenter responds. Findings list such names in C{breaks} and
+    C{needs}.
+    """
     return f"responds {datacenter}"
 
 
 def connected(nodes: Iterable[str]) -> tuple[str, ...]:
-    """What a few agents need to talk to each other."""
+    """
+    Return the names of the conditions under which some agents can talk to each other: each agent is reachable, and each
+    pair of agents has a working link.
+    """
     names = list(nodes)
     return (*map(reachable, names), *[link(one, other) for one, other in combinations(names, 2)])
 
 
 def working(servers: Iterable[str]) -> tuple[str, ...]:
-    """What these servers need to elect a leader and to commit entries."""
+    """
+    Return the names of the conditions under which some servers can elect a leader and commit entries: the servers are
+    connected, their disks work, and they follow the leader.
+    """
     names = list(servers)
     return (*connected(names), *map(disk, names), *map(follows, names))

@@ -22,7 +22,10 @@ _NAMED_JOBS = {
 
 
 def checked(examination: Examination, summary: Summary) -> Iterator[str]:
-    """Only what exists is named: a datacenter without backups has no good ones."""
+    """
+    Yield phrases that tell the operator what the doctor has checked, such as "3 certificates". Only what exists is
+    named, so a datacenter without backups does not appear to have good backups.
+    """
     if best_report(examination).address:
         yield f"quorum, leader and {_count(len(summary.servers), 'server')}"
     if best_report(examination).zone_tag:
@@ -41,7 +44,7 @@ def checked(examination: Examination, summary: Summary) -> Iterator[str]:
 
 
 def not_checked(examination: Examination, summary: Summary) -> Iterator[str]:
-    """Each with its reason."""
+    """Yield phrases that tell the operator what the doctor could not check, each with the reason."""
     reports, best = examination.reports, best_report(examination)
     if silent := [server.node for server in examination.silent]:
         yield f"{_OF_AGENTS} of {join_names(silent)}: no response"
@@ -66,7 +69,10 @@ def not_checked(examination: Examination, summary: Summary) -> Iterator[str]:
 
 
 def retrying(summary: Summary) -> Iterator[str]:
-    """The jobs whose last attempt has failed, and that do not count as failing yet. Each is named once."""
+    """
+    Yield a line for each background job whose last attempt has failed, but that does not count as failing yet. A job
+    gets one line, which names its agents and an error.
+    """
     same: dict[str, list[JobSummary]] = {}
     for job in summary.jobs:
         if job.state == RETRYING:
@@ -78,7 +84,7 @@ def retrying(summary: Summary) -> Iterator[str]:
 
 
 def _undecided_jobs(summary: Summary) -> Iterator[str]:
-    """Those of the named jobs that are not known to work, and do not count as failing yet."""
+    """Yield a phrase for each named job that is not known to work, and does not count as failing yet."""
     for name, words in _NAMED_JOBS.items():
         jobs = [job for job in summary.jobs if job.name == name]
         if errors := [job.last_error for job in jobs if job.state == RETRYING]:

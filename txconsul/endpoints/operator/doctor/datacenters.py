@@ -35,7 +35,10 @@ _NO_RESULT = "there is no result yet"
 
 
 def replication_of_jobs(statuses: Sequence[JobStatus], primary: str) -> ReplicationState:
-    """The state of a secondary datacenter, from its leader's jobs. As in Consul, the errors of ACLs are public."""
+    """
+    Return whether a secondary datacenter replicates from its primary, judged by the replication jobs of its leader.
+    Only the errors of ACL replication are quoted, since these are public in Consul too.
+    """
     jobs = [job for job in statuses if job.name == "replication"]
     paused = [job for job in statuses if (job.name, job.subject) == ("replication_source", primary) and job.is_failing]
     failing = paused or [job for job in jobs if job.is_failing]
@@ -55,7 +58,10 @@ def replication_of_jobs(statuses: Sequence[JobStatus], primary: str) -> Replicat
 
 
 def replication_of_acls(status: ACLReplicationStatus) -> ReplicationState:
-    """The state of a secondary datacenter of Consul or of an older release, which report only this."""
+    """
+    Return whether a secondary datacenter replicates from its primary, judged by the status of its ACL replication.
+    Servers of Consul and of older releases report only this status.
+    """
     if not status.enabled:
         return ReplicationState(state=COPYING_UNKNOWN, error="its servers report only the replication of ACLs")
     success = None if status.last_success == NO_TIME else status.last_success
@@ -68,7 +74,10 @@ def replication_of_acls(status: ACLReplicationStatus) -> ReplicationState:
 
 
 def other_datacenters(examination: Examination) -> list[DatacenterLink]:
-    """The view of the leader, or else of the first server that has one."""
+    """
+    Return a record for each other datacenter, with the result of the probe that tried to reach it. The records are from
+    the leader's report, or else from the first report that has any.
+    """
     reports = [best_report(examination), *examination.reports]
     report = next((report for report in reports if report.datacenters), reports[0])
     probes = {probe.subject: probe for probe in report.probes if probe.name == DATACENTER}
@@ -85,7 +94,10 @@ def _with_probe(link: DatacenterLink, probe: ProbeResult) -> DatacenterLink:
 
 
 def list_datacenters(diagnosis: Diagnosis) -> DatacenterLinks:
-    """The part of a diagnosis that concerns all datacenters."""
+    """
+    Return the state of the local datacenter and of all other datacenters, taken from a diagnosis. A limited diagnosis
+    gives no datacenters.
+    """
     examination, summary = diagnosis.examination, diagnosis.summary
     links = DatacenterLinks(datacenter=diagnosis.datacenter, primary=examination.primary, time=diagnosis.time)
     if diagnosis.limited:
@@ -107,13 +119,16 @@ def list_datacenters(diagnosis: Diagnosis) -> DatacenterLinks:
 
 
 def _secondaries(examination: Examination, datacenter: str) -> Sequence[DatacenterLink]:
-    """Those that should copy from this datacenter; none unless it is the primary."""
+    """Return the datacenters that should replicate from this datacenter; none unless it is the primary."""
     links = other_datacenters(examination) if examination.primary == datacenter else []
     return [link for link in links if link.primary in ("", datacenter)]
 
 
 def check_isolation(examination: Examination) -> Iterator[Finding]:
-    """Report servers that reach none of several other datacenters. The fault is probably on this side then."""
+    """
+    Yield a finding if some servers reach none of two or more other datacenters. The fault is then probably in this
+    datacenter.
+    """
     tried = {
         report.node: probes
         for report in examination.reports
@@ -140,7 +155,7 @@ def check_isolation(examination: Examination) -> Iterator[Finding]:
 
 
 def check_replication(examination: Examination, datacenter: str) -> Iterator[Finding]:
-    """Report each secondary datacenter that does not copy from this one."""
+    """Yield a finding for each secondary datacenter that does not replicate from this primary datacenter."""
     for link in _secondaries(examination, datacenter):
         if link.replication.state == NOT_COPYING:
             title, command = f"Datacenter {link.name} does not replicate", "txconsul acl set-agent-token replication"
@@ -160,13 +175,19 @@ def check_replication(examination: Examination, datacenter: str) -> Iterator[Fin
 
 
 def checked_secondaries(examination: Examination, datacenter: str) -> Iterator[str]:
-    """Those that are known to replicate, in words."""
+    """
+    Yield a phrase for the doctor's list of what it has checked, naming the secondary datacenters that are known to
+    replicate.
+    """
     if names := [link.name for link in _secondaries(examination, datacenter) if link.replication.state == COPIES]:
         yield f"replication to {join_names(names)}"
 
 
 def unchecked_secondaries(examination: Examination, datacenter: str) -> Iterator[str]:
-    """Those of which that is not known, with the reason."""
+    """
+    Yield phrases for the doctor's list of what it could not check, naming the secondary datacenters whose state of
+    replication is not known, and the reason.
+    """
     reasons: dict[str, list[str]] = {}
     for link in _secondaries(examination, datacenter):
         if link.replication.state == COPYING_UNKNOWN:

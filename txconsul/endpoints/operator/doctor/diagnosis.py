@@ -59,7 +59,10 @@ UNCHECKED_TOKEN = "unchecked-token"
 
 
 def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
-    """The problems that the agents' reports show, the most urgent first, and the state of the datacenter."""
+    """
+    Apply all rules to the agents' reports, and return the diagnosis: the problems, with the most urgent first, and a
+    summary of the datacenter's state.
+    """
     own, servers = examination.reports[0], summarize_servers(examination)
     summary = Summary(
         leader=next((server.name for server in servers if server.role == LEADER), ""),
@@ -112,12 +115,13 @@ def diagnose_without_token(
     leaders: Sequence[str], datacenter: str, now: int, own: AgentReport | None = None
 ) -> Diagnosis:
     """
-    What anybody may know while no server can check a token. It has no names and no addresses.
+    Return a limited diagnosis for the case that no server can check the caller's token. The diagnosis has only what
+    anybody may know, and no names or addresses.
 
     @param leaders: the leader of each server that responds, as C{/v1/status/leader} shows it without a token.
-    @param now: in nanoseconds since 1970.
-    @param own: says only whether this agent is secured or runs on stored data; for a caller with its own token, also
-        what keeps it from the servers.
+    @param now: the present time, in nanoseconds since 1970.
+    @param own: this agent's report. It says only whether the agent is secured or runs on stored data. If the caller has
+        the agent's own token, the report also says what keeps the agent from the servers.
     """
     if not leaders:
         problem, title = "no-servers", "No server responds"
@@ -141,13 +145,19 @@ def diagnose_without_token(
 
 
 def diagnose_removed(datacenter: str, now: int) -> Diagnosis:
-    """Say that this agent was removed. No server checks a token for it, so anybody may know that."""
+    """
+    Return a limited diagnosis that says only that this agent was removed from the cluster. Anybody may know this,
+    because no server checks tokens for a removed agent.
+    """
     finding = warning_finding(REMOVED_AGENT, "This agent", "This agent", ())
     return _limited((replace(finding, area=AGENT),), datacenter, now)
 
 
 def diagnose_unreachable(datacenter: str, now: int) -> Diagnosis:
-    """Another datacenter does not respond. Anybody may know that, too."""
+    """
+    Return a limited diagnosis that says only that no server of another datacenter responds. This fact needs no
+    permission.
+    """
     finding = Finding(
         problem="no-servers",
         title=f"No server of {datacenter} responds",

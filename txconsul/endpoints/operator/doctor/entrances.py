@@ -93,7 +93,11 @@ _Reported = tuple[str, EntranceFailure]
 
 
 def check_entrances(examination: Examination) -> Iterator[Finding]:
-    """Make one finding for each entrance and cause, on however many agents."""
+    """
+    Yield the findings about requests that keep failing at an entrance of agents, such as HTTP, RPC or DNS. Each
+    entrance and cause gives one finding, however many agents are affected. Config entries whose rate limits refuse
+    requests get findings of their own.
+    """
     reported: dict[str, list[_Reported]] = {}
     for report in examination.reports:
         for failure in report.entrances:

@@ -9,7 +9,7 @@ from txconsul.records.operator.doctor import SERVERS, WARNING, Examination, Find
 
 
 def check_feature_gates(examination: Examination) -> Iterator[Finding]:
-    """One finding for each gate."""
+    """Yield a warning for each feature gate that is enabled, although txconsul does not implement its feature."""
     for name in best_report(examination).unimplemented_gates:
         disable = f"txconsul operator feature set {name} disabled"
         yield Finding(

@@ -12,7 +12,10 @@ FLAPPING = "flapping-check"
 
 
 def check_flapping(examination: Examination) -> Iterator[Finding]:
-    """One finding for all such checks. A server that has just restarted may know fewer than the others."""
+    """
+    Yield one finding for all health checks whose status changes again and again. The report with the most such checks
+    is used, because a server that has just restarted may know fewer.
+    """
     report = max(examination.reports, key=lambda report: report.flapping_count)
     checks, count = report.flapping, report.flapping_count
     if not checks:

@@ -12,11 +12,11 @@ from txconsul.records.operator.doctor import CRITICAL, Finding, SingleFinding
 
 def group_by_cause(findings: Iterable[Finding]) -> tuple[Finding, ...]:
     """
-    Return the findings that no other one explains, each with its consequences. The critical ones come first, and among
-    equals those that name a machine or link.
+    Return the findings that no other finding explains, each with the findings that it explains as its consequences.
+    Critical findings come first, and among equals the findings that name a machine or link.
 
-    Of findings that explain each other, such as those of both ends of a link, the first is the cause. A consequence of
-    several causes is listed once, below the cause that explains most.
+    If findings explain each other, as for both ends of a link, the first is the cause. A consequence of several causes
+    is listed once, below the cause that explains most.
     """
     found = list(findings)
     needing: dict[str, list[int]] = {}
@@ -47,7 +47,10 @@ def _explained_by(cause: int, findings: Sequence[Finding], needing: dict[str, li
 
 
 def _group(findings: Sequence[Finding]) -> Finding:
-    """The first is the cause. It is as severe as its worst consequence. Without a time, it gets their earliest."""
+    """
+    Return the first finding with the others as its consequences. It becomes as severe as its worst consequence. If it
+    has no start time, it gets the earliest time of the others.
+    """
     cause, *consequences = findings
     times = [finding.since for finding in findings if finding.since]
     return replace(

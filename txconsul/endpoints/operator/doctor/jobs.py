@@ -27,12 +27,12 @@ _ON_DISK = ("raft_snapshot", "kv_history", "stored_data", "server_metadata", "se
 
 
 def summarize_jobs(examination: Examination) -> list[JobSummary]:
-    """The jobs of all agents that have reported."""
+    """Return the background jobs from all agents' reports, each with the name of its agent."""
     return [JobSummary(node=report.node, **asdict(job)) for report in examination.reports for job in report.jobs or ()]
 
 
 def check_jobs(examination: Examination, jobs: Sequence[JobSummary]) -> Iterator[Finding]:
-    """One finding for each failing job, on however many agents."""
+    """Yield one finding for each failing background job, however many agents it fails at."""
     failing: dict[tuple[str, str], list[JobSummary]] = {}
     for job in jobs:
         if job.is_failing:

@@ -46,11 +46,15 @@ class _Fault(NamedTuple):
 
     @property
     def ends(self) -> tuple[str, str]:
+        """Return the names of the agents at both ends of the link."""
         return self.source.node, self.target
 
 
 def explained_silence(examination: Examination) -> set[str]:
-    """The servers that run but did not report: TLS with them fails, or only the link from the asked agent is cut."""
+    """
+    Return the names of the servers that run, but gave no report because of a faulty link. Either TLS with the server
+    fails, or only the link from the asked agent is cut.
+    """
     own, *others = examination.reports
     explained = {fault.target for fault in _tls_faults(examination) if fault.source is own}
     witnesses = [report for report in others if not report.partial]
@@ -66,7 +70,10 @@ def _reaches(report: AgentReport, node: str) -> bool:
 
 
 def check_tls(examination: Examination) -> Iterator[Finding]:
-    """One finding for each agent whose certificate is refused, or that refuses those of several others."""
+    """
+    Yield a finding for each agent whose certificate other agents refuse, or that refuses the certificates of several
+    other agents.
+    """
     silent = {server.node for server in examination.silent}
     for node, faults in _by_machine(_tls_faults(examination)):
         first, others = faults[0], _other_ends(node, faults)
@@ -115,9 +122,11 @@ def _owner(fault: _Fault) -> str:
 
 def check_links(examination: Examination, findings: Iterable[Finding], tolerance: int | None) -> Iterator[Finding]:
     """
-    One finding for each faulty link, or for each agent that has several.
+    Yield findings about closed ports and blocked gossip between living agents: one for each faulty link, or one for an
+    agent that has several faulty links.
 
-    @param findings: of the other rules. The links of an agent that cannot be reached at all say nothing more.
+    @param findings: the findings of the other rules. If they say that an agent cannot be reached at all, its links are
+        not reported.
     @param tolerance: how many more voters may fail.
     """
     broken = {condition for finding in findings for condition in finding.breaks}
@@ -147,7 +156,11 @@ def _network_faults(report: AgentReport) -> Iterator[_Fault]:
 
 
 def _link_finding(node: str, faults: Sequence[_Fault], calls: Sequence[_Fault], tolerance: int | None) -> Finding:
-    """@param calls: those of the faults that stop RPC and Raft."""
+    """
+    Return the finding for the faulty links of one agent.
+
+    @param calls: those of the faults that stop RPC and Raft.
+    """
     others, ports = _other_ends(node, faults), [fault for fault in faults if fault.address]
     ends = sorted([node, *others]) if len(others) == 1 else [node]
     between = " and ".join(ends) if len(others) == 1 else f"{node} and {join_names(others)}"

@@ -22,7 +22,9 @@ from txconsul.records.operator.doctor import (
 
 
 def check_network(examination: Examination) -> Iterator[Finding]:
-    """The rules about clients and encryption."""
+    """
+    Yield the findings about failed client agents, gossip members that were not admitted, and a WAN link without TLS.
+    """
     yield from _check_clients(examination)
     for report in examination.reports:
         yield from _check_admission(report)
@@ -30,7 +32,7 @@ def check_network(examination: Examination) -> Iterator[Finding]:
 
 
 def check_datacenters(examination: Examination) -> Iterator[Finding]:
-    """Report other datacenters that the leader does not reach by WAN gossip."""
+    """Yield a finding for each other datacenter that the leader does not reach by WAN gossip."""
     for name in best_report(examination).failed_datacenters:
         commands = ("txconsul members -wan", "txconsul force-leave -wan -prune NAME")
         yield Finding(
@@ -49,7 +51,12 @@ def check_datacenters(examination: Examination) -> Iterator[Finding]:
 
 
 def witnesses_of_clients(examination: Examination) -> list[AgentReport]:
-    """The reports whose failed clients count. To an agent that is cut off, all others seem to have failed."""
+    """
+    Return the reports that can be trusted about which client agents have failed.
+
+    The reports of agents that are cut off are left out, because all other members seem to have failed to such an agent.
+    If no server has reported, the list is empty.
+    """
     best = best_report(examination)
     if not best.address:
         return []
@@ -88,7 +95,11 @@ def _check_clients(examination: Examination) -> Iterator[Finding]:
 
 
 def _failed_client(client: FailedClient, observers: tuple[str, ...]) -> Finding:
-    """@param observers: what must hold so that the failure is not only the view of an agent that is cut off."""
+    """
+    Return the finding for one failed client agent.
+
+    @param observers: what must hold so that the failure is not only the view of an agent that is cut off.
+    """
     command = force_leave(client.node)
     where = f" at {client.address}, which it advertises (advertise_addr)" if client.address else ""
     return Finding(

@@ -15,14 +15,20 @@ _REPLACED = "save a snapshot there first, since its {} will be replaced by the p
 
 
 def check_primaries(examination: Examination) -> list[Finding]:
-    """Use the view of the leader, or else of the first server that has one."""
+    """
+    Return a list with one finding if the servers disagree about the primary datacenter, and otherwise an empty list.
+    The leader's view is used, or else the view of the first server that sees a disagreement.
+    """
     reports = sorted(examination.reports, key=lambda report: report.leader != report.address)
     finding = compare_primaries(next((report.primaries for report in reports if report.primaries), ()))
     return [] if finding is None else [finding]
 
 
 def compare_primaries(choices: Sequence[PrimaryChoice]) -> Finding | None:
-    """Return what is wrong if the servers have different primary datacenters. Servers also log it."""
+    """
+    Return a finding if the servers have different primary datacenters, and otherwise None. Servers also write this
+    finding to their logs.
+    """
     if len({choice.primary for choice in choices}) < 2:
         return None
     primaries = sorted({choice.datacenter for choice in choices if choice.primary == choice.datacenter})

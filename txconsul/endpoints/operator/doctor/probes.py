@@ -87,7 +87,10 @@ _WORST_FIRST = (PROBE_FAILED, PROBE_OK, PROBE_UNKNOWN)
 
 
 def summarize_probes(examination: Examination) -> list[ProbeSummary]:
-    """Each probe once. It has failed if it has at any agent. One that no agent could make is listed, too."""
+    """
+    Return one summary for each probe, from the results of all agents. A probe has failed if it has failed at any agent.
+    A probe that no agent could run is listed too, with an unknown state.
+    """
     results: dict[tuple[str, str], list[tuple[str, ProbeResult]]] = {}
     for report in examination.reports:
         for result in report.probes:
@@ -109,7 +112,7 @@ def _worst(same: Sequence[tuple[str, ProbeResult]]) -> ProbeSummary:
 
 
 def _missing_probes(examination: Examination) -> Iterator[ProbeSummary]:
-    """Those that only the leader makes, or only servers, if they have not reported any."""
+    """Yield summaries with an unknown state for the probes that the leader or the servers have not reported."""
     best = best_report(examination)
     if best.probes and best.leader == best.address:
         return
@@ -125,7 +128,9 @@ def _missing_probes(examination: Examination) -> Iterator[ProbeSummary]:
 
 
 def check_probes(examination: Examination, summary: Summary) -> Iterator[Finding]:
-    """All rules of this module."""
+    """
+    Yield a finding for each server whose disk hangs, and for each probe that has failed, such as a write or a read.
+    """
     for report in examination.reports:
         if report.unfinished:
             yield _hanging_disk(report, WARNING if summary.failure_tolerance else CRITICAL)
@@ -215,13 +220,16 @@ def _has_succeeded(report: AgentReport, name: str) -> bool:
 
 
 def commits_nothing(examination: Examination) -> bool:
-    """Whether a write was tried, and has succeeded at no server."""
+    """Return whether the probe of a write has failed at some server, and has succeeded at no server."""
     states = {result.state for report in examination.reports for result in report.probes if result.name == COMMIT}
     return PROBE_FAILED in states and PROBE_OK not in states
 
 
 def verdict(findings: Sequence[Finding], probes: Sequence[ProbeSummary]) -> str:
-    """A datacenter is healthy only if nothing was found, and all probes were made."""
+    """
+    Return the overall result of a diagnosis: critical, warning, incomplete or healthy. A datacenter is healthy only if
+    there are no findings, and all probes were run and have succeeded.
+    """
     if findings:
         return CRITICAL if any(finding.severity == CRITICAL for finding in findings) else WARNING
     return HEALTHY if probes and all(probe.state == PROBE_OK for probe in probes) else INCOMPLETE

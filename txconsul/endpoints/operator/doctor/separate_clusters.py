@@ -15,7 +15,10 @@ WAY_OUT = (
 
 
 def check_separate_clusters(examination: Examination) -> Finding | None:
-    """Report servers that have a leader, but no voter in common."""
+    """
+    Return a finding if the servers form separate Raft clusters, which each have a leader and have no voter in common.
+    Otherwise return None.
+    """
     groups: list[list[AgentReport]] = []
     for report in sorted(examination.reports, key=lambda report: report.node):
         if report.address and report.leader and report.voters:
@@ -39,6 +42,6 @@ def check_separate_clusters(examination: Examination) -> Finding | None:
 
 
 def _share_a_server(one: AgentReport, other: AgentReport) -> bool:
-    """Addresses may be changing, so IDs count too."""
+    """Return whether two servers' Raft groups overlap. Addresses may be changing, so IDs count too."""
     ids = {member.id for member in one.group}
     return not set(one.voters).isdisjoint(other.voters) or any(member.id in ids for member in other.group)

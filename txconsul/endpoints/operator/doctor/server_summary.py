@@ -31,7 +31,10 @@ TRAILING_MAX = 250
 
 
 def best_report(examination: Examination) -> AgentReport:
-    """The report that knows the Raft group best: the leader's, or else a follower's. Empty if no server reports."""
+    """
+    Return the report of the server that knows the Raft group best: the leader's, or else a follower's. If no server has
+    reported, return an empty report.
+    """
     return max(
         [report for report in examination.reports if report.address],
         key=lambda report: (
@@ -45,7 +48,7 @@ def best_report(examination: Examination) -> AgentReport:
 
 
 def lags(report: AgentReport, leader: AgentReport) -> bool:
-    """Whether a server has been far behind its leader for some time."""
+    """Return whether the Raft log of the server with C{report} has been far behind the leader's log for some time."""
     unhealthy = any(member.unhealthy for member in leader.group if member.address == report.address)
     return unhealthy and report.jobs is not None and leader.last_index - report.last_index > TRAILING_MAX
 
@@ -57,7 +60,10 @@ def _stores(report: AgentReport) -> bool:
 
 
 def summarize_servers(examination: Examination) -> list[ServerSummary]:
-    """All servers by name, then those that have failed and were removed."""
+    """
+    Return a summary of each server's role and health, sorted by name. The servers that have failed and were removed
+    come last.
+    """
     best = best_report(examination)
     reports = {report.address: report for report in examination.reports if report.address}
     alive = {silent.node for silent in examination.silent if silent.alive}
@@ -100,7 +106,9 @@ def _earliest_last(server: LostServer) -> int:
 
 
 def _present_servers(examination: Examination, best: AgentReport, lost: dict[str, LostServer]) -> list[KnownServer]:
-    """Those of gossip, and those that only the Raft group has. Without a name, these get their address."""
+    """
+    Return the servers of gossip and of the Raft group. A server without a known name gets its address as its name.
+    """
     own_ids = {report.node: report.server_id for report in examination.reports}
     servers = [replace(server, id=own_ids.get(server.node) or server.id) for server in examination.servers]
     known = {server.address for server in servers}
@@ -141,12 +149,12 @@ def _removed(server: LostServer, removed_at: bytes) -> ServerSummary:
 
 
 def voters_of(servers: Sequence[ServerSummary]) -> list[ServerSummary]:
-    """The servers with a vote."""
+    """Return the servers that have a vote in Raft, including the leader."""
     return [server for server in servers if server.role in (LEADER, VOTER)]
 
 
 def failure_tolerance(servers: Sequence[ServerSummary]) -> int | None:
-    """How many more voters may fail; None if no server reports."""
+    """Return how many more voting servers may fail before the quorum is lost; None if no server has reported."""
     if all(server.status != ALIVE for server in servers):
         return None
     voters = voters_of(servers)

@@ -42,7 +42,10 @@ START_MISSING_SERVERS = (
 
 
 def check_servers(examination: Examination, servers: Sequence[ServerSummary]) -> Iterator[Finding]:
-    """All rules of this module."""
+    """
+    Yield the findings about the Raft group: separate clusters, a lost quorum or leader, servers that are down, removed
+    or behind, a group of only two voters, and problems of read replicas.
+    """
     separate = check_separate_clusters(examination)
     if separate is not None:  # the other rules are about one Raft group
         yield separate
@@ -190,7 +193,11 @@ def _server_down(examination: Examination, server: ServerSummary, severity: str)
 
 
 def _removed_server(server: ServerSummary, kind: str, voters: int, severity: str) -> Finding:
-    """@param voters: how many remain; 0 if that does not matter, or the finding of an outage counts them."""
+    """
+    Return the finding for a server that has failed and was removed.
+
+    @param voters: how many remain; 0 if that does not matter, or the finding of an outage counts them.
+    """
     command = force_leave(server.name)
     cause = f"{kind} {server.name} has failed and was removed. Its address was {server.address}."
     if voters:

@@ -127,7 +127,10 @@ WARNINGS: Mapping[str, WarningWords] = {
 
 
 def check_warnings(reports: Sequence[AgentReport]) -> Iterator[Finding]:
-    """Report each warning of the servers once, and each one of the asked client agent."""
+    """
+    Yield findings for the warnings in the agents' own reports. Servers with the same warning share one finding. A
+    warning of the asked client agent gets a finding of its own.
+    """
     nodes: dict[tuple[str, bool], list[str]] = {}
     for report in reports:
         for code in report.warnings:
@@ -138,7 +141,10 @@ def check_warnings(reports: Sequence[AgentReport]) -> Iterator[Finding]:
 
 
 def warning_finding(code: str, who: str, names: str, nodes: Sequence[str]) -> Finding:
-    """Return the finding for a warning. C{who} names the agents in its title, and C{names} in its cause."""
+    """
+    Return the finding for the warning with a code. C{who} names the affected agents in the finding's title, and
+    C{names} names them in its cause.
+    """
     unknown = WarningWords("A warning at {}", "A newer release at {} warns of a problem.", "Read the log there.")
     words = WARNINGS.get(code, unknown)
     return Finding(

@@ -19,10 +19,9 @@ _HOPS = re.compile(r"rpc error (making call|getting client): |failed to get conn
 
 def join_names(names: Sequence[str], count: int = 0) -> str:
     """
-    @param count: how many there are, if more than these.
+    Return names as a list with commas, for a sentence. Names beyond the first L{NAMES_MAX} are only counted.
 
-    >>> join_names(["a", "b"]), join_names(["a", "b"], 7)
-    ('a, b', 'a, b and 5 more')
+    @param count: the total number, if it is larger than the number of given names.
     """
     shown = names[:NAMES_MAX]
     more = max(count, len(names)) - len(shown)
@@ -30,13 +29,16 @@ def join_names(names: Sequence[str], count: int = 0) -> str:
 
 
 def only_name(names: Sequence[str]) -> str:
-    """The subject of a finding about these."""
+    """
+    Return the name if the list has exactly one, and otherwise an empty string. Findings use this as their subject.
+    """
     return names[0] if len(names) == 1 else ""
 
 
 def force_leave(node: str) -> str:
     """
-    The command for copying into a shell. A member of the gossip pool chooses its name itself.
+    Return the command line C{txconsul force-leave NODE}, safe to copy into a shell. The name is quoted, because each
+    member of the gossip pool chooses its own name.
 
     >>> force_leave("a; b"), force_leave("-wan")
     ("txconsul force-leave 'a; b'", 'txconsul force-leave -- -wan')
@@ -45,13 +47,16 @@ def force_leave(node: str) -> str:
 
 
 def with_name(command: str, name: str) -> str:
-    """Add a name to a command, so that neither a shell nor the command's flags read it as something else."""
+    """
+    Return a command line with a name as its last argument, quoted so that neither a shell nor the command's parser of
+    flags reads the name as something else.
+    """
     return f"{command} {'-- ' if name.startswith('-') else ''}{shlex.quote(name)}"
 
 
 def plain_error(message: str) -> str:
     """
-    An error without the prefixes of RPC, and without a full stop.
+    Return an error message without the prefixes that RPC adds, and without a final full stop.
 
     >>> plain_error("rpc error making call: rpc error making call: No cluster leader.")
     'No cluster leader'
@@ -60,12 +65,12 @@ def plain_error(message: str) -> str:
 
 
 def format_size(count: int) -> str:
-    """Bytes in MiB or GiB."""
+    """Return a number of bytes as text in MiB or GiB, such as "1.5 GiB"."""
     return f"{count / (1 << 30):.1f} GiB" if count >= 1 << 30 else f"{count / (1 << 20):.0f} MiB"
 
 
 def format_age(seconds: int) -> str:
-    """Seconds in the largest unit."""
+    """Return a number of seconds as text in whole days, hours or minutes, such as "3 hours"."""
     for size, unit in ((DAY, "day"), (3600, "hour"), (60, "minute")):
         if seconds >= size:
             count = seconds // size

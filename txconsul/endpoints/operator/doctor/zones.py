@@ -25,7 +25,10 @@ ZONES_MIN = 3
 
 
 def check_zones(examination: Examination, servers: Sequence[ServerSummary]) -> Iterator[Finding]:
-    """All rules of this module."""
+    """
+    Yield the findings about redundancy zones: a lost zone, servers without a zone, too few zones, and servers that do
+    not support zones. Yield nothing if no zones are configured.
+    """
     best = best_report(examination)
     if not best.zone_tag:
         return

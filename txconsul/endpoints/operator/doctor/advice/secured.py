@@ -44,7 +44,10 @@ _ADDED: Mapping[str, str] = {
 
 
 def adapt_advice(findings: tuple[Finding, ...], reports: Sequence[AgentReport]) -> tuple[Finding, ...]:
-    """Give findings the advice for a secured cluster, if the reports are from one."""
+    """
+    Return the findings with their advice adapted to a secured cluster. If no report is from a secured agent, return the
+    findings unchanged.
+    """
     if not any(report.is_secured for report in reports):
         return findings
     return tuple(map(_adapt, findings))

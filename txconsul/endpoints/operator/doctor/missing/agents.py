@@ -37,7 +37,10 @@ def _names(group: ProblemGroup) -> str:
 
 
 def not_seen(examination: Examination) -> Iterator[str]:
-    """Name what has not been seen yet. While there is any, the datacenter is not known to be healthy."""
+    """
+    Yield phrases that name the agents and datacenters that have not been seen since a start, a restore or an admission.
+    While there are any, the datacenter is not known to be healthy.
+    """
     for group in _groups(examination, AWAITED_AGENT):
         yield f"{_names(group)}: not seen {_SINCE}"
     if names := [link.name for link in other_datacenters(examination) if not link.servers]:
@@ -45,7 +48,10 @@ def not_seen(examination: Examination) -> Iterator[str]:
 
 
 def check_missing_agents(examination: Examination) -> Iterator[Finding]:
-    """Report the agents that have not been seen for some time."""
+    """
+    Yield a finding for the expected agents that the leader has still not seen, some time after a start of the servers,
+    a restore or an admission.
+    """
     for group in _groups(examination, MISSING_AGENT):
         only = group.nodes[0] if group.count == len(group.nodes) == 1 else ""
         command = force_leave(only or "NAME")

@@ -52,7 +52,10 @@ def is_early(begins: float, now: float) -> bool:
 
 
 def check_validity(examination: Examination, certificates: Iterable[CertificateSummary]) -> Iterator[Finding]:
-    """Report each certificate that is not valid yet. Clocks that differ much have their own finding instead."""
+    """
+    Yield a finding for each certificate that is not valid yet. Yield nothing if the clocks differ much, because the
+    clocks then have their own finding.
+    """
     if any(abs(ahead) > CLOCK_HARMFUL for ahead in examination.clocks.values()):
         return
     now = examination.reports[0].time
@@ -64,7 +67,7 @@ def check_validity(examination: Examination, certificates: Iterable[CertificateS
 
 
 def early_certificate(purpose: str, nodes: tuple[str, ...], seconds: int) -> Finding:
-    """Return the finding for a certificate that becomes valid in so many seconds."""
+    """Return the finding for a certificate that is not valid yet, and becomes valid in C{seconds}."""
     action, command = _ACTIONS.get(purpose, _DEFAULT_ACTION)
     cut_off = tuple(map(conditions.reachable, nodes)) if purpose in OF_AGENTS else ()
     return Finding(
