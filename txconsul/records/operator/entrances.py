@@ -4,7 +4,23 @@ from __future__ import annotations
 
 from txconsul.records.base import Record
 
-#: The entrances.
+#: The entrances. These failures count at each of them:
+#:
+#:   - connections: the agent has no file descriptors left, or an address has too many connections. Refusals of an
+#:     address with more than 20 connections do not count while other addresses are accepted.
+#:   - HTTP, for each route: an error of the agent, a limit, no free port for a sidecar, C{allow_write_http_from},
+#:     C{write_timeout}, or a C{default} token that does not exist.
+#:   - RPC: an error of the server, a raised C{session_ttl_min}, or a prepared query whose own token does not exist.
+#:   - DNS: SERVFAIL for an error of the agent, a limit, or a C{dns} token that does not exist; NXDOMAIN because that
+#:     token may not read the instances; REFUSED for C{.consul} if C{domain} is another domain.
+#:   - recursors: for most queries, no recursor responds, or all respond with errors for different names.
+#:   - signing: the authority fails, or its limit refuses a valid request.
+#:   - logins: the provider of an auth method does not respond, or responds with an error.
+#:   - proxies: a connected Envoy rejects its configuration, has a closed listener, or lacks the mesh gateways for an
+#:     upstream. Or an upstream with a local port is in an unknown datacenter, or has no instance in the mesh although
+#:     its service is healthy.
+#:
+#: A caller's own mistake never counts. A missing leader, server or datacenter has a finding of its own.
 CONNECTIONS, HTTP, RPC, DNS, RECURSORS = "connections", "http", "rpc", "dns", "recursors"
 SIGNING, LOGINS, PROXIES = "signing", "logins", "proxies"
 ENTRANCES = (CONNECTIONS, HTTP, RPC, DNS, RECURSORS, SIGNING, LOGINS, PROXIES)
