@@ -117,6 +117,19 @@ class LinkTests(SynchronousTestCase):
                     wrong.append(f"extending.md: {modules}: {name}")
         self.none_of(wrong)
 
+    def test_namesOfConcepts(self) -> None:
+        """In the table of docs/concepts.md, each class is in a module of its row, and each interface is public."""
+        rows = [line.split("|")[2:5] for line in (ROOT / "docs" / "concepts.md").read_text().splitlines()]
+        rows = [row for row in rows if row and ".py`" in row[-1]]
+        self.assertNotEqual(rows, [])
+        wrong = []
+        for classes, interfaces, files in rows:
+            modules = [import_module(path.replace("/", ".")) for path in re.findall(r"`([\w/]+)\.py`", files)]
+            for cell, places in ((classes, modules), (interfaces, [import_module("txconsul.interfaces")])):
+                names = re.findall(r"`(\w+)`", cell)
+                wrong += [name for name in names if not any(hasattr(place, name) for place in places)]
+        self.none_of(wrong)
+
 
 class VersionTests(SynchronousTestCase):
     """The version and the changelog."""
