@@ -1,4 +1,22 @@
-"""Put together the services of an agent's gRPC ports. Only an agent with such a port loads this."""
+"""
+Put together the services of an agent's gRPC ports. Only an agent with such a port loads this.
+
+The token is in the metadata C{x-consul-token}. "Any token" excludes the anonymous token. Only servers have these
+methods:
+
+  - C{DataplaneService/GetSupportedDataplaneFeatures} and C{ServerDiscoveryService/WatchServers} need any token.
+  - C{DataplaneService/GetEnvoyBootstrapParams} needs C{service:read}.
+
+All agents have these methods:
+
+  - C{ACLService/Login} and C{Logout} need no permission, and C{DNSService/Query} needs the same as DNS.
+  - C{ConnectCAService/WatchRoots} needs any token, and C{ConnectCAService/Sign} needs C{service:write}.
+  - C{ConfigEntryService/GetResolvedExportedServices} needs C{mesh:read}.
+  - C{OperatorService/TransferLeader} needs C{operator:write}.
+
+A stream ends within five seconds after its token does; at a client agent, after C{acl.token_ttl}. Errors have gRPC's
+usual statuses. C{FAILED_PRECONDITION} means that access control, the mesh or token replication is off.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,10 @@ Limits the work for a request's body before its permissions are checked.
 
 Permissions depend on the names in a body, so it is decoded first. That takes microseconds for each value. A large body
 is therefore decoded only for a token that may write at least one resource of the route's type.
+
+C{_RULES} has the resources of each route. The limits of small bodies grow with C{limits.txn_max_ops}, so that a token
+that only reads can use that setting. The token for a snapshot is checked after its first MiB. In JSON of more than 1
+MiB, invalid Unicode is an error.
 """
 
 from __future__ import annotations

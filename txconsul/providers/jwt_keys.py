@@ -1,6 +1,9 @@
 """
 The keys that sign JWTs: from a configuration, from a key set, or from an OpenID provider.
 
+When keys are fetched, redirects to HTTP are refused, and a response may have 1 MiB after decompression. The keys are
+tried beginning with the JWT's C{kid}.
+
 Source: RFC 7515, RFC 7517; OpenID Connect Discovery 1.0. Errors are in the words that Consul's clients see.
 """
 

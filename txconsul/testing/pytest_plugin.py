@@ -4,6 +4,9 @@ nothing of txconsul until a test uses a fixture.
 
 C{consul_server} has the scope of the session, so that fixtures of any scope can use it. But its state and settings
 belong to one test: C{_consul_reset} sets them before all other fixtures of that test.
+
+The management token is not put into C{CONSUL_HTTP_TOKEN}. py-consul prefers that variable to C{Consul(token=...)}, so a
+test of a limited token would run with all permissions.
 """
 
 from __future__ import annotations

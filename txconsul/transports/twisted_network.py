@@ -4,6 +4,8 @@ The network of the transport C{twisted}: Twisted's own ports and connections, se
 Twisted's endpoints alone differ in ways that users would notice. They listen only for IPv4 on C{0.0.0.0}, keep 50
 connections waiting, delay small writes, refuse a Unix socket that a killed agent left, and raise errors for datagrams
 that cannot be sent.
+
+UDP on a wildcard address still uses the agent's own socket.
 """
 
 from __future__ import annotations

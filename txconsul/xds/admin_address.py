@@ -4,6 +4,13 @@ Keeps a proxy's traffic away from its own admin interface, which shows its confi
 The owner of a service chooses the address to which a gateway or sidecar connects. Envoy cannot refuse an address when
 it connects, so such addresses are left out of its clusters. Those with the mesh's TLS need no rule, because the admin
 interface has no certificate. The agent learns the interface's address from the metadata of the bootstrap configuration.
+
+The rule covers the instances and destinations behind a terminating or mesh gateway, and a sidecar's service and exposed
+paths. What is left out depends on C{-admin-bind}:
+
+  - For an IP address: at its port, this address in any spelling, C{0.0.0.0}, C{::} and all host names.
+  - For C{0.0.0.0} or C{::}: everything at its port.
+  - For C{unix:///PATH}: sockets with the same file name.
 """
 
 from __future__ import annotations

@@ -3,6 +3,8 @@ A server's part of C{auto_config}: the method C{AutoConfig.InitialConfiguration}
 
 It is no method of the door. Consul's servers serve it only to callers without a certificate, so a follower forwards it
 to the leader in the same way.
+
+A follower forwards up to 32 requests at a time.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """
 Warn before the agent's certificate expires. Other agents then refuse its connections.
 
+C{telemetry.certificate} has the thresholds for a certificate from files; the doctor does not use them. A certificate
+that lives less than 30 days gets warnings in the last 40 % of its life.
+
 Source: Consul's telemetry page, C{agent.tls.cert.expiry}.
 """
 

@@ -1,6 +1,8 @@
 """
 Runs a check at its interval. The first run is at a random time, so that checks do not run all at once.
 
+A run may start up to 50 ms early, together with the runs of other checks.
+
 Source: Consul's documentation of checks (C{SuccessBeforePassing}, C{FailuresBeforeWarning}, C{FailuresBeforeCritical}).
 """
 

@@ -1,6 +1,13 @@
 """
 The check types that run at an interval: the type of a definition, and the object that runs it.
 
+A new built-in type needs:
+
+  1. A class in this package that provides C{ICheck}. L{txconsul.agent.checks.ports.TCPCheck} is a short example.
+  2. In this module: a function that makes the check, its row in C{_MAKERS}, and its place among the other types.
+  3. The fields of its definition in L{txconsul.records.catalog.services} and L{txconsul.records.health}. Their keys in
+     configuration files follow from these fields.
+
 Source: Consul's documentation of health checks. If a definition has the fields of several types, the API may show
 another one than is run; both orders are Consul's.
 """

@@ -3,6 +3,10 @@ Which addresses the checks of external nodes may reach.
 
 Any token that may write a node or service can define such a check, and read its output. So the rule is applied to each
 address that is connected to, after its name was resolved.
+
+The rule also applies to the IPv4 address within a mapped, NAT64, 6to4, Teredo or ISATAP address. It knows the metadata
+services of Alibaba, Amazon, Azure, Google, Linode, Oracle, Scaleway and Volcano Engine, and all at link-local
+addresses.
 """
 
 from __future__ import annotations

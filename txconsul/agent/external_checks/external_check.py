@@ -1,6 +1,9 @@
 """
 One check in this agent's share: its runs, and what their results change in the catalog.
 
+C{passing_threshold} and C{critical_threshold} are the numbers of additional results that change the status. A result
+with the present status counts back by one.
+
 Source: the README of consul-esm, for the thresholds.
 """
 

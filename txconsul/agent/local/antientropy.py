@@ -4,6 +4,9 @@ Anti-entropy: synchronize the agent's services and checks to the catalog.
 L{AntiEntropy} compares everything at the start and at intervals that grow with the cluster, sends single changes
 immediately, and retries what failed. L{txconsul.agent.local.catalog_diff} finds the differences.
 
+If the servers deny a critical result only because of the check's own token, the agent uses the service's token instead,
+or its own token for a check of the node.
+
 Source: Consul's documentation of anti-entropy.
 """
 

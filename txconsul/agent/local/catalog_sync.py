@@ -1,6 +1,9 @@
 """
 What an agent writes to the catalog while it runs: its node, its services and checks, and its network coordinate.
 
+An agent reports its coordinate every 15 to 30 s, less often with more than 960 members. The leader writes it up to 5 s
+later.
+
 Source: Consul's documentation of anti-entropy and of network coordinates.
 """
 

@@ -4,6 +4,15 @@ Collect the data for a proxy's configuration: what all kinds need, and then that
 Only the roots, the C{mesh} entry and a certificate are required; that may be the one that Envoy has already. Any other
 query without a result costs what depends on it, such as one upstream, so that it cannot hold back a change of the
 intentions.
+
+Rarer failures have these effects:
+
+  - While C{proxy-defaults} and C{service-defaults} are unknown, only upstreams listen. After a restart of the agent,
+    Envoy first keeps its configuration for ten seconds.
+  - A listener with an invalid port or socket mode stays closed.
+  - If two listeners of a sidecar have one port and a common address, the HTTP API refuses the registration. One from a
+    file or an earlier release is accepted. If the addresses are equal, the upstream or path stays closed.
+  - If Envoy rejects a resource, the others are updated. A rejected listener with intentions is closed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,26 @@
-"""C{/v1/txconsul/kv/}: C{folder}, C{search}, C{history} and C{deletions}. Consul has no such paths."""
+"""
+C{/v1/txconsul/kv/}: C{folder}, C{search}, C{history} and C{deletions}. Consul has no such paths.
+
+C{folder} and C{search} take C{prefix} and C{after}. They list keys with their C{Size} in bytes, C{Session},
+C{ExpiresAt} and C{ModifyIndex}, and without values.
+
+C{folder} lists the keys directly below the prefix, and takes C{limit}. A folder is one row, with the C{Count} of its
+keys.
+
+C{search} lists the matching keys at any depth. C{name} has words that must all stand in the key behind the prefix.
+C{value} is a text in the value, which logs hide; C{Match} in the response shows where it stands. A search has at most
+256 bytes. If it ends at a limit, C{Limit} names the limit, and C{After} says where to continue.
+
+The responses of C{history} and C{deletions} have these fields:
+
+  - C{Enabled}: whether the server keeps events.
+  - C{Changes}: events, each with its C{Index} and the C{Time} at which the responding server recorded it.
+  - C{Since}: how far back the server has looked.
+  - C{Before}: the index for C{before=}, to request older events; 0 if the server has nothing older.
+  - C{Omitted}: how many events are left out, if one log entry has more than 300. A longer prefix shows them.
+
+Such a response ends after about 50 events or 2 MiB of values, or after a search through 100,000 log entries or 32 MiB.
+"""
 
 from __future__ import annotations
 

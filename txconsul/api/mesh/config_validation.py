@@ -1,4 +1,9 @@
-"""C{/v1/txconsul/config/validate}: checks a config entry without writing it. Consul has no such path."""
+"""
+C{/v1/txconsul/config/validate}: checks a config entry without writing it. Consul has no such path.
+
+C{Checked} in the response is false if only syntax and types were checked, because the servers run Consul or an older
+release. C{PrimaryDatacenter} is where entries are written: C{?cas} needs the C{ModifyIndex} from there.
+"""
 
 from __future__ import annotations
 

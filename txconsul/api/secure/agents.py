@@ -1,4 +1,16 @@
-"""C{/v1/operator/agents}, C{/v1/operator/agent/} and C{/v1/operator/authority}."""
+"""
+C{/v1/operator/agents}, C{/v1/operator/agent/} and C{/v1/operator/authority}.
+
+The list of agents has C{Name}, C{Role}, C{NodeID}, C{Status} (C{alive}, C{failed}, C{left} or C{removing}), C{Key},
+C{InvitationID} and C{CreateTime}.
+
+A removal responds when it is stored, and the leader finishes it. The response has C{Name}, C{Role}, C{Datacenter}, and
+the C{OpenInvitations} with which the agent can return. An unknown name gets status 404.
+
+The authority has C{Roots} with C{Fingerprint}, C{Active} and C{TrustedUntil}; C{Version}; C{OtherDatacenters}; and what
+is not finished: C{Removing}, C{Distrusting} and C{UnconfirmedDatacenters}. A rotation responds with the same fields, or
+with status 409 if 16 roots are trusted already. With C{?distrust}, the earlier roots leave the trust within seconds.
+"""
 
 from __future__ import annotations
 

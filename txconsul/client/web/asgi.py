@@ -3,6 +3,9 @@ An ASGI application that is registered while it is served.
 
 uvicorn closes its listener before it sends C{lifespan.shutdown}, which is too late to deregister. So the signals that
 stop it are held back until callers have had time to notice.
+
+While the instance drains, responses have C{Connection: close}. Workers that do not share their lock file deregister the
+instance when one of them ends, and it is then missing for up to a third of C{ttl}.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Health.ShareChecks and Health.NotRun: the checks of nodes without an agent. Consul has no such methods."""
+"""
+Health.ShareChecks and Health.NotRun: the checks of nodes without an agent. Consul has no such methods.
+
+With C{?stale}, a follower lists only some of the checks that nothing runs.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 """
 The authorization code flow of OpenID Connect, with PKCE.
 
+A null value in C{userinfo} replaces no claim of the ID token. If C{userinfo} is signed, the signature is verified.
+
 Source: OpenID Connect Core 1.0, section 3.1; RP-Initiated Logout 1.0; RFC 7636; Consul's documentation of the OIDC auth
 method.
 """

@@ -5,6 +5,11 @@ The engine at C{RootPKIPath} has the root, and signs intermediate certificates. 
 intermediate certificate of one datacenter as its default issuer, and signs leaf certificates. Consul's leaders use both
 in the same way, so either can continue the other's work.
 
+In the second engine, txconsul writes the role L{ROLE}, raises C{max_lease_ttl} to C{IntermediateCertTTL}, and turns on
+the automatic removal of expired issuers.
+
+A request to Vault ends after 10 seconds, or after L{KEY_SECONDS} if it makes a key.
+
 Source: Consul's documentation of Vault as its certificate authority, with the policies that it needs; Vault's
 documentation of the PKI secrets engine.
 """

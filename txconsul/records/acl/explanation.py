@@ -1,4 +1,17 @@
-"""The request and the response of C{/v1/txconsul/acl/explain}: what rules, a token or a role permit."""
+"""
+The request and the response of C{/v1/txconsul/acl/explain}: what rules, a token or a role permit.
+
+The body has C{Rules}, the text of a policy, or a C{Token} with policies and roles by C{ID}, or with identities::
+
+    {"Token": {"ServiceIdentities": [{"ServiceName": "web"}]}}
+
+It may have 1,000 links and identities, and 1,048,576 characters of rules. The response has the first 2,000 permissions
+in the datacenter C{?dc}, and the default policy of the agent that was asked.
+
+The body of C{/v1/txconsul/acl/authorize-any} is a list of up to 64 questions. The response repeats each with C{Allow}::
+
+    [{"Resource": "key", "Access": "write", "Segment": "shop/"}]
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,21 @@
-"""Requests and responses about the last use of tokens. They name tokens only by accessor IDs. Consul has none."""
+"""
+Requests and responses about the last use of tokens. They name tokens only by accessor IDs. Consul has none.
+
+The route is C{POST /v1/txconsul/acl/token-use}, with C{AccessorIDs}. Blocking queries and proxies' streams count as
+uses. So does the refreshing of a cached response, which goes on for up to three days. C{txconsul monitor} counts only
+at its start. After a use, a token counts as in use for C{max_query_time} and two more minutes.
+
+The response names these gaps:
+
+  - Uses before the last start or departure of any server, or the departure of the last older client agent, are not
+    known. A server remembers at least the last 131,072 tokens.
+  - No use is known if a server does not respond, or runs Consul or an older release. Ask with a global token.
+  - Later uses of a token that was used before are not known if a client agent has failed, cannot report with its agent
+    token, or runs Consul or an older release.
+
+Two gaps are not noticed: the seconds until gossip sees that an agent has failed, and the uses at an agent that is cut
+off from the servers and then restarts or is removed.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""The last changes of checks. Consul has no such records."""
+"""
+The last changes of checks. Consul has no such records.
+
+These records are the response of C{/v1/txconsul/health/changes}, which shows what the token may read. A change has the
+first 100 characters of a failure's output. Servers keep the changes of 25,000 checks in memory. After a restart, the
+changes go back to the server's last snapshot. A check that is deregistered loses its changes.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""The services, nodes and checks that are not passing, and since when. Consul has no such records."""
+"""
+The services, nodes and checks that are not passing, and since when. Consul has no such records.
+
+These records are the response of C{/v1/txconsul/health/failing}. Outputs and reasons have up to 300 characters, and
+times are those of the leader's clock. If a check was already failing in the snapshot from which the server started,
+C{at_least} is true, or C{since} is None.
+"""
 
 from __future__ import annotations
 

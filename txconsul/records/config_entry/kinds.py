@@ -1,6 +1,22 @@
 """
 All kinds of config entries.
 
+A new kind needs a row in L{KINDS}, and a record such as this::
+
+    class ExampleConfigEntry(ConfigEntry, frozen=True):
+        KIND: ClassVar[str] = "example"
+        READ: ClassVar[str] = ""  # which permission reads it, and WRITE, which one changes it
+
+        def normalized(self) -> ExampleConfigEntry: ...  # with defaults, as it is stored
+        def validate(self) -> None: ...  # raises InvalidRequest
+
+The HTTP API, the command line, RPC, the log, snapshots, and reading JSON and HCL follow from the record. If the entry
+refers to other entries, check that in L{txconsul.state.mesh.config_entries}. C{tests/codec/test_config_entry.py} tests
+all kinds.
+
+What Consul 1.21 lacks is accepted only while all servers know it. Declare that with the mark C{NEWER} on a field,
+C{IS_NEWER = True} on a kind, or the method C{newer_values} for new values of an old field.
+
 Source: the constants for kinds in Consul's package structs.
 """
 

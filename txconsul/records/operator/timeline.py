@@ -1,4 +1,23 @@
-"""What has happened in a datacenter in the last day, and its load in the last hour. Consul has no such records."""
+"""
+What has happened in a datacenter in the last day, and its load in the last hour. Consul has no such records.
+
+L{Timeline} is the response of C{/v1/txconsul/timeline}. It begins at the start of the server that has run longest, or a
+day ago. A server that does not respond or runs Consul is missing, with its load and with what only it saw.
+
+A server keeps so many events of each group:
+
+  - C{leaders} (C{leader-elected}, C{leader-lost}) and C{restores} (C{restore}): 200 each.
+  - C{findings} (C{finding}, C{finding-ended}): 200 that have ended.
+  - C{servers} (C{member-joined}, C{member-failed}, C{member-left}): 200. C{members}, the same for client agents: 5,000.
+  - C{checks} (C{check-changed}, C{check-flapping}): 2,000. A flapping check adds no more events.
+
+Equal changes within a minute are one event, with up to 10 names of nodes. In the load, a forwarded request counts at
+each server, and a request that a client agent serves or refuses itself does not count.
+
+For findings, a server examines the datacenter when it has seen a sign of trouble for 10 to 20 s, such as a failed
+member, job or request, and after an operator's diagnosis. This examination has no token, and lacks the findings that
+need the reports of two servers, such as different clocks.
+"""
 
 from __future__ import annotations
 

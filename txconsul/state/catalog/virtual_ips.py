@@ -5,6 +5,9 @@ number, from which its IPv4 and IPv6 forms follow.
 Released addresses are assigned before new ones. The leader enables this with a system metadata entry when all servers
 support it.
 
+Instances show the IPv6 form if all servers advertise IPv6 addresses, and none runs Consul or an earlier release. Each
+new leader decides that, and an instance shows the form from its next registration on.
+
 Source: Consul's documentation of transparent proxy.
 """
 

@@ -3,6 +3,9 @@ The two networks of the link C{wan}. They find the servers of other datacenters 
 two datacenters may have the same ones.
 
 What comes from other datacenters arrives at the server port; see L{txconsul.agent.server.native_tls}.
+
+Every server with a certificate and a CA accepts such connections, even without the setting that selects this transport,
+but only from servers of that CA. C{limits.rpc_max_conns_per_client} counts the connections for each server.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """
 A bootstrap configuration from the user's Go template, C{envoy_bootstrap_json_tpl}.
 
+C{.AgentTLS} is true or false, and C{.AdminAccessLogConfig} is a list of JSON objects. The fields whose names end with
+C{JSON} have JSON objects, separated by commas. All other fields are text, escaped for a JSON string.
+
 Source: the fields of Consul's C{BootstrapTplArgs}, to which its documentation refers.
 """
 

@@ -5,6 +5,12 @@ Envoy chooses one route for a request, and a route has one path and one rewrite.
 after the gateway's rewrite, is translated to the path that the client sends. A second condition on the path is one on
 the header C{:path}, which includes the query.
 
+A gateway leaves out these routes of a service's router:
+
+  - A route with C{PathRegex}, if the rule has a C{URLRewrite} or a C{regex} path.
+  - A route with C{PathPrefix} and C{PrefixRewrite}, if the rule has a C{regex} path and no C{URLRewrite}.
+  - A route that matches on a header that the rule changes.
+
 Source: Envoy's API reference of C{RouteMatch} and C{RouteAction}.
 """
 
