@@ -35,13 +35,14 @@ class RecordWithSecrets(Record, frozen=True):
 
 class PublicAuthority(Record, frozen=True):
     """
-    The public part of one datacenter's authority.
+    The public part of the certificate authority for one datacenter's agents.
 
     @ivar version: grows with each change that agents must fetch.
     @ivar roots: the trusted root certificates. The last one is active.
-    @ivar links: the first root, and each later one signed by the one before it.
+    @ivar links: the first root, followed by each later root signed by its predecessor.
     @ivar removed_keys: the keys of removed servers.
-    @ivar server_keys: those of the servers when a root last left the trust. Their open connections stay.
+    @ivar server_keys: the keys that the servers had when a root last left the trust. Open connections with these keys
+        stay open.
     """
 
     cluster_id: str = ""
@@ -67,10 +68,10 @@ class KnownDatacenter(Record, frozen=True):
     Another datacenter, with the last known addresses of its servers.
 
     @ivar authority: without its links, which its servers present themselves.
-    @ivar confirmed: the version of this datacenter's authority that the other one has stored.
-    @ivar generation: grows when the primary datacenter admits or forgets one with this name.
-    @ivar invitation_hash: in the datacenter that has admitted it. C{founder_key} may repeat the redemption, until the
-        first exchange.
+    @ivar confirmed: the version of this datacenter's authority that the other datacenter has stored.
+    @ivar generation: grows when the primary datacenter admits or forgets a datacenter with this name.
+    @ivar invitation_hash: the hash of its invitation's secret; set only in the datacenter that has admitted it. The
+        server with C{founder_key} may repeat the redemption until the first exchange.
     """
 
     authority: PublicAuthority = PublicAuthority()
@@ -82,7 +83,7 @@ class KnownDatacenter(Record, frozen=True):
 
     @property
     def name(self) -> str:
-        """The name of the datacenter."""
+        """Return the name of the other datacenter, as its authority states it."""
         return self.authority.datacenter
 
 
@@ -95,11 +96,13 @@ class ForgottenDatacenter(Record, frozen=True):
 
 class SecureCluster(RecordWithSecrets, frozen=True):
     """
-    Everything that a datacenter has once. It is one row, so that a change and its version are one write.
+    The datacenter-wide state of a secured cluster: its authority, its gossip keys and the other datacenters. It is one
+    row, so that a change and its version are one write.
 
-    @ivar private_key: of the active root.
+    @ivar private_key: the private key of the active root.
     @ivar lan_keys: gossip keys in base64, like C{wan_keys}. The first one encrypts.
-    @ivar replication_token: its secret. C{replaced_after} are the removals that it was replaced after.
+    @ivar replication_token: the secret of the replication token. C{replaced_after} lists the removals that had happened
+        when the token was last replaced.
     @ivar leaving: the key of the server that is being removed, until there is a new root.
     @ivar distrusts: whether the earlier roots leave the trust as soon as the agents have new certificates.
     """
@@ -121,15 +124,20 @@ class SecureCluster(RecordWithSecrets, frozen=True):
     @property
     def global_dns_token(self) -> str:
         """
-        The secret with which servers forward DNS lookups to other datacenters, where an agent's own token is unknown.
+        Return the secret of the token with which servers forward DNS lookups to other datacenters, where an agent's own
+        token is unknown.
 
-        It is a hash of the replication token, so that it reaches all servers with that, and is replaced with that.
+        The secret is a hash of the replication token. So it reaches all servers with the replication token, and changes
+        whenever that token is replaced.
         """
         return str(UUID(bytes=sha256(f"dns {self.replication_token}".encode()).digest()[:16], version=4))
 
     @property
     def global_tokens(self) -> tuple[str, str]:
-        """The secrets of the tokens that the primary datacenter keeps for all servers."""
+        """
+        Return the secrets of the two tokens that the primary datacenter keeps for all servers: the replication token,
+        and the token for DNS between datacenters.
+        """
         return self.replication_token, self.global_dns_token
 
 
@@ -159,7 +167,9 @@ class AgentRecord(Record, frozen=True):
 
     @property
     def invitations(self) -> tuple[str, ...]:
-        """The IDs of all invitations that it is known to have."""
+        """
+        Return the IDs of all invitations that the agent is known to have, beginning with the one that admitted it.
+        """
         return tuple(filter(None, (self.invitation_id, *self.other_invitations)))
 
 
@@ -167,7 +177,7 @@ class RemovedKey(Record, frozen=True):
     """
     The key of a removed agent.
 
-    @ivar invitations: the IDs of those that the agent had.
+    @ivar invitations: the IDs of the invitations that the agent had.
     @ivar until: when the last certificate for it has ended.
     """
 
@@ -184,8 +194,8 @@ class StoredInvitation(Record, frozen=True):
     """
     An invitation, with the hash of its secret.
 
-    @ivar datacenter: the one that the invited agents will be in.
-    @ivar used: may lag behind; see L{txconsul.state.secure.SecureState.used}.
+    @ivar datacenter: the datacenter that the invited agents will be in.
+    @ivar used: the number of uses, which may lag behind. L{txconsul.state.secure.SecureState.used} is exact.
     @ivar is_expired: whether a leader has seen it expire.
     @ivar creator: the accessor ID of the token that created it.
     @ivar removed_agent: the name of the last removed agent that had it while it was open.
@@ -220,7 +230,10 @@ class Founding(RecordWithSecrets, frozen=True):
 
 
 class ServerCopy(RecordWithSecrets, frozen=True):
-    """What a server keeps in its file, since after a restart its state may be empty until there is a leader."""
+    """
+    The copy of the secured cluster's state that a server keeps in its file. After a restart, the server's state may be
+    empty until there is a leader.
+    """
 
     cluster: SecureCluster = SecureCluster()
     removed_keys: tuple[str, ...] = ()
@@ -228,15 +241,15 @@ class ServerCopy(RecordWithSecrets, frozen=True):
 
 
 def encode(record: Record) -> bytes:
-    """Encode a record as JSON."""
+    """Return a record encoded as JSON."""
     return msgspec.json.encode(record)
 
 
 def decode(kind: type[R], data: bytes | str) -> R:
     """
-    Decode a record from JSON. Unknown fields are ignored.
+    Return the record of type C{kind} that JSON data encodes. Unknown fields are ignored.
 
-    @raise ValueError: it is malformed. The message has none of its values.
+    @raise ValueError: the data is malformed. The message has none of the data's values.
     """
     try:
         return msgspec.json.decode(data, type=kind)

@@ -17,10 +17,12 @@ class DatacenterReport(RecordWithSecrets, frozen=True):
     """
     What a server says about its datacenter, in the request and in the response of an exchange.
 
-    @ivar servers: all of them, with their addresses in the WAN as far as these are known.
-    @ivar datacenters: the others that it knows.
-    @ivar is_primary: only then it has C{wan_keys}, C{wan_rotation} and C{replication_token}.
-    @ivar is_leader: only a leader stores the caller's report. C{leader} is its node name; empty without one.
+    @ivar servers: all servers of the datacenter, with their WAN addresses as far as these are known.
+    @ivar datacenters: the other datacenters that the sender knows.
+    @ivar is_primary: whether the datacenter is the primary. Only the primary's report has C{wan_keys}, C{wan_rotation}
+        and C{replication_token}.
+    @ivar is_leader: whether the sender is the leader. Only a leader stores the caller's report. C{leader} is the
+        leader's node name, and is empty if there is no leader.
     """
 
     authority: PublicAuthority = PublicAuthority()
@@ -36,6 +38,6 @@ class DatacenterReport(RecordWithSecrets, frozen=True):
 
 
 class ForgetDatacenterRequest(WriteRequest, frozen=True):
-    """Ends the trust in a datacenter."""
+    """A request to stop trusting the datacenter C{name}."""
 
     name: str = ""

@@ -14,8 +14,8 @@ class RingRotation(Record, frozen=True):
     """
     What is stored about the rotation of one pool's keys.
 
-    @ivar number: of the last rotation of all datacenters that has begun in this pool.
-    @ivar target: the key that will be the only one, base64; empty as soon as it is.
+    @ivar number: the number of the last rotation of all datacenters that has begun in this pool.
+    @ivar target: the new key in base64; empty as soon as it is the pool's only key.
     """
 
     number: int = 0
@@ -27,8 +27,10 @@ class RingRotation(Record, frozen=True):
 
 class ChangeKeysRequest(WriteRequest, frozen=True):
     """
+    A request to install, use or remove a gossip key in one secured datacenter.
+
     @ivar operation: C{install}, C{use} or C{remove}.
-    @ivar key: base64.
+    @ivar key: the gossip key, in base64.
     """
 
     operation: str = ""
@@ -43,9 +45,9 @@ class ChangedKeys(Record, frozen=True):
 
 class KeyRotationRequest(WriteRequest, frozen=True):
     """
-    Begin a rotation, or read its progress.
+    A request to begin a rotation of the gossip keys, or to read its progress.
 
-    @ivar local_only: only in this datacenter.
+    @ivar local_only: whether the request concerns only this datacenter.
     """
 
     local_only: bool = False
@@ -53,10 +55,11 @@ class KeyRotationRequest(WriteRequest, frozen=True):
 
 class PoolRotation(Record, frozen=True):
     """
-    The progress of a rotation in one pool. The lists have only the first names.
+    The progress of a rotation of the gossip keys in one pool. Long lists of names are cut off.
 
-    @ivar rotation: see L{RingRotation.number}.
-    @ivar members: how many are alive. Of these, C{confirmed} have the present keys, and C{unconfirmed} are the others.
+    @ivar rotation: the number of the rotation, as in L{RingRotation.number}.
+    @ivar members: the number of living members. C{confirmed} counts the members that have the present keys, and
+        C{unconfirmed} names the others.
     @ivar absent: agents that are not alive; C{num_absent} is their number.
     @ivar error: why the datacenter did not respond. Then only its name is set.
     """

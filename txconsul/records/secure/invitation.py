@@ -31,10 +31,10 @@ class Invitation(RecordWithSecrets, frozen=True):
     """
     What an invited agent knows at its start.
 
-    @ivar addresses: C{host:port} of server ports.
-    @ivar datacenter: that of these servers.
-    @ivar fingerprint: of their root.
-    @ivar new_datacenter: for the role C{datacenter}.
+    @ivar addresses: C{host:port} of the inviting servers' RPC ports.
+    @ivar datacenter: the datacenter of the inviting servers.
+    @ivar fingerprint: the fingerprint of the inviting servers' root.
+    @ivar new_datacenter: the name of the datacenter to found, for the role C{datacenter}.
     """
 
     addresses: tuple[str, ...] = ()
@@ -47,20 +47,24 @@ class Invitation(RecordWithSecrets, frozen=True):
 
     @property
     def server_name(self) -> str:
-        """The name in the certificates of the inviting servers."""
+        """Return the host name that the certificates of the inviting servers must have."""
         return f"server.{self.datacenter}.{self.domain}"
 
     def line(self) -> str:
-        """The text for the user."""
+        """
+        Return the invitation as the single line of text that a user gives to a new agent. The line includes the secret
+        and a checksum.
+        """
         text = f"{_VERSION}.{self.role}.{urlsafe_b64encode(encode(self)).decode().rstrip('=')}"
         return f"{text}.{_checksum(text)}"
 
 
 def parse_invitation(text: str | bytes) -> Invitation:
     """
-    Read an invitation as people save it: also with a BOM, quotes or line breaks.
+    Return the invitation that a line of text encodes. The text may be as people save it: with a byte order mark, quotes
+    or line breaks.
 
-    @raise BadInvitation: it is none.
+    @raise BadInvitation: the text is not a complete and valid invitation.
     """
     if isinstance(text, bytes):
         text = text.decode("utf-16" if text.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8", "replace")
@@ -91,15 +95,15 @@ def _checksum(text: str) -> str:
 
 
 def hash_secret(secret: str) -> str:
-    """The hash of an invitation's secret, which the servers store."""
+    """Return the SHA-256 hash of an invitation's secret, in hex. The servers store only this hash."""
     return sha256(secret.encode("utf-8", "surrogatepass")).hexdigest()
 
 
 def node_name_problem(name: str) -> str:
     """
-    Return why an agent of a secured cluster cannot have this name; empty if it can.
+    Return why an agent of a secured cluster cannot have a node name, or an empty string if the name is valid.
 
-    The name becomes a part of an ACL rule, and of a server's certificate.
+    Names are restricted because they become a part of an ACL rule, and of a server's certificate.
     """
     if len(name) > NODE_NAME_LENGTH_MAX:
         return f"the node name is longer than {NODE_NAME_LENGTH_MAX} characters"
@@ -109,7 +113,10 @@ def node_name_problem(name: str) -> str:
 
 
 class InvitationBody(Record, frozen=True):
-    """The body of C{PUT /v1/invitation}; see L{InvitationRequest}. Its C{datacenter} is the new one."""
+    """
+    The body of C{PUT /v1/invitation}, with the fields of an L{InvitationRequest}. Its C{datacenter} names the new
+    datacenter.
+    """
 
     addresses: tuple[str, ...] | None = None
     datacenter: str = ""
@@ -122,12 +129,12 @@ class InvitationBody(Record, frozen=True):
 
 class InvitationRequest(WriteRequest, frozen=True):
     """
-    Creates an invitation.
+    A request to create an invitation.
 
-    @ivar new_datacenter: for the role C{datacenter}.
-    @ivar replace: whether that datacenter may exist already.
-    @ivar addresses: instead of those of the servers.
-    @ivar ttl: 0 for the default, like C{uses}.
+    @ivar new_datacenter: the name of the datacenter to found, for the role C{datacenter}.
+    @ivar replace: whether the new datacenter's name may be in use already.
+    @ivar addresses: the addresses to put into the invitation, instead of the servers' own addresses.
+    @ivar ttl: how long the invitation is valid. 0 means the default, as it does for C{uses}.
     """
 
     addresses: tuple[str, ...] | None = None
@@ -140,7 +147,7 @@ class InvitationRequest(WriteRequest, frozen=True):
 
 
 class InvitationDeleteRequest(WriteRequest, frozen=True):
-    """Deletes an invitation."""
+    """A request to delete the invitation with an ID."""
 
     id: str = ""
 
@@ -149,7 +156,7 @@ class InvitationInfo(Record, frozen=True):
     """
     An invitation as the API shows it.
 
-    @ivar invitation: its line; only in the response to its creation.
+    @ivar invitation: the secret line, which is set only in the response to the invitation's creation.
     @ivar removed_agent: the name of the last removed agent that had it while it was open.
     """
 

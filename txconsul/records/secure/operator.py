@@ -28,7 +28,7 @@ class ListedAgent(Record, frozen=True):
 
 
 class RemoveAgentRequest(WriteRequest, frozen=True):
-    """Names the agent to remove."""
+    """A request to remove the agent with a node name from a secured cluster."""
 
     name: str = ""
 
@@ -37,7 +37,7 @@ class RemovedAgent(Record, frozen=True):
     """
     An agent whose removal is stored. The leaders finish it.
 
-    @ivar open_invitations: those that it had, and with which it can return.
+    @ivar open_invitations: the invitations that the agent had, and with which it can still return.
     """
 
     name: str = ""
@@ -47,13 +47,21 @@ class RemovedAgent(Record, frozen=True):
 
 
 class RotateAuthorityRequest(WriteRequest, frozen=True):
-    """@ivar distrust: the earlier roots leave the trust as soon as the agents have new certificates."""
+    """
+    A request to give the agents of a datacenter a new root certificate.
+
+    @ivar distrust: whether the earlier roots leave the trust as soon as the agents have new certificates.
+    """
 
     distrust: bool = False
 
 
 class TrustedRoot(Record, frozen=True):
-    """@ivar trusted_until: for the active root, the end of its certificate."""
+    """
+    A root certificate that a datacenter's agents trust, as the API shows it.
+
+    @ivar trusted_until: when the trust ends. For the active root, this is the expiry of its certificate.
+    """
 
     fingerprint: str = ""
     active: bool = False
@@ -66,7 +74,7 @@ class AuthorityStatus(Record, frozen=True):
 
     @ivar removing: the names of the agents that are being removed.
     @ivar distrusting: whether the earlier roots are about to leave the trust.
-    @ivar unconfirmed_datacenters: those that may not have the present roots and removed keys.
+    @ivar unconfirmed_datacenters: the datacenters that may not have the present roots and removed keys.
     """
 
     datacenter: str = ""

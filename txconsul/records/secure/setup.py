@@ -14,13 +14,17 @@ REDEEM, RENEW, RELAY, EXCHANGE = "redeem", "renew", "relay", "exchange"
 
 class SetupRefused(TxconsulError):
     """
-    A server has refused a request; the text names the cause.
+    A server has refused a request on a setup connection, such as the use of an invitation. The text names the cause.
 
     @ivar is_final: whether another attempt would fail too.
     @ivar is_removed: whether the cause is that the agent was removed.
     """
 
     def __init__(self, text: str, is_final: bool = True, is_removed: bool = False) -> None:
+        """
+        Make the error with its cause in C{text}. C{is_final} says that another attempt would fail too, and
+        C{is_removed} that the agent was removed from the cluster.
+        """
         super().__init__(text)
         self.is_final = is_final
         self.is_removed = is_removed
@@ -28,13 +32,16 @@ class SetupRefused(TxconsulError):
 
 class SetupRequest(RecordWithSecrets, frozen=True):
     """
+    A request on a setup connection: to redeem an invitation, to renew credentials, to relay a redemption to the leader,
+    or to exchange reports between datacenters.
+
     @ivar role: what the agent wants to be.
     @ivar datacenter: the agent's; empty for that of the invitation.
-    @ivar secret: of the invitation.
+    @ivar secret: the secret of the invitation.
     @ivar token: the secret of the node's token, for C{RENEW}.
     @ivar public_key: for C{RELAY}: the key that the agent has proven, as PEM. C{source} is its IP address.
-    @ivar authority: that of a new datacenter.
-    @ivar report: for C{EXCHANGE}.
+    @ivar authority: the authority of a new datacenter.
+    @ivar report: the caller's report of its datacenter, for C{EXCHANGE}.
     """
 
     authority: PublicAuthority | None = None
@@ -52,7 +59,8 @@ class SetupRequest(RecordWithSecrets, frozen=True):
 
 class Credentials(RecordWithSecrets, frozen=True):
     """
-    All that an agent needs. Only servers get C{wan_keys}, C{replication_token} and C{datacenters}.
+    The certificate, roots, gossip keys, tokens and server addresses that a server gives to a secured agent. Only
+    servers get C{wan_keys}, C{replication_token} and C{datacenters}.
 
     @ivar certificate: the agent's own, without a chain.
     @ivar agent_token: empty if the server has no state yet. The agent then keeps its tokens.
@@ -74,8 +82,10 @@ class Credentials(RecordWithSecrets, frozen=True):
 
 class SetupResponse(RecordWithSecrets, frozen=True):
     """
-    @ivar error: with C{is_final} and C{is_removed}, a L{SetupRefused}.
-    @ivar report: instead of C{credentials}, for another datacenter.
+    A server's response on a setup connection: an agent's credentials, a report for another datacenter, or a refusal.
+
+    @ivar error: the text of a refusal. With C{is_final} and C{is_removed}, it describes a L{SetupRefused}.
+    @ivar report: the datacenter's report, which a server of another datacenter gets instead of C{credentials}.
     """
 
     credentials: Credentials | None = None
