@@ -25,7 +25,10 @@ if TYPE_CHECKING:
 async def list_agents(
     server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer
 ) -> ReadResponse[list[ListedAgent]]:
-    """The agents that were admitted. The list of tokens has their names too, so this needs C{acl:read}."""
+    """
+    Return the agents that the secured datacenter has admitted. The caller needs C{acl:read}, because the list of tokens
+    shows the same names.
+    """
     authorizer.require("read", "acl")
     index, removal = server.consensus.applied_index, require_secured(server.secure).removal
     return server.read_response(index, await server.slices.run(removal.listed()))
@@ -33,14 +36,20 @@ async def list_agents(
 
 @server("Operator.RemoveAgent", RemoveAgentRequest, Rule.WRITE, reply=RemovedAgent)
 async def remove_agent(server: ServerContext, request: RemoveAgentRequest, authorizer: Authorizer) -> RemovedAgent:
-    """Begin the removal of an agent. Like an invitation, it needs C{acl:write}, which gives every other permission."""
+    """
+    Begin the removal of an agent from the secured cluster, and return the agent with its open invitations. As for
+    creating an invitation, the caller needs C{acl:write}, which gives every other permission.
+    """
     authorizer.require("write", "acl")
     return await require_secured(server.secure).removal.remove(request.name)
 
 
 @server("Operator.AuthorityStatus", DCSpecificRequest, Rule.READ, reply=AuthorityStatus)
 def authority_status(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> AuthorityStatus:
-    """The trusted roots, and the removals that are not finished."""
+    """
+    Return the root certificates that the datacenter's agents trust, and the removals of agents that are not finished.
+    The caller needs C{acl:read}.
+    """
     authorizer.require("read", "acl")
     return require_secured(server.secure).rotation.status()
 
@@ -49,6 +58,9 @@ def authority_status(server: ServerContext, request: DCSpecificRequest, authoriz
 async def rotate_authority(
     server: ServerContext, request: RotateAuthorityRequest, authorizer: Authorizer
 ) -> AuthorityStatus:
-    """Give the agents of one datacenter a new root."""
+    """
+    Give the agents of one datacenter a new root certificate, and return the new status of their authority. The caller
+    needs C{acl:write}.
+    """
     authorizer.require("write", "acl")
     return await require_secured(server.secure).rotation.rotate(request.distrust)

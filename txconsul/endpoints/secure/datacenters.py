@@ -28,6 +28,9 @@ def _to_primary(request: ForgetDatacenterRequest, server: ServerContext) -> Forg
 
 @server("Operator.ForgetDatacenter", ForgetDatacenterRequest, Rule.WRITE, redirect=_to_primary, reply=NoneType)
 async def forget(server: ServerContext, request: ForgetDatacenterRequest, authorizer: Authorizer) -> None:
-    """Make all datacenters distrust one. That needs C{acl:write}, as its invitation did."""
+    """
+    Make all datacenters stop trusting the datacenter that the request names. The caller needs C{acl:write}, as for
+    inviting a datacenter.
+    """
     authorizer.require("write", "acl")
     await require_secured(server.secure).datacenters.forget(request.name)

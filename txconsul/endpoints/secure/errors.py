@@ -11,55 +11,62 @@ if TYPE_CHECKING:
 
 
 class NotSecured(BadRequest):
-    """The method is only for secured clusters."""
+    """A method for secured clusters was called in a cluster that is not secured."""
 
     text = "this needs a cluster whose first server was started with -secure"
 
 
 class BadInvitationRequest(BadRequest):
-    """No such invitation can be created. The cause follows the text."""
+    """The requested invitation cannot be created. The message ends with the cause."""
 
     text = "Invalid invitation request"
 
 
 class InvitationNotFound(NotFound):
-    """The ID is not quoted, since a user may have given the secret line instead."""
+    """
+    No invitation has the given ID. The message does not quote the ID, since a user may have given the secret line
+    instead.
+    """
 
     text = 'Invitation not found: "txconsul invite list" shows the IDs'
 
 
 class TooManyInvitations(TooManyRequests):
-    """The cause follows the text."""
+    """No invitation can be created, because too many are open. The message ends with the limit."""
 
     text = "Too many invitations"
 
 
 class CannotForgetDatacenter(BadRequest):
-    """The cause follows the text."""
+    """A request to stop trusting a datacenter is refused. The message ends with the cause."""
 
     text = "Cannot forget the datacenter"
 
 
 class AgentNotFound(NotFound):
-    """The datacenter and the name follow the text."""
+    """No admitted agent has the given name. The message ends with the datacenter and the name."""
 
     text = "There is no such agent"
 
 
 class RemovalRefused(Conflict):
-    """The cause follows the text."""
+    """A server cannot be removed from the cluster now. The message ends with the cause."""
 
     text = "The server cannot be removed"
 
 
 class RotationRefused(Conflict):
-    """The cause follows the text."""
+    """The agents' authority cannot get a new root now. The message ends with the cause."""
 
     text = "The authority cannot be rotated"
 
 
 def require_secured(secure: SecureAccess | None) -> SecureAccess:
-    """@raise NotSecured: the server's C{secure} is None."""
+    """
+    Return a server's access to its secured cluster, or raise an error if the cluster is not secured.
+
+    @raise NotSecured: C{secure} is None.
+    """
     if secure is None:
         raise NotSecured()
     return secure

@@ -38,7 +38,10 @@ def _to_primary(request: KeyRotationRequest, server: ServerContext) -> KeyRotati
 
 @server("Operator.RotateGossipKeys", KeyRotationRequest, Rule.WRITE, redirect=_to_primary, reply=KeyRotation)
 async def rotate_gossip_keys(server: ServerContext, request: KeyRotationRequest, authorizer: Authorizer) -> KeyRotation:
-    """Begin a rotation, and return its progress in the datacenter that has begun it."""
+    """
+    Begin to replace the gossip keys with new keys, and return the progress in the datacenter that has begun the
+    rotation. The caller needs C{keyring:write}.
+    """
     authorizer.require("write", "keyring")
     keys = _stored_keys(server)
     await keys.rotate(request.local_only)
@@ -49,7 +52,10 @@ async def rotate_gossip_keys(server: ServerContext, request: KeyRotationRequest,
 async def gossip_key_rotation(
     server: ServerContext, request: KeyRotationRequest, authorizer: Authorizer
 ) -> KeyRotation:
-    """The progress of the last rotation, as the leaders see it."""
+    """
+    Return the progress of the last rotation of the gossip keys, as the leader of each datacenter sees it. With
+    C{local_only} in the request, other datacenters are not asked. The caller needs C{keyring:read}.
+    """
     authorizer.require("read", "keyring")
     keys = _stored_keys(server)
     pools, others = keys.progress(), () if request.local_only else keys.other_datacenters()
@@ -69,7 +75,12 @@ def _remote_progress(server: ServerContext, datacenter: str, token: str) -> Defe
 
 @server("Operator.ChangeGossipKeys", ChangeKeysRequest, Rule.WRITE, reply=ChangedKeys)
 async def change_gossip_keys(server: ServerContext, request: ChangeKeysRequest, authorizer: Authorizer) -> ChangedKeys:
-    """One datacenter's part of a change by C{/v1/operator/keyring}: its LAN pool, and in the primary the WAN pool."""
+    """
+    Install, use or remove a gossip key in this datacenter's LAN pool and, in the primary datacenter, also in the WAN
+    pool. Return a response for each pool.
+
+    This is one datacenter's part of a request to C{/v1/operator/keyring}.
+    """
     authorizer.require("write", "keyring")
     if request.operation not in ("install", "use", "remove"):
         raise InvalidRequest(f'Invalid keyring operation "{request.operation}"')

@@ -29,7 +29,10 @@ def _datacenters_to_primary(request: InvitationRequest, server: ServerContext) -
 
 @server("Invitation.Create", InvitationRequest, Rule.WRITE, redirect=_datacenters_to_primary, reply=InvitationInfo)
 async def create(server: ServerContext, request: InvitationRequest, authorizer: Authorizer) -> InvitationInfo:
-    """Create an invitation. It leads to tokens, so it needs C{acl:write}."""
+    """
+    Create an invitation to the secured cluster, and return it with its secret line. The caller needs C{acl:write},
+    because invited agents get tokens.
+    """
     authorizer.require("write", "acl")
     return await require_secured(server.secure).invitations.create(request, authorizer.accessor)
 
@@ -38,13 +41,16 @@ async def create(server: ServerContext, request: InvitationRequest, authorizer: 
 def list_(
     server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer
 ) -> ReadResponse[list[InvitationInfo]]:
-    """The invitations that have not expired, without their secrets."""
+    """Return the invitations that have not expired, without their secrets. The caller needs C{acl:read}."""
     authorizer.require("read", "acl")
     return server.read_response(server.consensus.applied_index, require_secured(server.secure).invitations.listed())
 
 
 @server("Invitation.Delete", InvitationDeleteRequest, Rule.WRITE, reply=NoneType)
 async def delete(server: ServerContext, request: InvitationDeleteRequest, authorizer: Authorizer) -> None:
-    """Delete an invitation. The agents that have used it stay."""
+    """
+    Delete an invitation, so that no more agents can join with it. The agents that have already used it stay in the
+    cluster.
+    """
     authorizer.require("write", "acl")
     await require_secured(server.secure).invitations.delete(request.id)
