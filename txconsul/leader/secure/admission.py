@@ -25,18 +25,21 @@ Identify = Callable[[str], Deferred[ServerIdentity]]
 
 
 def is_being_removed(state: SecureState, agent: AgentRecord) -> bool:
-    """Whether the removal of an agent has begun."""
+    """Return whether the removal of an agent from the cluster has begun."""
     return agent.key in state.removed or (state.cluster is not None and state.cluster.leaving == agent.key)
 
 
 def agents_being_removed(state: SecureState) -> list[AgentRecord]:
-    """The agents whose removal has begun, and that still have a record."""
+    """Return the agents whose removal has begun, and that still have a record."""
     keys = dict.fromkeys([*([state.cluster.leaving] if state.cluster else ()), *state.removed])
     return [agent for agent in map(state.agent_with_key, keys) if agent is not None]
 
 
 async def address_problem(identify: Identify, id: str, address: str) -> str:
-    """Return why the server with this ID is not known to be at an address; empty if it is there."""
+    """
+    Ask the server at an address who it is. Return an empty string if it has the expected ID, and otherwise a text that
+    says what is wrong. A server of Consul cannot tell its ID, and is accepted for its certificate.
+    """
     try:
         found = await identify(address)
     except RemoteError:  # it has a server's certificate, and runs Consul with exported files
@@ -47,14 +50,21 @@ async def address_problem(identify: Identify, id: str, address: str) -> str:
 
 
 class SecuredAdmission:
-    """The L{Admission<txconsul.leader.guards.Admission>} of a secured cluster."""
+    """
+    Decides which gossip members belong to a secured cluster, and which changes of its Raft group are allowed. It
+    implements L{Admission<txconsul.leader.guards.Admission>}.
+    """
 
     def __init__(self, server: ServerContext, identify: Identify) -> None:
+        """Keep the server whose records decide, and the function that asks the server at an address who it is."""
         self._server = server
         self._identify = identify
 
     def is_admitted(self, member: Member) -> bool:
-        """Whether a member has a record with its name, its node ID and its role."""
+        """
+        Return whether a gossip member belongs to the cluster: an agent's record has the member's name and node ID and
+        allows its role, and the agent is not being removed.
+        """
         state = secure_state(self._server.store)
         agent = state.agent(member.name)
         return (
@@ -65,7 +75,7 @@ class SecuredAdmission:
         )
 
     async def refusal(self, change: ServerChange) -> str:
-        """Return why a change of the Raft group must not be made; empty if it may."""
+        """Return why a change of the Raft group must not be made, or an empty string if the change is allowed."""
         if change.kind in (ChangeKind.REMOVE, ChangeKind.FORCE_LEAVE):
             return await self._removal_problem(change)
         if change.kind not in (ChangeKind.ADD_NONVOTER, ChangeKind.ADD_VOTER):

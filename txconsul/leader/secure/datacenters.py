@@ -26,19 +26,27 @@ from txconsul.records.secure.setup import SetupRefused, SetupRequest, SetupRespo
 
 class DatacenterAdmission:
     """
-    All methods but L{forget} are for use inside L{SecureWriter.exclusively}.
+    Admits new datacenters to a secured cluster and forgets datacenters, at the leader of the primary datacenter. All
+    methods but L{forget} are for use inside L{SecureWriter.exclusively}.
 
-    @ivar wan_servers: returns those of this datacenter; none if this one is not in the WAN pool.
+    @ivar wan_servers: returns the addresses of this datacenter's servers; empty if this server is not in the WAN pool.
     """
 
     _log = Logger("txconsul.leader")
 
     def __init__(self, writer: SecureWriter, wan_servers: Callable[[], Sequence[ServerAddresses]]) -> None:
+        """
+        Keep the writer of the cluster's state, and the function that returns the addresses of this datacenter's
+        servers.
+        """
         self._writer = writer
         self.wan_servers = wan_servers
 
     def problem(self, name: str, may_replace: bool) -> str:
-        """Return why a datacenter with this name cannot be admitted; empty if it can."""
+        """
+        Return why a new datacenter with a name cannot be admitted, or an empty string if it can. With C{may_replace}, a
+        datacenter with the name may exist already.
+        """
         cluster = self._writer.cluster
         if problem := self._role_problem():
             return problem
@@ -64,7 +72,11 @@ class DatacenterAdmission:
         return ""
 
     def admitted(self, request: SetupRequest, key: str) -> KnownDatacenter | None:
-        """The datacenter that a server with this key has got with this request, if it has not connected since."""
+        """
+        Return the datacenter that an earlier attempt has already admitted with the request's invitation and the server
+        key C{key}, so that the request can be repeated. Return None if there is none, or if the datacenter has
+        connected since.
+        """
         cluster = self._writer.state.cluster
         for known in () if cluster is None else cluster.datacenters:
             if known.founder_key == key and same_secret(known.invitation_hash, hash_secret(request.secret)):
@@ -72,15 +84,20 @@ class DatacenterAdmission:
         return None
 
     def with_uses(self, invitation: StoredInvitation) -> StoredInvitation:
-        """The datacenter's record counts as the use, before the invitation's row is updated."""
+        """
+        Return an invitation for a datacenter, marked as used if a datacenter was admitted with it. The datacenter's
+        record is written before the invitation's row is updated, so the row alone may be out of date.
+        """
         hashes = [known.invitation_hash for known in self._writer.cluster.datacenters]
         return replace(invitation, used=1) if invitation.hash in hashes else invitation
 
     async def admit(self, invitation: StoredInvitation, request: SetupRequest, key: str, host: str) -> KnownDatacenter:
         """
-        Store a new datacenter, whose invitation is open.
+        Store the record of a new datacenter, and return the record. The caller must have checked that the invitation is
+        open.
 
-        @raise SetupRefused: with the cause.
+        @param key, host: the fingerprint of the key, and the address, of the new datacenter's first server.
+        @raise SetupRefused: the datacenter cannot be admitted; the text has the cause.
         """
         writer, name = self._writer, invitation.datacenter
         if problem := self.problem(name, invitation.replace):
@@ -102,7 +119,10 @@ class DatacenterAdmission:
         return new
 
     async def respond(self, known: KnownDatacenter, request: SetupRequest) -> SetupResponse:
-        """Complete an admission, and return what the first server of that datacenter needs."""
+        """
+        Mark the invitation of an admitted datacenter as used, and return the response for that datacenter's first
+        server: a report with the primary's roots, servers, WAN keys and replication token.
+        """
         writer = self._writer
         if request.authority is None or request.authority.roots != known.authority.roots:
             raise SetupRefused(f"the datacenter {known.name} was already admitted with another authority")
@@ -114,7 +134,12 @@ class DatacenterAdmission:
         return SetupResponse(report=report_of(writer.cluster, self.wan_servers(), is_primary=True))
 
     async def forget(self, name: str) -> None:
-        """See L{txconsul.door.server_context.DatacenterAccess}."""
+        """
+        Stop trusting the datacenter with a name. The other datacenters learn of this by their exchange with the
+        primary.
+
+        @raise CannotForgetDatacenter: the name is unknown or is the primary's, or this datacenter is not the primary.
+        """
         await self._writer.exclusively(partial(self._forget, name))
 
     async def _forget(self, name: str) -> None:

@@ -17,21 +17,29 @@ _OTHERS = "others"
 
 
 class FailureLimit:
-    """The recent failures of each address. IPv6 addresses count by their first 64 bits."""
+    """
+    Counts the recent failed attempts of each address, and makes an address wait after too many. IPv6 addresses count by
+    their first 64 bits.
+    """
 
     def __init__(self, seconds: Callable[[], float]) -> None:
+        """Begin with no failures. C{seconds} returns the present time."""
         self._seconds = seconds
         #: When all failures of an address are forgotten. The one with the latest failure is the last.
         self._clear_at: dict[str, float] = {}
 
     def check(self, address: str) -> None:
-        """@raise SetupRefused: the address must wait."""
+        """
+        Raise an error if an address has presented too many wrong secrets recently.
+
+        @raise SetupRefused: the address must wait before its next attempt.
+        """
         now = self._seconds()
         if self._clear_at.get(self._subject(address), now) - now > (BURST - 1) * SECONDS_PER_FAILURE:
             raise SetupRefused("too many failed attempts from this address: wait a moment", is_final=False)
 
     def add(self, address: str) -> None:
-        """Count a failure."""
+        """Count one failed attempt of an address, such as a wrong secret."""
         now, subject = self._seconds(), self._subject(address)
         clear_at = max(now, self._clear_at.pop(subject, now)) + SECONDS_PER_FAILURE
         self._clear_at[subject] = min(clear_at, now + BURST * SECONDS_PER_FAILURE)

@@ -24,7 +24,10 @@ from txconsul.records.secure.cluster import Founding
 
 
 class FoundingDuty(StateWatcher):
-    """While leading: complete the founding, if this server has one."""
+    """
+    Writes a new datacenter's authority, tokens and first agent to the state, when the server that has made them becomes
+    the leader.
+    """
 
     name = "founding"
 
@@ -34,7 +37,12 @@ class FoundingDuty(StateWatcher):
         founding: Callable[[], Founding | None],
         founded: Callable[[], Awaitable[object] | None],
     ) -> None:
-        """@param founded: called when the state has everything; again if it fails."""
+        """
+        Prepare the duty that writes the founding of a datacenter to the state.
+
+        @param founded: called when the whole founding is in the state, and again if the call fails.
+        @param founding: returns what this server has made before its first start; None if there is nothing to write.
+        """
         super().__init__(writer.server.store, writer.server.clock)
         self._writer = writer
         self._founding = founding

@@ -55,28 +55,39 @@ class _Ring(NamedTuple):
 
     @classmethod
     def of(cls, cluster: SecureCluster, pool: str) -> _Ring:
+        """Return the keys of the LAN pool or of the WAN pool from the cluster's record."""
         if pool == WAN:
             return cls(pool, cluster.wan_keys, cluster.wan_rotation)
         return cls(pool, cluster.lan_keys, cluster.lan_rotation)
 
     def fields(self) -> dict[str, Any]:
-        """The ring as fields of a L{SecureCluster}."""
+        """Return the ring as fields of a L{SecureCluster}."""
         return {f"{self.pool}_keys": self.keys, f"{self.pool}_rotation": self.rotation}
 
     def begin(self, number: int, key: str) -> _Ring:
-        """Install the target of a new rotation. It replaces a running one, whose key a removed agent may know."""
+        """
+        Return the ring with a new rotation that has installed C{key}. The new rotation replaces a running rotation,
+        whose key a removed agent may know.
+        """
         keys = self.keys[: KEYS_MAX - 1]
         return _Ring(self.pool, (*keys, key), RingRotation(number=number, target=key))
 
     def advance(self) -> _Ring:
-        """Use the target; if it is in use, remove the other keys."""
+        """
+        Return the ring in the next phase of its rotation: the new key is used, or, if it is in use, the other keys are
+        removed.
+        """
         target = self.rotation.target
         if self.keys[0] == target:
             return _Ring(self.pool, (target,), RingRotation(number=self.rotation.number))
         return self._replace(keys=(target, *(key for key in self.keys if key != target)))
 
     def after(self, operation: str, key: bytes) -> _Ring:
-        """@raise InvalidRequest: Consul's operation C{install}, C{use} or C{remove} is not possible."""
+        """
+        Return the ring after installing, using or removing a key.
+
+        @raise InvalidRequest: the operation C{install}, C{use} or C{remove} is not possible.
+        """
         if self.rotation.target:
             raise InvalidRequest("A rotation of the gossip keys is running. Try again when it has ended")
         ring = Keyring([*map(b64decode, self.keys)])
@@ -85,9 +96,13 @@ class _Ring(NamedTuple):
 
 
 class GossipKeys(StateWatcher):
-    """A duty of the leader. L{listed} and L{other_datacenters} work on any server."""
+    """
+    Rotates and changes the gossip keys of a secured cluster, while this server is the leader. L{listed} and
+    L{other_datacenters} work on any server.
+    """
 
     def __init__(self, writer: SecureWriter, lan: GossipPool, wan: GossipPool | None) -> None:
+        """Prepare the leader's duty for the keys of the LAN pool and, if this server has one, of the WAN pool."""
         server = writer.server
         super().__init__(server.store, server.clock)
         self._server, self._writer = server, writer
@@ -99,14 +114,20 @@ class GossipKeys(StateWatcher):
         self.jobs = [self._job]
 
     def startService(self) -> None:
-        """Leadership was gained: the present phases begin again."""
+        """
+        Begin to carry on any running rotation of the gossip keys, because this server has become the leader. The time
+        limits of the present phases start again.
+        """
         self._seen.clear()
         super().startService()
 
     # ---- requests ----
 
     async def rotate(self, local_only: bool) -> None:
-        """Begin a rotation: of the LAN pool only, or in the primary datacenter of all pools."""
+        """
+        Begin to replace the gossip keys with new keys. With C{local_only}, only this datacenter's LAN pool gets a new
+        key. Otherwise all pools do, and the call must be made in the primary datacenter.
+        """
 
         async def begin() -> None:
             cluster = self._writer.cluster
@@ -117,28 +138,37 @@ class GossipKeys(StateWatcher):
         await self._writer.exclusively(begin)
 
     def progress(self) -> list[PoolRotation]:
-        """The progress in the pools that this leader rotates."""
+        """
+        Return the progress of the key rotation in this datacenter's LAN pool and, in the primary datacenter, in the WAN
+        pool.
+        """
         cluster = self._writer.cluster
         return [self._progress(_Ring.of(cluster, pool)) for pool in self._own_pools()]
 
     def other_datacenters(self) -> list[str]:
-        """The names of the other datacenters, also of those that are off."""
+        """
+        Return the names of the other datacenters of the cluster, including datacenters whose servers are all down.
+        """
         cluster = self._writer.state.cluster
         if cluster is None:
             return self._server.other_datacenters()
         return sorted(known.name for known in cluster.datacenters)
 
     def listed(self, wan: bool) -> KeyringResponse:
-        """The keys that this server has in a pool, with the number of members that have the same."""
+        """
+        Return the gossip keys that this server has in the WAN pool or in the LAN pool, with the number of members that
+        have confirmed the same keys.
+        """
         pool = self._pools[WAN if wan else LAN]
         keys = [] if pool is None or pool.keyring is None else [b64encode(key).decode() for key in pool.keyring.keys]
         return self._response(WAN if wan else LAN, keys, is_list=True)
 
     async def change(self, operation: str, key: bytes) -> list[KeyringResponse]:
         """
-        Install, use or remove a key in the pools that this leader rotates, and wait for their members.
+        Install, use or remove a gossip key in the LAN pool and, in the primary datacenter, in the WAN pool. Then wait
+        until the members have confirmed the keys, for at most L{REQUEST_SECONDS}.
 
-        @return: a response for each pool. If one refuses the operation, none is changed.
+        @return: a response for each pool. If one pool refuses the operation, no pool is changed.
         """
         pools = self._own_pools()
         refusals: list[KeyringResponse] = []

@@ -44,22 +44,25 @@ _HOST = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}")
 
 
 def invalid_request(cause: str) -> BadInvitationRequest:
-    """The error for an invitation that cannot be created. Other agents recognize it by its first words."""
+    """
+    Return the error for an invitation that cannot be created, with the cause in its message. Other agents recognize the
+    error by its first words.
+    """
     return BadInvitationRequest(f"{BadInvitationRequest.text}: {cause}")
 
 
 def has_expired(invitation: StoredInvitation, now: float) -> bool:
-    """Whether an invitation has expired, by this clock or by that of an earlier leader."""
+    """Return whether an invitation has expired by the time C{now}, or an earlier leader has marked it as expired."""
     return invitation.is_expired or now >= invitation.expires
 
 
 def is_open(state: SecureState, invitation: StoredInvitation, now: float) -> bool:
-    """Return whether an invitation can still admit an agent."""
+    """Return whether an invitation can still admit an agent: it has not expired, and has a use left."""
     return not has_expired(invitation, now) and state.used(invitation) < invitation.uses
 
 
 def invitation_info(state: SecureState, row: StoredInvitation) -> InvitationInfo:
-    """Return an invitation as the API shows it."""
+    """Return a stored invitation in the form that the API shows, with its number of uses and without its secret."""
     return InvitationInfo(
         id=row.id,
         role=row.role,
@@ -73,19 +76,32 @@ def invitation_info(state: SecureState, row: StoredInvitation) -> InvitationInfo
 
 
 class Invitations:
-    """See L{txconsul.door.server_context.InvitationAccess}."""
+    """
+    Creates, lists and deletes invitations at the leader. It implements
+    L{txconsul.door.server_context.InvitationAccess}.
+    """
 
     _log = Logger("txconsul.leader")
 
     def __init__(
         self, writer: SecureWriter, servers: Callable[[], Sequence[ServerAddresses]], datacenters: DatacenterAdmission
     ) -> None:
-        """@param servers: those of this datacenter; this one is the first."""
+        """
+        Keep the writer of the cluster's state, and the sources of the addresses that new invitations name.
+
+        @param servers: returns the addresses of this datacenter's servers, beginning with this server.
+        """
         self._writer = writer
         self._servers = servers
         self._datacenters = datacenters
 
     async def create(self, request: InvitationRequest, creator: str) -> InvitationInfo:
+        """
+        Validate a request, store a new invitation, and return the invitation with its secret line. Only a hash of the
+        secret is stored.
+
+        @param creator: the accessor ID of the caller's token.
+        """
         request = replace(
             request,
             role=request.role or (DATACENTER if request.new_datacenter else CLIENT),
@@ -141,7 +157,11 @@ class Invitations:
         return replace(invitation_info(writer.state, stored), invitation=invitation.line())
 
     async def _make_room(self) -> None:
-        """@raise TooManyInvitations: there are L{OPEN_MAX} open invitations."""
+        """
+        Delete the closed invitation that expires first, if the table of invitations is full.
+
+        @raise TooManyInvitations: there are L{OPEN_MAX} open invitations.
+        """
         state, now = self._writer.state, self._writer.now()
         rows = state.invitations.values()
         closed = [row for row in rows if not is_open(state, row, now)]
@@ -151,11 +171,17 @@ class Invitations:
             await self._writer.delete(min(closed, key=lambda row: (row.expires, row.id)))
 
     def listed(self) -> list[InvitationInfo]:
+        """Return the invitations that have not expired, sorted by their expiry and without their secrets."""
         now = self._writer.now()
         rows = sorted(self._writer.state.invitations.values(), key=lambda row: (row.expires, row.id))
         return [invitation_info(self._writer.state, row) for row in rows if not has_expired(row, now)]
 
     async def delete(self, id: str) -> None:
+        """
+        Delete the invitation with an ID, so that no more agents can join with it.
+
+        @raise InvitationNotFound: no invitation has the ID.
+        """
         await self._writer.exclusively(partial(self._delete, id.lower()))
 
     async def _delete(self, id: str) -> None:
@@ -191,7 +217,11 @@ def _validate(request: InvitationRequest, datacenter: str) -> None:
 
 
 def _with_port(address: str, default_port: int) -> str:
-    """@raise BadInvitationRequest: this is not C{HOST[:PORT]}."""
+    """
+    Return an address as C{HOST:PORT}, with the default port if it has no port.
+
+    @raise BadInvitationRequest: this is not C{HOST[:PORT]}.
+    """
     with suppress(ValueError):
         return join_address(ip_address(address), default_port)
     try:
@@ -206,11 +236,15 @@ def _with_port(address: str, default_port: int) -> str:
 
 
 class InvitationExpiry(StateWatcher):
-    """While leading: mark expired invitations, for leaders with slower clocks, and delete them later."""
+    """
+    Marks invitations as expired and deletes them a day later, while this server is the leader. With the mark, a later
+    leader with a slower clock also refuses them.
+    """
 
     name = "invitation-expiry"
 
     def __init__(self, writer: SecureWriter) -> None:
+        """Prepare the leader's duty that ends expired invitations, and its background job."""
         super().__init__(writer.server.store, writer.server.clock)
         self._writer = writer
         self._job = Job("invitation_expiry", self._clock.seconds)

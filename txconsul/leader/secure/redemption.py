@@ -34,7 +34,11 @@ _NEW_ONE = 'create another with "txconsul invite create"'
 
 
 class Redemption:
-    """@ivar failures: the wrong secrets of each address."""
+    """
+    Admits the agents and datacenters that present an invitation, at the leader.
+
+    @ivar failures: counts the wrong secrets of each address.
+    """
 
     _log = Logger("txconsul.leader")
 
@@ -45,7 +49,11 @@ class Redemption:
         members: Callable[[], Iterable[Member]],
         datacenters: DatacenterAdmission,
     ) -> None:
-        """@param members: those of the LAN pool."""
+        """
+        Keep the parts that admit agents and datacenters, and begin with no failed attempts.
+
+        @param members: returns the members of the LAN pool.
+        """
         self._writer = writer
         self._issuer = issuer
         self._members = members
@@ -53,12 +61,22 @@ class Redemption:
         self.failures = FailureLimit(writer.server.clock.seconds)
 
     def check_rate(self, request: SetupRequest, caller: SetupCaller) -> None:
-        """@raise SetupRefused: the caller's address must wait. A recorded key that repeats its request never does."""
+        """
+        Raise an error if the caller's address has presented too many wrong invitations recently. An agent that was
+        already admitted with this invitation, and repeats its request, never has to wait.
+
+        @raise SetupRefused: the caller's address must wait.
+        """
         if self._claim_of(request, caller) is None:
             self.failures.check(caller.host)
 
     async def redeem(self, request: SetupRequest, caller: SetupCaller) -> SetupResponse:
-        """@raise SetupRefused: with the cause."""
+        """
+        Admit the agent or the new datacenter that presents an invitation. Return a response with the agent's
+        credentials, or with the report for the new datacenter. The caller may repeat the request.
+
+        @raise SetupRefused: the invitation or the caller is refused; the text has the cause.
+        """
         return await self._writer.exclusively(partial(self._redeem, request, caller))
 
     def _claim_of(self, request: SetupRequest, caller: SetupCaller) -> AgentRecord | None:
@@ -101,7 +119,11 @@ class Redemption:
         return invitation
 
     def check_open(self, invitation: StoredInvitation) -> None:
-        """@raise SetupRefused: the invitation has expired, or has no use left."""
+        """
+        Raise an error unless an invitation can still admit an agent.
+
+        @raise SetupRefused: the invitation has expired, or has no use left.
+        """
         if has_expired(invitation, self._writer.now()):
             raise SetupRefused(f"the invitation has expired: {_NEW_ONE}")
         if self._writer.state.used(invitation) >= invitation.uses:
@@ -111,7 +133,10 @@ class Redemption:
     async def redeem_datacenter(
         self, invitation: StoredInvitation, request: SetupRequest, caller: SetupCaller
     ) -> SetupResponse:
-        """Admit the first server of a new datacenter."""
+        """
+        Admit a new datacenter whose first server presents an invitation, and return the response with the primary
+        datacenter's report.
+        """
         self.check_open(self._datacenters.with_uses(invitation))
         _check_role(invitation.role, invitation.datacenter, request)
         known = await self._datacenters.admit(invitation, request, caller.key, caller.host)
@@ -182,7 +207,11 @@ class Redemption:
 
 
 def _check_role(role: str, datacenter: str, request: SetupRequest) -> None:
-    """@raise SetupRefused: the agent wants another role or datacenter than its invitation gives."""
+    """
+    Check that a request matches the role and the datacenter of its invitation.
+
+    @raise SetupRefused: the agent wants another role or datacenter than its invitation gives.
+    """
     if request.role != role:
         wanted = _ROLES.get(request.role, "this role")
         raise SetupRefused(f"the invitation is for {_ROLES[role]}, not for {wanted}")

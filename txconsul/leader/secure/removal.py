@@ -48,7 +48,9 @@ DEREGISTER_SECONDS = CLOSE_SECONDS + 0.3
 
 
 def removed_key(agent: AgentRecord, now: float) -> RemovedKey:
-    """The record with which servers refuse an agent's key."""
+    """
+    Return the record that makes the servers refuse a removed agent's key, until the key's last certificate has expired.
+    """
     until = now + LAST_CERTIFICATE_SECONDS
     return RemovedKey(
         key=agent.key,
@@ -62,7 +64,10 @@ def removed_key(agent: AgentRecord, now: float) -> RemovedKey:
 
 
 class AgentRemoval(StoredPhases):
-    """While leading: begin and finish removals, and forget removed keys when their certificates have ended."""
+    """
+    Begins and finishes the removal of agents, while this server is the leader. It forgets a removed key when the key's
+    certificates have expired.
+    """
 
     name = "agent-removal"
 
@@ -75,6 +80,8 @@ class AgentRemoval(StoredPhases):
         leave_raft: Callable[[str], Deferred[None]],
     ) -> None:
         """
+        Prepare the leader's duty that removes agents, and its background job.
+
         @param force_leave: takes an agent out of the gossip pools.
         @param leave_raft: takes the server with an ID out of the Raft group.
         """
@@ -96,7 +103,7 @@ class AgentRemoval(StoredPhases):
     # ---- requests ----
 
     def listed(self) -> Steps[list[ListedAgent]]:
-        """See L{txconsul.door.server_context.RemovalAccess}."""
+        """Return all admitted agents with their status, sorted by name. The list is made in steps."""
         state, listed = self._writer.state, []
         for name, agent in sorted(state.agents.items()):
             check = self._store.tables.checks.rows.get((name, SERF_HEALTH.lower()))
@@ -117,7 +124,16 @@ class AgentRemoval(StoredPhases):
         return listed
 
     async def remove(self, name: str) -> RemovedAgent:
-        """See L{txconsul.door.server_context.RemovalAccess}."""
+        """
+        Begin the removal of the agent with a node name, and return the agent with the invitations that it could still
+        use to return.
+
+        Only the first phase is stored here, and the leader does the rest in the background. The request can be
+        repeated.
+
+        @raise AgentNotFound: no present or removed agent has the name.
+        @raise RemovalRefused: the agent is a server that the quorum needs, or another server is still being removed.
+        """
         agent = await self._writer.exclusively(partial(self._begin, name))
         writer = self._writer
         known = () if agent.role == SERVER else self._open_invitations(agent)  # a server's removal deletes all

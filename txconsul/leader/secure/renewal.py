@@ -16,7 +16,11 @@ from txconsul.state.secure import SecureState
 
 
 def refuse_removed(state: SecureState, key: str) -> None:
-    """@raise SetupRefused: this is the key of a removed agent."""
+    """
+    Raise an error if a key's fingerprint belongs to an agent that was removed from the cluster.
+
+    @raise SetupRefused: the agent was removed.
+    """
     removed = state.removed.get(key)
     if removed is not None:
         raise SetupRefused(
@@ -27,7 +31,7 @@ def refuse_removed(state: SecureState, key: str) -> None:
 
 
 class CredentialsIssuer:
-    """Signs for the agents of this datacenter."""
+    """Signs certificates for the agents of this datacenter, and gives the agents their gossip keys and tokens."""
 
     def __init__(
         self,
@@ -35,14 +39,23 @@ class CredentialsIssuer:
         copy: Callable[[], ServerCopy | None],
         servers: Callable[[], Sequence[ServerAddresses]],
     ) -> None:
-        """@param copy: returns what this server's file has."""
+        """
+        Keep the sources from which credentials are made, and begin with no failed attempts.
+
+        @param copy: returns the copy of the state that this server's file has.
+        """
         self._writer = writer
         self._copy = copy
         self._servers = servers
         self._failures = FailureLimit(writer.server.clock.seconds)
 
     def newest_cluster(self) -> SecureCluster:
-        """The cluster's record from the state, or from the file while the state is older."""
+        """
+        Return the secured cluster's record from the replicated state, or from this server's file if the file has a
+        newer version.
+
+        @raise NotYetFounded: neither the state nor the file has the record.
+        """
         stored, copy = self._writer.state.cluster, self._copy()
         if copy is not None and (stored is None or stored.authority.version < copy.cluster.authority.version):
             return copy.cluster
@@ -51,7 +64,11 @@ class CredentialsIssuer:
         return stored
 
     def renew(self, request: SetupRequest, caller: SetupCaller) -> Credentials:
-        """@raise SetupRefused: the caller lacks the recorded key or the node's token."""
+        """
+        Return new credentials for an admitted agent, after checking the agent's key, node name and token.
+
+        @raise SetupRefused: the caller lacks the recorded key or the node's token.
+        """
         state, server, cluster = self._writer.state, self._writer.server, self.newest_cluster()
         refuse_removed(state, caller.key)
         agent, is_leader = state.agent_with_key(caller.key), server.status.is_leader
@@ -81,9 +98,10 @@ class CredentialsIssuer:
 
     def issue(self, agent: AgentRecord, caller: SetupCaller) -> Credentials:
         """
-        The credentials of an agent that has proven who it is.
+        Sign a new certificate for an agent, and return it with the agent's tokens and gossip keys. The agent must
+        already have proven who it is.
 
-        @raise SetupRefused: its token was deleted.
+        @raise SetupRefused: the agent's token was deleted.
         """
         store = self._writer.server.store
         token = secret_of(store, agent.token_accessor)

@@ -15,12 +15,16 @@ from txconsul.state.secure import CLUSTER_WATCH
 
 
 class ReplicationTokenDuty(StateWatcher):
-    """While leading: make a new token if it was deleted, or if a removed server or a forgotten datacenter knows it."""
+    """
+    Replaces the replication token, while this server is the leader, if the token was deleted or if a removed server or
+    a forgotten datacenter knows it.
+    """
 
     name = "replication-token"
     _log = Logger("txconsul.leader")
 
     def __init__(self, writer: SecureWriter) -> None:
+        """Prepare the leader's duty that replaces the replication token, and its background job."""
         super().__init__(writer.server.store, writer.server.clock)
         self._writer = writer
         self._job = Job("initialization", self._clock.seconds, "replication token")
@@ -50,7 +54,10 @@ class ReplicationTokenDuty(StateWatcher):
         return any(self._store.acl_tokens.with_secret(secret)[1] is None for secret in cluster.global_tokens)
 
     async def _replace(self) -> None:
-        """The old token goes first, since it may read the new one. After a crash, the missing token is noticed."""
+        """
+        Replace the replication token if that is due. The old token is deleted first, since it could read the new token.
+        After a crash, the missing token is noticed.
+        """
         if not self._is_due():
             return
         writer = self._writer
@@ -65,7 +72,10 @@ class ReplicationTokenDuty(StateWatcher):
 
 
 def _losses(cluster: SecureCluster) -> tuple[str, ...]:
-    """A removed server counts again when the roots whose keys it has are distrusted: it could pose as another."""
+    """
+    Return a text for each removed server and forgotten datacenter. A removed server counts again when the roots whose
+    keys it has are distrusted: it could pose as another server.
+    """
     authorities = [cluster.authority, *(known.authority for known in cluster.datacenters)]
     return (
         *(f"{key[:16]} {fingerprint(one.roots[0])[:16]}" for one in authorities for key in one.removed_keys),

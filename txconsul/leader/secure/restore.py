@@ -75,13 +75,20 @@ def _read_contents(source: BinaryIO) -> Steps[_Contents]:
 
 
 class SecuredRestore:
-    """See L{txconsul.leader.guards.Rewriter}."""
+    """
+    Rewrites a snapshot before its restore, so that the running cluster keeps its roots, keys, agents and invitations.
+    It implements L{txconsul.leader.guards.Rewriter}.
+    """
 
     def __init__(self, writer: SecureWriter) -> None:
+        """Keep the writer of the running cluster's state, whose records will be put into each restored snapshot."""
         self._writer = writer
 
     async def __call__(self, source: BinaryIO, target: BinaryIO, install: Callable[[int], Awaitable[None]]) -> None:
-        """No agent is admitted or removed between the rewriting and the installation."""
+        """
+        Rewrite the snapshot from C{source} to C{target}, and install it. No agent is admitted or removed between the
+        rewriting and the installation.
+        """
         slices = self._writer.server.slices
 
         async def rewrite_and_install() -> None:

@@ -35,9 +35,10 @@ _NAMES_MAX = 10
 
 async def begin_distrust(writer: SecureWriter, cluster: SecureCluster) -> None:
     """
-    Store a new root that will be the only one. Invitations name an earlier root, so they are deleted.
+    Store a new root certificate for the agents, and mark all earlier roots to leave the trust soon. All invitations are
+    deleted, because they name an earlier root.
 
-    @param cluster: the present record, with other changes for the same write.
+    @param cluster: the cluster's present record, with any other changes for the same write.
     """
     for invitation in list(writer.state.invitations.values()):
         await writer.delete(invitation)
@@ -45,18 +46,28 @@ async def begin_distrust(writer: SecureWriter, cluster: SecureCluster) -> None:
 
 
 def unconfirmed_datacenters(cluster: SecureCluster) -> list[str]:
-    """The other datacenters that may not have this one's roots and removed keys."""
+    """
+    Return the names of the other datacenters that have not confirmed this datacenter's present roots and removed keys.
+    """
     version = cluster.authority.version
     return sorted(other.name for other in cluster.datacenters if other.confirmed < version)
 
 
 class RootRotation(StoredPhases):
-    """While leading: renew the root at half of its life, and end the trust in earlier ones."""
+    """
+    Replaces the agents' root certificate on request or at half of its life, and ends the trust in earlier roots, while
+    this server is the leader.
+    """
 
     name = "root-rotation"
 
     def __init__(self, writer: SecureWriter, outdated: Callable[[int], Iterable[str]]) -> None:
-        """@param outdated: returns the names of the agents that are alive and have not applied a version."""
+        """
+        Prepare the leader's duty that rotates the agents' root certificate, and its background job.
+
+        @param outdated: for a version of the authority, returns the names of the living agents that have not applied
+            it.
+        """
         job = Job("authority_rotation", writer.server.clock.seconds)
         super().__init__(writer, job, "Cannot change the roots of the agents' authority", CLUSTER_WATCH)
         self._outdated = outdated
@@ -64,7 +75,10 @@ class RootRotation(StoredPhases):
         self._waiting = "", 0.0
 
     async def rotate(self, distrust: bool) -> AuthorityStatus:
-        """See L{txconsul.door.server_context.RotationAccess}."""
+        """
+        Store a new root certificate for this datacenter's agents, and return the status of their authority. With
+        C{distrust}, the earlier roots leave the trust within seconds.
+        """
         await self._writer.exclusively(partial(self._rotate, distrust))
         return self.status()
 
@@ -85,7 +99,10 @@ class RootRotation(StoredPhases):
         )
 
     def status(self) -> AuthorityStatus:
-        """See L{txconsul.door.server_context.RotationAccess}."""
+        """
+        Return the root certificates that this datacenter's agents trust, and the leader's unfinished work: removals of
+        agents, a distrust of earlier roots, and datacenters that have not confirmed the roots.
+        """
         state, cluster = self._writer.state, self._writer.cluster
         authority = cluster.authority
         roots = [

@@ -20,12 +20,17 @@ CHECK_SECONDS = 60.0
 
 
 class StoredPhases(StateWatcher):
-    """Subclasses implement L{_next_step}."""
+    """
+    The base of the leader's duties that work in phases and keep their progress in the state. Subclasses implement
+    L{_next_step}.
+    """
 
     def __init__(self, writer: SecureWriter, job: Job, problem: str, *keys: Key) -> None:
         """
+        Prepare a duty that watches the state, takes each step that is due, and reports the results to C{job}.
+
         @param problem: the start of the log line for a failed step.
-        @param keys: what may make a step due.
+        @param keys: the watch keys of the changes that may make a step due.
         """
         super().__init__(writer.server.store, writer.server.clock)
         self._writer = writer

@@ -42,18 +42,21 @@ REPLICATION_POLICY = ACLPolicy(
 
 
 def new_id(writer: SecureWriter) -> str:
-    """A random UUID."""
+    """Return a new random UUID, made from the writer's source of entropy."""
     return str(UUID(bytes=writer.entropy(16), version=4))
 
 
 def secret_of(store: Store, accessor: str) -> str:
-    """The secret of a token; empty if it does not exist."""
+    """Return the secret of the ACL token with an accessor ID, or an empty string if the token does not exist."""
     token = store.acl_tokens.of(accessor)[1]
     return "" if token is None else token.secret_id
 
 
 async def write_policies(writer: SecureWriter) -> None:
-    """Create the policies that are missing. In a secondary datacenter, replication overwrites them."""
+    """
+    Create the ACL policies for DNS and for replication, unless they exist. In a secondary datacenter, replication later
+    overwrites them.
+    """
     stored = writer.server.store.acl_policies
     missing = [policy for policy in (DNS_POLICY, REPLICATION_POLICY) if stored.policy(policy.id)[1] is None]
     if missing:
@@ -62,7 +65,10 @@ async def write_policies(writer: SecureWriter) -> None:
 
 
 async def write_global_tokens(writer: SecureWriter, cluster: SecureCluster) -> None:
-    """Create the tokens for replication and for DNS between datacenters, unless they exist. Only the primary may."""
+    """
+    Create the ACL tokens for replication and for DNS between datacenters, unless they exist. Call this only in the
+    primary datacenter.
+    """
     missing = [
         ACLToken(accessor_id=new_id(writer), secret_id=secret, description=purpose, policies=(ACLLink(id=policy.id),))
         for secret, policy, purpose in (
@@ -76,7 +82,10 @@ async def write_global_tokens(writer: SecureWriter, cluster: SecureCluster) -> N
 
 
 async def write_agent_tokens(writer: SecureWriter, agent: AgentRecord, agent_token: str, dns_token: str) -> None:
-    """Create an agent's two tokens with these secrets, unless they exist."""
+    """
+    Create an agent's two local ACL tokens, for its node and for DNS, with the given secrets. A token that exists is not
+    changed.
+    """
     identity = ACLNodeIdentity(node_name=agent.name, datacenter=writer.server.status.datacenter)
     own = ACLToken(
         accessor_id=agent.token_accessor,

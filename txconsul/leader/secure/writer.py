@@ -44,10 +44,11 @@ class NotYetFounded(Unavailable):
 
 class SecureWriter:
     """
-    The writer of one server. All methods that write are for use inside L{exclusively}.
+    Reads and writes the state of a secured cluster at one server. All methods that write are for use inside
+    L{exclusively}.
 
-    @ivar now: the time of day, in seconds since 1970.
-    @ivar entropy: returns this many unpredictable bytes.
+    @ivar now: returns the time of day, in seconds since 1970.
+    @ivar entropy: returns a given number of unpredictable bytes.
     """
 
     invitations: InvitationAccess
@@ -57,6 +58,9 @@ class SecureWriter:
     gossip_keys: StoredGossipKeys
 
     def __init__(self, server: ServerContext, now: Callable[[], float], entropy: Callable[[int], bytes]) -> None:
+        """
+        Make the writer of a server, with no queued work. C{now} returns the time of day, and C{entropy} random bytes.
+        """
         self.server = server
         self.now = now
         self.entropy = entropy
@@ -65,29 +69,37 @@ class SecureWriter:
 
     @property
     def state(self) -> SecureState:
-        """The present rows."""
+        """Return the secured cluster's present state: its authority, agents, invitations and removed keys."""
         return secure_state(self.server.store)
 
     @property
     def cluster(self) -> SecureCluster:
-        """@raise NotYetFounded: there is none."""
+        """
+        Return the secured cluster's record, with its authority and gossip keys, from the present state.
+
+        @raise NotYetFounded: the first server has not written the record yet.
+        """
         cluster = self.state.cluster
         if cluster is None:
             raise NotYetFounded()
         return cluster
 
     def global_token_for(self, local: ACLToken) -> str:
-        """The secret that stands for a local token in other datacenters; empty unless it is a token for DNS."""
+        """
+        Return the secret of the global DNS token, which replaces a local DNS token in requests to other datacenters.
+        Return an empty string unless the local token has the policy for DNS and never expires.
+        """
         cluster = self.state.cluster
         is_for_dns = any(link.id == DNS_POLICY_ID for link in local.policies or ()) and local.expiration_time is None
         return cluster.global_dns_token if cluster is not None and is_for_dns else ""
 
     def exclusively(self, work: Callable[[], Awaitable[T]]) -> Deferred[T]:
         """
-        Run a function while no other one writes. The state then has all committed writes. It must not call this again.
+        Run C{work} at the leader, while no other function writes the secured cluster's state. When C{work} starts, the
+        state has all committed writes. C{work} must not call this method again.
 
-        @return: a Deferred of its result. It fails with L{NoLeader} if this server does not lead. Cancelling it does
-            not stop a function that has begun, since its write could still be committed.
+        @return: a Deferred of the work's result. It fails with L{NoLeader} if this server does not lead. Cancelling it
+            does not stop work that has begun, since the work's write could still be committed.
         """
         done: Deferred[T] = Deferred()
         self._queue.append((work, done))
@@ -127,24 +139,33 @@ class SecureWriter:
             raise Unavailable("a snapshot is being restored")
 
     async def propose(self, command: Command, record: Record) -> None:
-        """Commit any command."""
+        """
+        Commit a command through Raft. Raise an error instead if the leadership has changed, or a snapshot was restored,
+        since the present call of L{exclusively} began.
+        """
         self._require_same_state()
         await self.server.propose(command, record)
 
     async def put(self, row: Row) -> None:
-        """Store a record."""
+        """Store a record of the secured cluster, such as an agent or an invitation, through Raft."""
         await self.propose(Command.SYSTEM_METADATA, secure.upsert(row))
 
     async def delete(self, row: Row) -> None:
-        """Delete a record, if it exists."""
+        """
+        Delete a record of the secured cluster, such as an agent or an invitation, through Raft. The record need not
+        exist.
+        """
         await self.propose(Command.SYSTEM_METADATA, secure.delete(row))
 
     async def delete_tokens(self, accessors: Iterable[str]) -> None:
-        """Delete ACL tokens, if they exist."""
+        """Delete the ACL tokens with the given accessor IDs through Raft. The tokens need not exist."""
         await self.propose(Command.ACL_TOKEN_DELETE, ACLTokenBatchDeleteRequest(token_ids=tuple(accessors)))
 
     async def change_cluster(self, **fields: object) -> None:
-        """Replace fields of the cluster's record, and add 1 to its version."""
+        """
+        Store the secured cluster's record with the given fields replaced. The version of its authority grows by 1, so
+        that the agents fetch the change.
+        """
         present = self.cluster
         changed = replace(present, **fields)
         authority = replace(changed.authority, version=present.authority.version + 1)
