@@ -18,12 +18,17 @@ class CannotSetUp(TxconsulError):
 
 class AgentFile(RecordWithSecrets, frozen=True):
     """
-    @ivar private_key: the agent's only one. It is stored before any server learns its public key.
+    The content of C{secure/agent.json}: a secured agent's private key and credentials, and what else it needs to start
+    without a server.
+
+    @ivar private_key: the agent's only private key. It is stored before any server learns the public key.
     @ivar credentials: None until an invitation is redeemed; the name and the ID of the node are empty then.
-    @ivar founding: of the first server of a datacenter, until its state has all of it. Only then does it elect itself.
+    @ivar founding: what the first server of a datacenter has made, until all of it is in the state. Only a server with
+        a founding elects itself.
     @ivar is_founder: whether this is the server that has made the cluster.
-    @ivar invitation_addresses: they may be names that still lead to the servers after these have moved.
-    @ivar invitation_root: of the first server of a secondary datacenter: the fingerprint in its invitation.
+    @ivar invitation_addresses: the addresses in the invitation. They may be names that still lead to the servers after
+        the servers have moved.
+    @ivar invitation_root: in the first server of a secondary datacenter, the fingerprint of the root in its invitation.
     """
 
     credentials: Credentials | None = None
@@ -38,15 +43,15 @@ class AgentFile(RecordWithSecrets, frozen=True):
 
     @property
     def key(self) -> str:
-        """The fingerprint of the agent's public key."""
+        """Return the fingerprint of the agent's public key."""
         return fingerprint(self.private_key)
 
 
 def read_agent_file(files: NamedFiles, data_dir: str) -> AgentFile | None:
     """
-    Read the file; None if there is none.
+    Return the content of the secured agent's file, or None if the file does not exist.
 
-    @raise CannotSetUp: it is damaged.
+    @raise CannotSetUp: the file is damaged.
     """
     data = files.read(SECURED_AGENT_FILE)
     if data is None:

@@ -44,7 +44,10 @@ _log = Logger("txconsul.agent")
 
 
 class DefaultTokenGuard(Service):
-    """The L{TokenGuard<txconsul.agent.tokens.agent_tokens.TokenGuard>} of a secured agent."""
+    """
+    Keeps a secured agent from using a management token as its default token or DNS token. It implements
+    L{TokenGuard<txconsul.agent.tokens.agent_tokens.TokenGuard>}.
+    """
 
     jobs = NoJob("its result is a warning, and the doctor has its own finding for missing servers")
 
@@ -52,7 +55,7 @@ class DefaultTokenGuard(Service):
         self, own: AgentTokens, ask: Ask, datacenter: str, warnings: AgentWarnings, clock: IReactorTime
     ) -> None:
         """
-        Make the guard for an agent's tokens. It asks nothing before its start.
+        Make the guard for an agent's tokens. It asks the servers nothing before the service starts.
 
         @param ask: calls the agent's door.
         """
@@ -63,18 +66,28 @@ class DefaultTokenGuard(Service):
         self._reported: dict[str, str] = {}
 
     def startService(self) -> None:
-        """Check the tokens of the configuration and of the data directory."""
+        """
+        Begin to ask the servers whether the default token or the DNS token, from the configuration or the data
+        directory, is a management token.
+        """
         super().startService()
         self.on_changed()
 
     def stopService(self) -> None:
-        """Stop checking."""
+        """Stop asking the servers whether the tokens in use are management tokens."""
         super().stopService()
         cancel(self._checking)
 
     # ---- changes ----
 
     def set(self, name: str, token: str) -> Deferred[None] | None:
+        """
+        Set the agent's token with a name. A new default token or DNS token is set only if a server confirms that it is
+        not a management token.
+
+        @return: None if the token needs no check and tokens are not stored. Otherwise a Deferred that fires when the
+            token is set, or fails with the reason for a refusal.
+        """
         kind = kind_of(name)
         if kind not in DEFAULT_KINDS or not token:
             return self._own.set(name, token)
@@ -91,6 +104,12 @@ class DefaultTokenGuard(Service):
             await stored
 
     async def check_reload(self, configured: Mapping[str, str]) -> None:
+        """
+        Check the tokens of a reloaded configuration, before the agent uses them.
+
+        @raise ConfigurationError: a new default token or DNS token is a management token, or no server has confirmed
+            that it is not.
+        """
         for kind, token in self._own.new_defaults(configured).items():
             key = f"acl.tokens.{kind}"
             try:
@@ -102,6 +121,10 @@ class DefaultTokenGuard(Service):
     # ---- the tokens in use ----
 
     def on_changed(self) -> None:
+        """
+        Check the default token and the DNS token again in the background, because the agent's tokens have changed. The
+        agent warns for as long as either is a management token.
+        """
         cancel(self._checking)
         if self.running:
             self._report(

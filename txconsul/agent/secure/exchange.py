@@ -45,12 +45,19 @@ _log = Logger("txconsul.leader")
 
 
 class DatacenterExchange(StateWatcher):
-    """Calls the other datacenters while this server leads. Any server responds with L{serve}."""
+    """
+    Exchanges roots and server addresses with the other secured datacenters. Only the leader calls them, but any server
+    responds to their calls with L{serve}.
+    """
 
     name = "datacenter-exchange"
 
     def __init__(self, writer: SecureWriter, wan: WANMembers, calls: Callable[[], SetupCalls]) -> None:
-        """@param calls: makes requests with this server's present chain."""
+        """
+        Prepare the leader's duty that calls the other datacenters, and subscribe to the changes of the WAN pool.
+
+        @param calls: returns an object that sends requests with this server's present certificate chain.
+        """
         super().__init__(writer.server.store, writer.server.clock)
         self._writer = writer
         self._wan = wan
@@ -61,11 +68,11 @@ class DatacenterExchange(StateWatcher):
 
     @property
     def jobs(self) -> list[Job]:
-        """One for each other datacenter."""
+        """Return the background jobs of the exchange: one job for each other datacenter."""
         return [link.job for link in self._links.values()]
 
     def stopService(self) -> None:
-        """Leadership was lost."""
+        """Stop calling the other datacenters, because this server is no longer the leader."""
         super().stopService()
         while self._links:
             self._links.popitem()[1].stop()
@@ -102,7 +109,11 @@ class DatacenterExchange(StateWatcher):
         return replace(report, is_leader=server.status.is_leader, leader=leader)
 
     async def _apply(self, report: DatacenterReport, generation: int) -> None:
-        """@param generation: that of the datacenter whose roots the sender was verified with."""
+        """
+        Store what another datacenter has reported.
+
+        @param generation: that of the datacenter whose roots the sender was verified with.
+        """
         writer, name = self._writer, report.authority.datacenter
         known = known_datacenter(writer.cluster, name)
         if known is not None and known.generation != generation:
@@ -144,7 +155,12 @@ class DatacenterExchange(StateWatcher):
     # ---- calls of other leaders ----
 
     async def serve(self, request: SetupRequest, caller: SetupCaller) -> SetupResponse:
-        """Respond to a server of another datacenter. @raise SetupRefused: it is none."""
+        """
+        Verify a calling server of another datacenter, and respond with this datacenter's report of its roots and
+        servers. A leader also stores the caller's report.
+
+        @raise SetupRefused: the caller is not a trusted server of another datacenter.
+        """
         writer, report = self._writer, request.report
         if not writer.server.status.caught_up:
             raise NoLeader()
@@ -219,6 +235,7 @@ class _Link:
             self._alarm.set(max(self._earliest, self._clock.seconds()))
 
     def stop(self) -> None:
+        """Cancel the running exchange, and start no other."""
         self._is_stopped = True
         self._alarm.close()
         cancel(self._attempt)

@@ -22,10 +22,12 @@ def read_invitation(
     configuration: AgentConfiguration, variables: Mapping[str, str], *, may_be_pipe: bool = False
 ) -> Invitation | None:
     """
-    Read C{invitation_file}, or else the environment variable; None if there is neither. This blocks.
+    Return the invitation from the file C{invitation_file}, or else from the environment variable; None if neither is
+    set. This function blocks.
 
-    @param may_be_pipe: otherwise the result for a pipe is None, since it can be read only once.
-    @raise CannotSetUp: it cannot be read, or is no invitation.
+    @param may_be_pipe: whether to read the file if it is a pipe. Otherwise a pipe gives None, since it can be read only
+        once.
+    @raise CannotSetUp: the file cannot be read, or the text is not an invitation.
     """
     path = configuration.invitation_file
     text: str | bytes = variables.get(INVITATION_VARIABLE, "").strip()
@@ -51,10 +53,11 @@ def read_invitation(
 
 def is_of_own_cluster(invitation: Invitation, file: AgentFile) -> bool:
     """
-    Return whether an invitation leads to the datacenter of an admitted agent, as far as its file tells.
+    Return whether an invitation is for the datacenter that has already admitted this agent, as far as the agent's file
+    tells.
 
-    That of a new datacenter names a root of the primary, whose earlier roots are unknown here. So the file has the
-    one of the invitation that was used, unless a release before 0.4.0 has written it.
+    An invitation for a new datacenter names a root of the primary datacenter, whose earlier roots are unknown here. So
+    the file also has the root of the invitation that was used, unless a release before 0.4.0 has written the file.
     """
     assert file.credentials is not None
     authority = file.credentials.authority
@@ -68,7 +71,11 @@ def is_of_own_cluster(invitation: Invitation, file: AgentFile) -> bool:
 
 
 def check_invitation(invitation: Invitation, configuration: AgentConfiguration) -> None:
-    """@raise CannotSetUp: the invitation is for another role, datacenter or domain. No server is asked for that."""
+    """
+    Check that an invitation fits the agent's configuration, without asking a server.
+
+    @raise CannotSetUp: the invitation is for another role, datacenter or domain.
+    """
     if invitation.role == CLIENT and configuration.server:
         raise CannotSetUp(
             "the invitation is for the role client agent, but this is a server. Leave out -server, or use an invitation"
@@ -96,7 +103,9 @@ def check_invitation(invitation: Invitation, configuration: AgentConfiguration) 
 
 def check_names(configuration: AgentConfiguration, datacenter: str, domain: str, source: str) -> None:
     """
-    @param source: what has these names.
+    Check that the agent's configuration does not set a datacenter or a domain that differs from the given names.
+
+    @param source: where the given names are from, such as "the invitation", for the error message.
     @raise CannotSetUp: a file or a flag sets another datacenter or domain.
     """
     for key, own, other, advice in (

@@ -15,12 +15,17 @@ from txconsul.rpc.dialer import Dialer
 
 class SecuredGuards:
     """
-    See L{ServerGuards<txconsul.leader.guards.ServerGuards>}.
+    The checks with which a secured server admits members, confirms the addresses of servers, and rewrites restored
+    snapshots. It implements L{ServerGuards<txconsul.leader.guards.ServerGuards>}.
 
     @ivar identify: asks the server at an address who it is.
     """
 
     def __init__(self, dialer: Dialer, environment: Environment, server: ServerContext) -> None:
+        """
+        Make a secured server's guards for admission, for the addresses of servers and for restores, and the writer of
+        its state.
+        """
         self.identify = partial(identify, dialer, server.clock, server.status.datacenter)
         self.admission = SecuredAdmission(server, self.identify)
         self.addresses = ConfirmedAddresses(self.identify, server.consensus, server.clock)
@@ -28,4 +33,10 @@ class SecuredGuards:
         self.rewriter = SecuredRestore(self.writer)
 
     def address_for_raft(self, id: str, gossiped: str) -> str:
+        """
+        Return the address, confirmed over TLS, at which Raft reaches a server that has moved. An empty string means
+        that Raft uses the address in its configuration.
+
+        @param gossiped: the server's address in gossip. A new address is confirmed in the background.
+        """
         return self.addresses.address_for_raft(id, gossiped)

@@ -18,10 +18,10 @@ from txconsul.storage.named_files import FilesInDirectory
 
 def admitted_node_id(configuration: AgentConfiguration) -> str:
     """
-    Return the node ID with which the servers have admitted this agent; empty if they have not. This changes no file,
-    and comes before anything that does.
+    Return the node ID with which the servers have admitted this agent, or an empty string if the agent is not admitted.
+    This function changes no file; call it before anything that changes a file.
 
-    @raise CannotSetUp: the agent's file is damaged, or is that of another agent.
+    @raise CannotSetUp: the agent's file is damaged, or belongs to another agent.
     """
     directory, files = configuration.data_dir, FilesInDirectory(configuration.data_dir)
     file = read_agent_file(files, directory)
@@ -43,10 +43,11 @@ def admitted_node_id(configuration: AgentConfiguration) -> str:
 
 def check_identity(file: AgentFile, configuration: AgentConfiguration, node_id: str) -> None:
     """
-    Compare the settings with the agent that the servers have admitted.
+    Check that the agent's node name, node ID, role, datacenter and domain are still those with which the servers have
+    admitted it.
 
-    @param file: with credentials.
-    @raise CannotSetUp: they describe another one.
+    @param file: the agent's file, which must have credentials.
+    @raise CannotSetUp: the settings describe another agent.
     """
     credentials, path = file.credentials, os.path.join(configuration.data_dir, SECURED_AGENT_FILE)
     assert credentials is not None

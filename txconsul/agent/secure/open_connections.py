@@ -18,7 +18,8 @@ from txconsul.records.secure.cluster import CLOSE_SECONDS
 
 class OpenConnections(Service):
     """
-    Checks all incoming and outgoing connections after each change of the trust.
+    Checks all incoming and outgoing connections after each change of the trusted roots or removed keys, and closes the
+    connections that are no longer trusted.
 
     A handshake has proven the other side's key. So a connection with the key of a recorded agent stays open whichever
     root has signed its certificate, and its requests do not fail.
@@ -41,7 +42,7 @@ class OpenConnections(Service):
         secured.trust.listen(self._on_change)
 
     def stopService(self) -> None:
-        """Stop checking."""
+        """Stop closing untrusted connections, and cancel a scheduled check."""
         super().stopService()
         self._alarm.close()
 

@@ -39,16 +39,20 @@ def add_operator_parts(server: ServerService, guards: SecuredGuards, setup: Setu
 
 
 class UnadmittedMembers(Service):
-    """While leading: marks failed members without a record as left. Nobody misses them, and none can be removed."""
+    """
+    Marks failed gossip members that were not admitted as left, while this server is the leader. Nobody misses such
+    members, and an operator cannot remove them, since they have no record.
+    """
 
     jobs = NoJob("it only sends gossip messages, which cannot fail")
 
     def __init__(self, lan: GossipPool, admission: Admission) -> None:
+        """Keep the LAN pool, and the guard that says which of its members are admitted."""
         self._lan = lan
         self._admission = admission
 
     def startService(self) -> None:
-        """Check the members that have failed before this server became the leader."""
+        """Mark as left the members that were not admitted, and that failed before this server became the leader."""
         super().startService()
         if self._lan.node is not None:
             members = self._lan.core.members
@@ -56,7 +60,10 @@ class UnadmittedMembers(Service):
                 self._check(members.get(name))
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
-        """Check a member that has failed."""
+        """
+        Mark a member of the LAN pool as left, if the event says that it has failed and it was not admitted. Ignore all
+        other events.
+        """
         if self.running and pool is self._lan and isinstance(event, MemberEvent) and event.kind is EventKind.FAILED:
             self._check(event.member)
 

@@ -55,8 +55,10 @@ _log = Logger("txconsul.agent")
 
 class CredentialsRenewal(Service):
     """
-    Asks the servers for new credentials: at the start, when the certificate is due, when a server's tag has a higher
-    version, when TLS with a server fails, and while no other server is alive, since the gossip key may have changed. A
+    Renews a secured agent's certificate, gossip keys and tokens.
+
+    It asks the servers at the start, when the certificate is due, when a server's tag has a higher version, and when
+    TLS with a server fails. It also asks while no other server is alive, since the gossip key may have changed. A
     server signs its own certificate instead, if it can.
 
     @ivar is_removed: whether a server has said that this agent was removed.
@@ -74,6 +76,8 @@ class CredentialsRenewal(Service):
         warnings: AgentWarnings,
     ) -> None:
         """
+        Prepare the renewal of the agent's credentials, and subscribe to the gossip events about servers.
+
         @param network: reaches the server ports.
         @param worker: reads the file of the invitation.
         """
@@ -100,7 +104,10 @@ class CredentialsRenewal(Service):
         pools.listen(self._on_event)
 
     def startService(self) -> None:
-        """Join the stored servers, and start checking."""
+        """
+        Join the servers at their stored addresses once the gossip pools are open, and begin to check whether the
+        credentials need a renewal.
+        """
         super().startService()
         self._pools.when_open().addCallback(self._on_open)
 
@@ -111,14 +118,19 @@ class CredentialsRenewal(Service):
             self._check()
 
     def stopService(self) -> None:
-        """Stop all attempts."""
+        """Cancel the running renewal and join, and stop checking whether the credentials need a renewal."""
         super().stopService()
         self._alarm.close()
         cancel(self._work)
         cancel(self._joining)
 
     def on_tls_error(self, server: Peer) -> None:
-        """TLS with a server has failed. This agent may have missed a distrust, or may have been removed."""
+        """
+        Schedule a renewal of the credentials, because TLS with a server of this datacenter has failed.
+
+        This agent may have missed the distrust of a root, or may have been removed. Further errors are ignored for
+        L{TLS_ERROR_SECONDS}.
+        """
         now = self._clock.seconds()
         is_own = server.datacenter in ("", self._configuration.datacenter)
         if self.running and is_own and now >= self._ignores_tls_errors_until:
@@ -147,7 +159,10 @@ class CredentialsRenewal(Service):
         return [server for server in self._secured.credentials.servers if server.name != self._configuration.node_name]
 
     async def gossip_addresses(self) -> list[HostPort]:
-        """The stored addresses, for the search for servers."""
+        """
+        Return the LAN gossip addresses of the other servers from the agent's stored credentials. The agent tries them
+        when it searches for servers.
+        """
         parsed = [parse(server.lan, 0) for server in self._stored_servers() if server.lan]
         return [(address.host, address.port) for address in parsed]
 

@@ -42,11 +42,13 @@ _log = Logger("txconsul.agent")
 
 class SecuredAgent:
     """
-    Changes are made one at a time. Each is stored, and then used. If it cannot be stored, it is used all the same, and
-    its method raises the error of the disk: a full disk must not end the agent's certificate.
+    Holds a secured agent's key, certificate and tokens, and stores their changes in the agent's file.
+
+    Changes are made one at a time. Each change is stored, and then used. If a change cannot be stored, it is used all
+    the same, and its method raises the error of the disk: a full disk must not let the agent's certificate expire.
 
     @ivar file: the present content of the agent's file.
-    @ivar certificate: the parsed one of L{credentials}.
+    @ivar certificate: the parsed certificate of L{credentials}.
     @ivar is_stored: whether the disk has that content.
     @ivar is_new: whether the credentials were issued during this start.
     @ivar has_cluster: fires when the founding is complete; at once in all other agents.
@@ -64,7 +66,12 @@ class SecuredAgent:
         *,
         is_new: bool = False,
     ) -> None:
-        """@param file: with credentials. The first server of a datacenter has no certificate in them yet."""
+        """
+        Take the agent's credentials from the content of its file. A server signs itself a certificate if it needs one
+        and has the authority's key. Nothing is written yet.
+
+        @param file: must have credentials. For the first server of a datacenter, they have no certificate yet.
+        """
         self._configuration, self._stores, self._environment = configuration, stores, environment
         self._addresses = _own_addresses(configuration)
         self._lock = DeferredLock()
@@ -78,36 +85,54 @@ class SecuredAgent:
 
     @property
     def credentials(self) -> Credentials:
-        """The newest ones, from a server or from this server's own state."""
+        """Return the agent's newest credentials, which came from a server or from this server's own state."""
         assert self.file.credentials is not None
         return self.file.credentials
 
     @property
     def founding(self) -> Founding | None:
-        """See L{AgentFile}."""
+        """
+        Return the authority and the tokens that this server has made as the first server of a datacenter. Return None
+        once they are in the state, and in all other agents.
+        """
         return self.file.founding
 
     @property
     def server_copy(self) -> ServerCopy | None:
-        """See L{AgentFile}."""
+        """
+        Return the copy of the secured cluster's state that a server keeps in its file; None if the file has no copy, as
+        in a client agent.
+        """
         return self.file.server_copy
 
     @property
     def can_sign(self) -> bool:
-        """Whether this is a server with the key of the newest authority that it knows."""
+        """
+        Return whether this agent can sign its own certificate: it is a server, and has the private key of the newest
+        authority that it knows.
+        """
         return _can_sign(self.file)
 
     @property
     def is_due(self) -> bool:
-        """Whether the certificate should be renewed."""
+        """
+        Return whether the agent's certificate should be renewed, because a third of its life has passed or it is not
+        valid yet.
+        """
         return _is_due(self.certificate, self._environment.now_utc())
 
     def listen(self, callback: Callable[[], object]) -> None:
-        """Call a function after each change of the credentials. L{trust} has changed by then."""
+        """
+        Register a function to be called after each change of the agent's credentials. L{trust} is updated before the
+        call.
+        """
         self._listeners.append(callback)
 
     def tokens(self, configuration: AgentConfiguration) -> dict[str, str]:
-        """The agent's tokens by their names in C{acl.tokens}."""
+        """
+        Return the secrets of the agent token, the DNS token and the replication token from the credentials, by their
+        names in C{acl.tokens}. The DNS token is empty with C{disable_dns_token}.
+        """
         credentials = self.credentials
         dns = "" if configuration.disable_dns_token else credentials.dns_token
         return {"agent": credentials.agent_token, "dns": dns, "replication": credentials.replication_token}
@@ -115,7 +140,7 @@ class SecuredAgent:
     # ---- changes ----
 
     async def apply(self, credentials: Credentials) -> None:
-        """Use the response of a server, unless it is older than the present credentials."""
+        """Store and use the credentials that a server has sent, unless they are older than the present credentials."""
 
         def update(file: AgentFile) -> AgentFile:
             old, new = self.credentials, credentials
@@ -130,7 +155,10 @@ class SecuredAgent:
         await self.change(update)
 
     async def copy_state(self, copy: ServerCopy) -> None:
-        """On a server: keep a copy of the state, and take the credentials from it unless it is older than they are."""
+        """
+        Store a copy of the secured cluster's state in this server's file, and update the server's credentials from the
+        copy unless the copy is older than they are.
+        """
 
         def update(file: AgentFile) -> AgentFile:
             old, authority = self.credentials, copy.cluster.authority
@@ -155,7 +183,7 @@ class SecuredAgent:
         await self.change(update)
 
     async def remember_servers(self, servers: Iterable[ServerAddresses]) -> None:
-        """Store new addresses of servers."""
+        """Store the addresses of servers in the agent's file. The stored addresses of other servers are kept."""
         servers = tuple(servers)
         await self.change(
             lambda file: replace(
@@ -164,7 +192,12 @@ class SecuredAgent:
         )
 
     async def founded(self) -> None:
-        """The state has everything of the founding. Write the management token, and never elect itself again."""
+        """
+        Finish the founding of a datacenter, once the state has all of it.
+
+        Write the management token, if there is one, to its file. Then remove the founding from the agent's file, so
+        that this server never again elects itself as the first leader.
+        """
         founding, files = self.file.founding, self._stores.named_files
         if founding is not None and founding.management_token:
             await self._stores.files.run(files.write, MANAGEMENT_TOKEN_FILE, f"{founding.management_token}\n".encode())
@@ -197,7 +230,10 @@ class SecuredAgent:
         )
 
     async def change(self, update: Callable[[AgentFile], AgentFile] = lambda file: file) -> None:
-        """Change the file. A server also signs a new certificate, if it needs one."""
+        """
+        Apply C{update} to the content of the agent's file, store the result, and notify the listeners if the
+        credentials have changed. A server also signs itself a new certificate, if it needs one.
+        """
         async with self._lock:
             old, new = self.file, self._with_own_certificate(update(self.file))
             if new == old and self.is_stored:
@@ -214,7 +250,7 @@ class SecuredAgent:
                         listener()
 
     def flush(self) -> Deferred[object]:
-        """Return a Deferred that fires when all changes up to now are made."""
+        """Return a Deferred that fires when all changes of the agent's file that were begun so far are finished."""
         return self._lock.run(lambda: None)
 
     def _write(self, file: AgentFile) -> None:
@@ -254,7 +290,10 @@ class SecuredAgent:
 
 
 def _is_older(authority: PublicAuthority, other: PublicAuthority) -> bool:
-    """Versions are comparable only within one cluster ID. A restore on new machines makes another."""
+    """
+    Return whether an authority is older than another. Versions are comparable only within one cluster ID, and a restore
+    on new machines makes another ID.
+    """
     return authority.cluster_id == other.cluster_id and authority.version < other.version
 
 
@@ -264,7 +303,10 @@ def _can_sign(file: AgentFile) -> bool:
 
 
 def _is_due(certificate: x509.Certificate, now: float) -> bool:
-    """A certificate that is not yet valid is due too: the clock was wrong at its issue."""
+    """
+    Return whether a certificate should be renewed. It is also due if it is not valid yet: the clock was wrong at its
+    issue.
+    """
     start = certificate.not_valid_before_utc.timestamp()
     return not start <= now < start + EARLY_SECONDS + RENEW_SECONDS
 

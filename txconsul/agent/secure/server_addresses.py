@@ -25,7 +25,10 @@ RETRY_SECONDS = 1.0
 
 
 def identify(dialer: Dialer, clock: IReactorTime, datacenter: str, address: str) -> Deferred[ServerIdentity]:
-    """Ask the server at an address who it is, on a new connection. TLS verifies that it is one of this datacenter."""
+    """
+    Ask the server at an address for its identity, on a new connection. TLS verifies that the server belongs to
+    C{datacenter}.
+    """
     row, request = CALLED[status.identity.name], DCSpecificRequest(datacenter=datacenter)
     peer, body = Peer(address, address, datacenter), row.request.encode(request, "")
     call = one_shot_call(dialer, clock, peer, row.wire_name, body, RESPONSE_SECONDS, FirstByte.RPC)
@@ -34,7 +37,7 @@ def identify(dialer: Dialer, clock: IReactorTime, datacenter: str, address: str)
 
 class ConfirmedAddresses(Service):
     """
-    The addresses at which Raft reaches servers that have moved.
+    Keeps the addresses at which Raft reaches servers that have moved, after confirming each address over TLS.
 
     This needs no state and no leader: all servers may have moved at once.
     """
@@ -42,6 +45,7 @@ class ConfirmedAddresses(Service):
     jobs = NoJob("a server that cannot be reached is unhealthy, which the doctor reports")
 
     def __init__(self, identify: Identify, consensus: RaftAccess, clock: IReactorTime) -> None:
+        """Begin with no confirmed addresses. C{identify} asks the server at an address who it is."""
         self._identify = identify
         self._consensus = consensus
         self._clock = clock
@@ -52,9 +56,10 @@ class ConfirmedAddresses(Service):
 
     def address_for_raft(self, id: str, gossiped: str) -> str:
         """
-        Return the last confirmed address of a server; empty for the one in the Raft configuration.
+        Return the last address, confirmed over TLS, of a server that has moved. An empty string means that Raft uses
+        the address in its configuration.
 
-        @param gossiped: its address in gossip. If it is a new one, the server there is asked in the background.
+        @param gossiped: the server's address in gossip. A new address is confirmed in the background.
         """
         servers = self._consensus.configuration.servers
         if not gossiped or any(server.id == id and server.address == gossiped for server in servers):

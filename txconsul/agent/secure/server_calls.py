@@ -31,7 +31,7 @@ _Outcome = tuple[str, SetupResponse | Failure]
 
 
 class SetupCalls:
-    """Sends requests with one agent's key."""
+    """Sends requests to servers over setup connections, on which the agent proves that it has its private key."""
 
     def __init__(
         self,
@@ -43,8 +43,11 @@ class SetupCalls:
         chain: tuple[str, ...] = (),
     ) -> None:
         """
-        @param tls: has the present curves.
-        @param chain: the certificates of a server that calls another datacenter. Others only prove their key.
+        Prepare to send setup requests with an agent's private key. Without C{chain}, a self-signed certificate is made
+        for the key.
+
+        @param tls: gives the curves that TLS may use now.
+        @param chain: the certificates of a server that calls another datacenter. Other callers only prove their key.
         """
         self._network, self._tls = network, tls
         self._source = configuration.rpc_source_address
@@ -61,11 +64,13 @@ class SetupCalls:
         trusts_refusals: bool = False,
     ) -> SetupResponse:
         """
-        Ask the servers in their order, until one responds.
+        Send a setup request to the servers in the order of their addresses, and return the first successful response.
+        The next server is asked when a call fails, or after L{NEXT_SECONDS}.
 
-        @param trusts_refusals: whether a final refusal ends the round. Otherwise one with a newer state may accept.
-        @raise SetupRefused: a final refusal, if no server has responded.
-        @raise Unavailable: with the errors of the servers, if there is none of that either.
+        @param trusts_refusals: whether a final refusal ends the attempts. Otherwise a server with a newer state may
+            still accept.
+        @raise SetupRefused: no server has accepted the request, and one server has refused it finally.
+        @raise Unavailable: no server has accepted or finally refused the request. The text has the servers' errors.
         """
         waiting, clock = list(dict.fromkeys(addresses)), self._network.clock
         calls: dict[str, Deferred[None]] = {}
@@ -114,7 +119,8 @@ def _is_final(error: BaseException) -> bool:
 
 async def configured_servers(configuration: AgentConfiguration, network: INetwork, known: Iterable[str]) -> list[str]:
     """
-    Return further addresses of server ports: all those of the names in C{known}, and the hosts of C{retry_join}.
+    Return more addresses at which to look for the servers' RPC ports: all IP addresses of the host names in C{known},
+    and the hosts of C{retry_join}.
 
     @param known: C{host:port} of server ports. Their ports are tried for C{retry_join} too.
     """

@@ -48,27 +48,37 @@ RELAYS_MAX = 32
 
 
 class OwnSecrets(Protocol):
-    """What a server has in its file."""
+    """The parts of a server's file C{secure/agent.json} that the service for setup connections needs."""
 
     @property
     def founding(self) -> Founding | None:
-        """What the first server of a datacenter has made, until L{founded} has succeeded."""
+        """
+        Return the authority and the tokens that the first server of a datacenter has made. Return None after L{founded}
+        has succeeded, and in all other servers.
+        """
 
     @property
     def setup_identity(self) -> SetupIdentity:
-        """The server's key, and its present chain with all links."""
+        """
+        Return the server's private key and its present certificate chain, with the links between all roots, for setup
+        connections.
+        """
 
     @property
     def server_copy(self) -> ServerCopy | None:
-        """The last copy of the state."""
+        """Return the last copy of the secured cluster's state from the server's file, or None if there is no copy."""
 
     def founded(self) -> Awaitable[object] | None:
-        """The state has everything of the founding."""
+        """
+        Finish the founding of the datacenter in the server's file. The leader calls this when the whole founding is in
+        the state.
+        """
 
 
 class SetupService(Service):
     """
-    Make it before the server starts.
+    Serves the setup connections on which agents redeem invitations and renew their credentials. Make it before the
+    server starts.
 
     @ivar handlers: by the kind of request; see L{SetupServer}.
     @ivar setup: the server's end of the connections.
@@ -87,7 +97,12 @@ class SetupService(Service):
         own: OwnSecrets,
         tls: InternalTLS,
     ) -> None:
-        """@param network: reaches the server ports of the datacenter."""
+        """
+        Register the handlers of setup requests at the server port, and add the leader's duties for the founding,
+        invitations, gossip keys and the replication token.
+
+        @param network: reaches the server ports of the datacenter.
+        """
         self._server, self._pools, self._configuration = server, pools, configuration
         self._network, self._own, self._tls = network, own, tls
         self._relays = 0
@@ -110,11 +125,13 @@ class SetupService(Service):
             self.add_duty(ReplicationTokenDuty(writer))
 
     def add_duty(self, duty: Service) -> None:
-        """Run a service while this server leads."""
+        """Add a service that runs only while this server is the leader."""
         duty.setServiceParent(self._server.duties)
 
     def addresses(self) -> tuple[ServerAddresses, ...]:
-        """The addresses of this server, and of the other recorded servers that are alive."""
+        """
+        Return the addresses of this server, followed by the addresses of the other admitted servers that are alive.
+        """
         configuration, node = self._configuration, self._pools.lan.node
         own = ServerAddresses(name=configuration.node_name, rpc=str(configuration.rpc_advertise))
         if node is None:

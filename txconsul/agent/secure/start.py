@@ -45,7 +45,10 @@ _log = Logger("txconsul.agent")
 
 
 class SecuredStart:
-    """A L{Preparation<txconsul.agent.lifecycle.pending_agent.Preparation>}."""
+    """
+    Gets a secured agent's credentials before the agent's parts are made. It implements
+    L{Preparation<txconsul.agent.lifecycle.pending_agent.Preparation>}.
+    """
 
     subject = "its invitation to be accepted"
     received = None
@@ -53,6 +56,7 @@ class SecuredStart:
     def __init__(
         self, configuration: AgentConfiguration, stores: Stores, network: INetwork, environment: Environment
     ) -> None:
+        """Keep what the start of a secured agent needs. Nothing is read or sent before L{run}."""
         self._configuration = configuration
         self._stores = stores
         self._network = network
@@ -64,7 +68,15 @@ class SecuredStart:
     async def run(
         self, read: Callable[[], Awaitable[AgentConfiguration]], is_running: Callable[[], bool]
     ) -> AgentConfiguration:
-        """@raise TxconsulError: the agent cannot start."""
+        """
+        Load the agent's credentials, and return the configuration with the datacenter, primary datacenter and domain
+        that they name.
+
+        At the first start there are no credentials, so the agent redeems its invitation or founds a new cluster.
+
+        @param read: reads the configuration again, with this object's C{settings}.
+        @raise TxconsulError: the agent cannot start.
+        """
         stores = self._stores
         file = await stores.files.run(read_agent_file, stores.named_files, self._configuration.data_dir)
         is_new = file is None or file.credentials is None
@@ -89,6 +101,7 @@ class SecuredStart:
         return configuration
 
     async def flush(self) -> None:
+        """Wait until all changes of the secured agent's file that were begun so far are finished."""
         if self.secured is not None:
             await self.secured.flush()
 
@@ -222,7 +235,10 @@ class SecuredStart:
 
 
 def with_founding(file: AgentFile, founding: Founding, primary_datacenter: str) -> AgentFile:
-    """Return the file of a datacenter's first server. L{SecuredAgent} signs its certificate."""
+    """
+    Return the agent's file completed for the first server of a datacenter: with the founding, and with the credentials
+    and the copy of the state that follow from it. L{SecuredAgent} signs the server's certificate later.
+    """
     cluster = founding.cluster
     credentials = credentials_for(cluster, SERVER, "", primary_datacenter, founding.agent_token, founding.dns_token, ())
     copy = ServerCopy(cluster=cluster, servers=(founding.agent,))

@@ -21,12 +21,18 @@ _CATCH_UP_SECONDS = 0.5
 
 
 class StateCopy(StateWatcher):
-    """Follows the authority, the records of servers, and the removed keys."""
+    """
+    Copies the authority, the records of servers and the removed keys from a server's state to its file, whenever they
+    change.
+    """
 
     jobs = NoJob("the renewal of the credentials repeats a failed write, and reports it")
     _log = Logger("txconsul.agent")
 
     def __init__(self, server: ServerContext, secured: SecuredAgent) -> None:
+        """
+        Prepare to copy the state of C{server} to the file of C{secured}. Nothing is copied before the service starts.
+        """
         super().__init__(server.store, server.clock)
         self._server = server
         self._secured = secured

@@ -46,16 +46,24 @@ class _Expected(NamedTuple):
 
 
 class _Presented(NamedTuple):
-    """@ivar chain: as far as OpenSSL has verified it, the root last."""
+    """
+    What the other side of a connection must be, and the certificates that it has presented.
+
+    @ivar chain: as far as OpenSSL has verified it, the root last.
+    """
 
     expected: _Expected
     chain: list[x509.Certificate]
 
 
 class SecuredTLS(InternalTLS):
-    """The settings follow the agent's credentials. Files of C{tls.internal_rpc} and the mesh's roots play no part."""
+    """
+    Makes the TLS connections of a secured agent from its present credentials. The files of C{tls.internal_rpc} and the
+    mesh's roots are not used.
+    """
 
     def __init__(self, configuration: AgentConfiguration, secured: SecuredAgent) -> None:
+        """Set up TLS with the agent's credentials, and follow their changes."""
         self._secured, self._trust = secured, secured.trust
         self._contexts: dict[tuple[bytes, ...], SSL.Context] = {}
         self._presented: WeakKeyDictionary[SSL.Connection, _Presented] = WeakKeyDictionary()
@@ -74,13 +82,27 @@ class SecuredTLS(InternalTLS):
     # ---- new connections ----
 
     def to_server(self, datacenter: str) -> _Connections:
+        """
+        Return a creator of TLS connections that accept only a server of C{datacenter} as the other side. An empty name
+        means this agent's datacenter.
+        """
         return self._connections(_Expected(datacenter or self._trust.datacenter, is_server=True))
 
     def mutual(self, peers: Peers) -> _Connections:
+        """
+        Return a creator of TLS connections on which both sides present certificates. If C{peers} is "servers", the
+        other side must be a server of any trusted datacenter, and otherwise an agent of this datacenter.
+        """
         self.is_mutual = True
         return self._connections(_Expected(is_server=True) if peers == "servers" else _Expected(self._trust.datacenter))
 
     def of_remote_servers(self, protocols: tuple[bytes, ...]) -> _Connections:
+        """
+        Return a creator of TLS connections for traffic through mesh gateways. The other side must be a server of any
+        trusted datacenter.
+
+        @param protocols: the protocols to accept by ALPN.
+        """
         return self._connections(_Expected(is_server=True), protocols)
 
     def _connections(self, expected: _Expected, protocols: tuple[bytes, ...] = ()) -> _Connections:
@@ -130,16 +152,20 @@ class SecuredTLS(InternalTLS):
         return False
 
     def open_connections(self) -> Iterator[tuple[ITCPTransport, VerifiedPeer]]:
-        """All open connections with other agents, in either direction, with the result of their handshake's check."""
+        """
+        Yield the transport of each open connection with another agent, in either direction, with the peer that its
+        handshake has verified.
+        """
         for connection, peer in list(self._accepted.items()):
             if (transport := connection.get_app_data()) is not None:
                 yield transport, peer
 
     def peer_of(self, connection: SSL.Connection) -> VerifiedPeer:
         """
-        Check the other side of a connection by the present trust.
+        Verify the other side of a TLS connection against the present roots and removed keys, and return which agent it
+        is.
 
-        @raise NotTrusted: it is refused, or the handshake is not done.
+        @raise NotTrusted: the other side is refused, or the handshake is not done.
         """
         presented = self._presented.get(connection)
         if presented is None or not presented.chain:
@@ -152,6 +178,10 @@ class SecuredTLS(InternalTLS):
         return peer
 
     def server_problem(self, connection: SSL.Connection) -> str:
+        """
+        Return why the other side of a TLS connection is not accepted as a server of this datacenter, or an empty string
+        if it is accepted.
+        """
         try:
             peer = self.peer_of(connection)
         except NotTrusted as error:

@@ -22,7 +22,7 @@ class VerifiedPeer(NamedTuple):
     Another agent, as its certificate shows it.
 
     @ivar key: the fingerprint of its public key.
-    @ivar root: that of the root to which its chain leads.
+    @ivar root: the fingerprint of the root to which its chain leads.
     """
 
     datacenter: str
@@ -33,14 +33,18 @@ class VerifiedPeer(NamedTuple):
 
 class Trust:
     """
-    The present roots and removed keys. Certificates are PEM, and keys are fingerprints.
+    Verifies the certificates of other agents against the present roots and removed keys. Certificates are PEM, and keys
+    are fingerprints.
 
-    @ivar roots: those of the agent's datacenter. The last one is active.
-    @ivar other_roots: by datacenter. Only servers have them.
-    @ivar version: of the agent's own authority.
+    @ivar roots: the root certificates of the agent's datacenter. The last root is active.
+    @ivar other_roots: the root certificates of the other datacenters, by name. Only servers have them.
+    @ivar version: the version of the authority of the agent's datacenter.
     """
 
     def __init__(self, credentials: Credentials, now_utc: Callable[[], float]) -> None:
+        """
+        Take the first trusted roots and removed keys from an agent's credentials. C{now_utc} returns the time of day.
+        """
         self.datacenter = credentials.authority.datacenter
         self.version = 0
         self.roots: tuple[str, ...] = ()
@@ -55,11 +59,14 @@ class Trust:
         self.update(credentials)
 
     def listen(self, callback: Callable[[], object]) -> None:
-        """Call a function after each change."""
+        """Register a function to be called after each change of the trusted roots or the removed keys."""
         self._listeners.append(callback)
 
     def update(self, credentials: Credentials) -> None:
-        """Use the roots and the removed keys of new credentials."""
+        """
+        Replace the trusted roots and the keys of removed servers with the values in new credentials, and call the
+        listeners if anything has changed.
+        """
         own, others = credentials.authority, [known.authority for known in credentials.datacenters]
         other_roots = {other.datacenter: other.roots for other in others if other.datacenter != self.datacenter}
         removed = frozenset(key for authority in (own, *others) for key in authority.removed_keys)
@@ -73,7 +80,12 @@ class Trust:
         self._on_change()
 
     def refuse(self, keys: Collection[str]) -> None:
-        """On a server: refuse all removed keys of its state, which has those of client agents too."""
+        """
+        Refuse the certificates of the removed agents with these keys, in place of the keys of the last call.
+
+        A server calls this with the removed keys of its state. Unlike credentials, the state also has the keys of
+        removed client agents.
+        """
         if self._removed_in_state != (removed := frozenset(keys)):
             self._removed_in_state = removed
             self._on_change()
@@ -84,15 +96,16 @@ class Trust:
             listener()
 
     def has_root(self, datacenter: str, root: str) -> bool:
-        """Whether the root with this fingerprint is trusted for a datacenter."""
+        """Return whether the root certificate with the fingerprint C{root} is trusted for a datacenter."""
         return self._datacenter_of_root.get(root) == datacenter
 
     def verify(self, chain: Sequence[x509.Certificate]) -> VerifiedPeer:
         """
-        Check the root, the dates, the key and the role of another agent. Of other datacenters, only servers pass.
+        Check the root, the dates, the key and the role in another agent's certificate chain, and return which agent it
+        is. From other datacenters, only servers are accepted.
 
-        @param chain: its certificate first, and a root last. OpenSSL has verified the signatures.
-        @raise NotTrusted: it is refused.
+        @param chain: the agent's certificate first, and a root last. OpenSSL has verified the signatures.
+        @raise NotTrusted: the chain is refused.
         """
         root = fingerprint(chain[-1])
         datacenter = self._datacenter_of_root.get(root)

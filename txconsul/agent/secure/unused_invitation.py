@@ -24,9 +24,10 @@ async def report_unused_invitation(
     warnings: AgentWarnings,
 ) -> None:
     """
-    Log that the invitation is not used, and warn if it is from another cluster.
+    Log that an agent which is already admitted does not use the invitation that it was given. If the invitation is from
+    another cluster, start a warning instead.
 
-    @param worker: reads its file.
+    @param worker: reads the invitation's file.
     """
     try:
         invitation = await worker.run(read_invitation, configuration, environment.environment)

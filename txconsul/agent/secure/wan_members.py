@@ -28,19 +28,26 @@ FIRST_JOIN_SECONDS = 3.0
 
 
 class WANMembers:
-    """Finds the servers of datacenters, and joins them."""
+    """Finds the servers of each datacenter in the WAN pool, and joins the servers of other datacenters."""
 
     def __init__(
         self, pools: Pools, configuration: AgentConfiguration, network: INetwork, writer: SecureWriter
     ) -> None:
-        """@param network: resolves names."""
+        """
+        Keep the pools and the state in which the servers of each datacenter are found.
+
+        @param network: resolves names.
+        """
         self._pools = pools
         self._configuration = configuration
         self._network = network
         self._writer = writer
 
     def listen(self, callback: Callable[[str], object]) -> None:
-        """Call a function with the name of a datacenter, when one of its servers has joined, failed or left."""
+        """
+        Register a function to be called with a datacenter's name whenever a server of that datacenter joins, fails or
+        leaves in the WAN pool.
+        """
 
         def on_event(pool: GossipPool, event: Event) -> None:
             if pool is not self._pools.wan or not isinstance(event, MemberEvent | MembersChanged):
@@ -60,7 +67,10 @@ class WANMembers:
         return [server for server in self._members(datacenter) if server.status is MemberStatus.ALIVE]
 
     def own_servers(self) -> tuple[ServerAddresses, ...]:
-        """The recorded servers of this datacenter, sorted by name; none if this server is not in the WAN pool."""
+        """
+        Return the admitted servers of this datacenter with their WAN addresses, as far as these are known, sorted by
+        name. The result is empty if this server is not in the WAN pool.
+        """
         if self._pools.wan is None:
             return ()
         found = {server.short_name: server for server in self._members(self._configuration.datacenter)}
@@ -73,13 +83,19 @@ class WANMembers:
         )
 
     def addresses_of(self, known: KnownDatacenter, leader: str) -> list[str]:
-        """The addresses of another datacenter's server ports, the most promising first."""
+        """
+        Return the addresses of another datacenter's server ports, in the order in which to try them: living servers
+        first, and among equals the address C{leader} first.
+        """
         alive = sorted(server.address for server in self._alive(known.name))
         stored = [server.rpc for server in known.servers if server.rpc]
         return sorted(dict.fromkeys([*alive, *stored]), key=lambda address: (address not in alive, address != leader))
 
     async def configured_addresses(self, known: KnownDatacenter) -> list[str]:
-        """The hosts of C{retry_join_wan}, with the ports that the servers of a datacenter have had."""
+        """
+        Return more addresses at which to look for another datacenter's servers: each host of C{retry_join_wan}, with
+        the ports that those servers have had and with this server's own port number.
+        """
         configuration, network = self._configuration, self._network
         start = program_starter(network.clock)
         joins = await resolve_entries(configuration.retry_join_wan, configuration, network, start, keep_ports=False)
@@ -90,9 +106,10 @@ class WANMembers:
 
     async def join(self, report: DatacenterReport) -> None:
         """
-        Join the servers of a datacenter, unless one of them is alive in the pool.
+        Join the servers of the reporting datacenter in the WAN pool, unless one of these servers is alive in the pool
+        already.
 
-        @raise Unavailable: none is afterwards.
+        @raise Unavailable: none of these servers is alive in the pool afterwards.
         """
         name, addresses = report.authority.datacenter, [server.wan for server in report.servers if server.wan]
 
@@ -115,9 +132,11 @@ class WANMembers:
 
     def join_primary(self, founding: Founding | None) -> Deferred[None]:
         """
-        Try to join the primary before a new datacenter begins to replicate, which would fail otherwise.
+        Try to join the primary datacenter's servers in the WAN pool, for at most L{FIRST_JOIN_SECONDS}. A new
+        datacenter does this before it begins to replicate, which would fail otherwise. The returned Deferred does not
+        fail.
 
-        @param founding: None when it is complete.
+        @param founding: the new datacenter's founding; None if it is complete, in which case nothing is joined.
         """
         name = self._configuration.primary_datacenter
         primary = None if founding is None else known_datacenter(founding.cluster, name)
@@ -129,7 +148,9 @@ class WANMembers:
         return joining.addTimeout(FIRST_JOIN_SECONDS, self._network.clock).addBoth(lambda _: None)
 
     def prune(self, datacenter: str, kept: Collection[str]) -> None:
-        """Remove the failed members of a datacenter, except those with these node names."""
+        """
+        Remove the failed servers of a datacenter from the WAN pool, except the servers whose node names are in C{kept}.
+        """
         wan = self._pools.wan
         for server in self._members(datacenter):
             if wan is not None and server.status is MemberStatus.FAILED and server.short_name not in kept:
