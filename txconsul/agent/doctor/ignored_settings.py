@@ -70,7 +70,7 @@ class IgnoredSettings:
 
         A server that lacks the support counts even without proxies, since any dataplane may use the server.
 
-        @param token: only the entries and services that it may read are found.
+        @param token: the caller's token. Only the entries and services that it may read are found.
         """
         older = [
             member for member in members if member.status is MemberStatus.ALIVE and _lacking(member.tags.get("build"))

@@ -125,8 +125,8 @@ class Reporter:
         Keep the sources of the report, and begin to record the failures of members.
 
         @param listener_certificates: returns the certificates of listeners that nothing renews automatically.
-        @param directory, writer: for the file of L{MemberHistory}.
-        @param refused, unencrypted_wan, primaries: see L{AgentReport}.
+        @param directory, writer: where and how L{MemberHistory} writes its file.
+        @param refused, unencrypted_wan, primaries: the sources of the fields with these names in L{AgentReport}.
         @param syncs: for a maximum age in seconds, returns the durations of the Raft log's recent syncs.
         """
         self._configuration = configuration

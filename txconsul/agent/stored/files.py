@@ -39,7 +39,7 @@ class FileContent(msgspec.Struct, frozen=True):
     @ivar contact: the agent's last contact with a server when it wrote the file, in seconds since 1970.
     @ivar is_compressed: whether C{data} is compressed with zlib. Data is compressed only in the file, not in memory.
     @ivar confirmed: the item's last confirmation when the file was written. Release 0.3.0 wrote none.
-    @ivar version: see L{txconsul.agent.stored.item_records.StoredItem}.
+    @ivar version: identifies the item and its data, as in L{txconsul.agent.stored.item_records.StoredItem}.
     @ivar node_id: the node ID of the agent that wrote the file. Release 0.3.0 wrote none.
     """
 

@@ -39,7 +39,7 @@ class ContactNote(msgspec.Struct, frozen=True):
     The content of the file that notes the last contact with a server.
 
     @ivar confirmed: the last confirmations, by L{StoredItem.version}. Release 0.3.0 wrote none.
-    @ivar outdated: for that release: L{StoredItem.outdated_since}, by the names of files.
+    @ivar outdated: L{StoredItem.outdated_since} by the names of files, for release 0.3.0.
     """
 
     cluster: ClusterMarks | None = None
