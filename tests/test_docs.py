@@ -4,10 +4,12 @@ Links in the documentation and mentions of its pages in the code.
 
 from __future__ import annotations
 
+import ast
 import json
 import re
 import subprocess
 import sys
+from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -129,6 +131,48 @@ class LinkTests(SynchronousTestCase):
                 names = re.findall(r"`(\w+)`", cell)
                 wrong += [name for name in names if not any(hasattr(place, name) for place in places)]
         self.none_of(wrong)
+
+
+def without_description(parent: ast.Module | ast.ClassDef) -> Iterator[str]:
+    """Yield the public classes, functions and methods whose docstring is missing, or begins with a field or "See"."""
+    for node in parent.body:
+        if not isinstance(node, ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
+            continue
+        if node.name.startswith("_") and node.name != "__init__":
+            continue
+        docstring = ast.get_docstring(node)
+        if not docstring or docstring.startswith(("@", "See ")):
+            yield node.name
+        if isinstance(node, ast.ClassDef):
+            yield from (f"{node.name}.{name}" for name in without_description(node))
+
+
+class DocstringTests(SynchronousTestCase):
+    """The docstrings of secured clusters, of the doctor and of stored data."""
+
+    def test_described(self) -> None:
+        """Each public name has a docstring that begins by saying what it does."""
+        paths = sorted((ROOT / "txconsul").rglob("*.py"))
+        chosen = [path for path in paths if {"secure", "doctor", "stored"} & set(path.relative_to(ROOT).parent.parts)]
+        self.assertTrue(chosen)
+        wrong = [
+            f"{path.relative_to(ROOT)}: {name}"
+            for path in chosen
+            for name in without_description(ast.parse(path.read_bytes()))
+        ]
+        self.assertEqual(wrong, [], "begin each docstring with a sentence that says what the function or class does")
+
+    def test_faults(self) -> None:
+        """The rule finds each kind of fault, also in methods, and ignores private names."""
+        source = """
+class Missing:
+    def __init__(self): "@param x: a number."
+    async def pointer(self): "See L{other}."
+    def good(self): "Return nothing."
+    def _private(self): pass
+"""
+        found = [*without_description(ast.parse(source))]
+        self.assertEqual(found, ["Missing", "Missing.__init__", "Missing.pointer"])
 
 
 class VersionTests(SynchronousTestCase):
