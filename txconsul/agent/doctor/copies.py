@@ -103,8 +103,8 @@ class CopyFinder:
 
     def add_to(self, groups: ProblemGroups) -> Deferred[list[None]]:
         """
-        Ping the addresses of all suspected copies, and add a problem to C{groups} for each member as which several
-        agents respond.
+        Ping the addresses of all suspected copies. If several agents respond under the name or node ID of one member,
+        add a problem for that member to C{groups}.
         """
 
         def add(addresses: list[str], name: str) -> None:

@@ -96,7 +96,10 @@ class AgentRemoval(StoredPhases):
         self._shut_out_at: dict[str, float] = {}
 
     def startService(self) -> None:
-        """Leadership was gained, or a snapshot was restored."""
+        """
+        Begin to carry on the unfinished removals of agents. This is called when the server becomes the leader, and
+        after a snapshot was restored.
+        """
         self._shut_out_at.clear()
         super().startService()
 
