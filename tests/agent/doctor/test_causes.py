@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from itertools import permutations
 
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
@@ -68,6 +69,38 @@ class CauseTests(FaultTestCase):
             self.assertOneCause([self.leader], problem, self.followers[0])
             disk.sync_seconds = usual
             self.until_found(self.client, None)
+
+    def test_verySlowDisks(self):
+        """The disks are also named when one sync has just ended, and the next one has begun."""
+        self.start()
+        for server in self.cluster.servers:
+            server.disk.sync_seconds = lambda: 12
+        self.until_found(self.leader, "hanging-disk")
+        for _ in range(6):
+            self.assertIn("hanging-disk", [finding["Problem"] for finding in self.findings(self.leader)])
+            self.cluster.advance(2.3)
+
+    def test_blockedAmongServers(self):
+        self.start()
+        leader, followers = self.leader, self.followers
+        for one, other in permutations(self.cluster.servers, 2):
+            self.cluster.wire.block(one.name, other.name, "TCP", 8300)
+        for server in followers:
+            server.kill()
+            server.start()
+        self.cluster.advance(12)
+        finding = self.assertOneCause([leader], "lost-quorum", *followers)
+        self.assertRegex(finding["Cause"], f"the RPC port is blocked: .*{followers[0].address}:8300")
+
+    def test_newAddress(self):
+        """Gossip accepts it only when the old one has been dead for a while. Until then, the agent is not healthy."""
+        self.start(1)
+        self.client.kill()
+        self.client.start("10.0.1.77")
+        self.cluster.advance(15)
+        self.assertOneCause([self.client, self.leader], "failed-node", self.client)
+        self.cluster.advance(60)
+        self.assertEqual(self.findings(self.client), [])
 
     def test_serverCertificate(self):
         self.start()

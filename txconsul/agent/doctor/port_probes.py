@@ -49,8 +49,12 @@ class PortProbes:
             network.clock, lambda closed: OPEN_SECONDS if closed is None else 0.0, 2 * CONNECT_SECONDS
         )
 
-    async def closed_ports(self, servers: Iterable[ServerParts]) -> list[ClosedPort]:
-        """Try the RPC port and the gossip port of each server, and return the ports that refuse or do not respond."""
+    async def closed_ports(self, servers: Iterable[ServerParts], leader: str) -> list[ClosedPort]:
+        """
+        Try the RPC port and the gossip port of each server, and return the ports that refuse or do not respond.
+
+        @param leader: the one that this server knows. After a change, the open ports are tried again.
+        """
         probes = []
         for server in servers:
             host = f"[{server.host}]" if ":" in server.host else server.host
@@ -58,7 +62,8 @@ class PortProbes:
                 (server.address, "server RPC", self._connect_rpc),
                 (f"{host}:{server.lan_join_port}", "gossip", self._connect_gossip),
             ):
-                probes.append(self._probes.get(address, partial(self._probe, server, address, purpose, connect)))
+                probe = partial(self._probe, server, address, purpose, connect)
+                probes.append(self._probes.get((address, leader), probe))
         results = await DeferredList(probes, consumeErrors=True)  # they fail only if the request is cancelled
         return [port for _, port in results if isinstance(port, ClosedPort)]
 

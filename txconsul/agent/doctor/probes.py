@@ -20,6 +20,7 @@ from txconsul.door.method_registry import as_server, call_method
 from txconsul.endpoints.catalog.reads import node_services
 from txconsul.endpoints.kv import keys
 from txconsul.endpoints.operator import status
+from txconsul.endpoints.operator.doctor.agents import SLOW_SYNC
 from txconsul.endpoints.operator.doctor.primaries import NO_COMMON_PRIMARY, compare_primaries
 from txconsul.endpoints.operator.doctor.wording import join_names
 from txconsul.errors import (
@@ -183,11 +184,13 @@ class Probes:
         return self._commits.commit()
 
     def unfinished(self) -> tuple[UnfinishedWork, ...]:
-        """Return the writes to this server's disk that have been running for L{HANGING_SECONDS} or longer."""
-        ages = {} if self._consensus is None else self._consensus.unfinished_writes()
-        return tuple(
-            [UnfinishedWork(work=work, age=int(age * SECOND)) for work, age in ages.items() if age >= HANGING_SECONDS]
-        )
+        """Return the writes to this server's disk that hang. Right after a sync that hung, a slow one counts too."""
+        if self._consensus is None:
+            return ()
+        ages = self._consensus.unfinished_writes()
+        has_hung = max(self._consensus.recent_syncs(HANGING_SECONDS), default=0.0) >= HANGING_SECONDS
+        least = SLOW_SYNC / SECOND if has_hung else HANGING_SECONDS
+        return tuple([UnfinishedWork(work=work, age=int(age * SECOND)) for work, age in ages.items() if age >= least])
 
     # ---- one round ----
 

@@ -190,7 +190,8 @@ class Reporter:
         summarizing = None if clients is None else Deferred.fromCoroutine(clients.summarize(authorizer, missed))
         probing, asking = self.outcomes.run(), self._datacenters.links()
         closed = await self.ports.closed_ports(
-            [server for server in servers if server.name != name and server.status is MemberStatus.ALIVE]
+            [server for server in servers if server.name != name and server.status is MemberStatus.ALIVE],
+            "" if self._server is None else self._server.consensus.leader_address,
         )
         space = await measuring
         flapping = await self._flapping(authorizer)

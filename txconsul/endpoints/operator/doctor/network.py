@@ -70,7 +70,10 @@ def _check_clients(examination: Examination) -> Iterator[Finding]:
     seen = [client for report in reports for client in report.failed_clients]
     earliest = {client.node: client for client in sorted(seen, key=lambda client: -unpack_time(client.failed_at))}
     count = max([len(earliest), *[report.failed_client_count for report in reports]])
-    if earliest.pop(examination.reports[0].node, None):  # it has come back a moment ago
+    # The asked agent runs. It has come back a moment ago, unless the leader still takes it for failed.
+    own = examination.reports[0].node
+    if own in earliest and all(client.node != own for client in best_report(examination).failed_clients):
+        del earliest[own]
         count -= 1
     names = sorted(earliest)
     observers = (conditions.reachable(reports[0].node),) if len(reports) == 1 else ()

@@ -146,7 +146,7 @@ def _hanging_disk(report: AgentReport, severity: str) -> Finding:
     return Finding(
         problem="hanging-disk",
         title=title,
-        cause=f"{title}: {oldest.work} has not finished for {oldest.age // SECOND} s.",
+        cause=f"{title}: {oldest.work} has not finished for {oldest.age / SECOND:.1f} s.",
         action=f"Check the disk or volume of data_dir at {report.node}, and the kernel's log there. The server "
         "continues when the disk does. Otherwise replace the server.",
         severity=severity,

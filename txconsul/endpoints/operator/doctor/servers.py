@@ -25,6 +25,7 @@ from txconsul.records.operator.doctor import (
     SERVERS,
     STANDBY,
     WARNING,
+    AgentReport,
     Examination,
     Finding,
     NodeLink,
@@ -115,12 +116,14 @@ def _check_quorum(examination: Examination, servers: Sequence[ServerSummary]) ->
     missing = [server for server in voters if server.status != ALIVE]
     needed, alive = len(voters) // 2 + 1, len(voters) - len(missing)
     if alive < needed:
+        blocked = _with_blocked_port(examination.reports[0], missing)
         return Finding(
             problem="lost-quorum",
             title="The quorum is lost",
             cause=f"The quorum is lost: {alive} of {len(voters)} voting servers answer, and {needed} are needed. "
-            f"No answer from {join_names([_describe(server) for server in missing])}.",
-            action=START_MISSING_SERVERS,
+            f"No answer from {join_names([_describe(server) for server in missing])}."
+            + (blocked and f" The gossip port is open, but the RPC port is blocked: {blocked}."),
+            action=(blocked and f"Allow TCP to {blocked} in firewalls and security groups. ") + START_MISSING_SERVERS,
             severity=CRITICAL,
             area=SERVERS,
             since=_time_of_failure(missing, len(voters) - needed + 1),
@@ -137,6 +140,13 @@ def _check_quorum(examination: Examination, servers: Sequence[ServerSummary]) ->
         breaks=(conditions.COMMITS,),
         needs=conditions.working([server.name for server in voters]),
     )
+
+
+def _with_blocked_port(report: AgentReport, servers: Sequence[ServerSummary]) -> str:
+    """Return the addresses of the servers that accept gossip, but no connection for RPC."""
+    closed = [port.node for port in report.closed]
+    only = {port.address for port in report.closed if closed.count(port.node) == 1 and "tls: " not in port.error}
+    return ", ".join([server.address for server in servers if server.address in only])
 
 
 def _without(examination: Examination, missing: Sequence[str]) -> dict[str, Any]:
