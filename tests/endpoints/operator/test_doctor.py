@@ -12,6 +12,9 @@ from txconsul.endpoints.operator.doctor.agents import CLOCK_MAX, SLOW_SYNC
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.records.operator.doctor import (
+    AUTHORITY,
+    LISTENER_AUTHORITY,
+    MESH_INTERMEDIATE,
     MESH_ROOT,
     AgentReport,
     CertificateLife,
@@ -96,6 +99,13 @@ class RuleTests(SynchronousTestCase):
                 self.found(certificates=(life,)),
                 [("expiring-certificate", f"The HTTPS certificate of s1 {text}.")],
             )
+
+    def test_authorities(self) -> None:
+        """The doctor warns 90 days before the end of an authority, and 28 days before that of other certificates."""
+        authorities = (MESH_ROOT, AUTHORITY, LISTENER_AUTHORITY.format("gRPC"))
+        for name, days in {**dict.fromkeys(authorities, 90), MESH_INTERMEDIATE: 28, "HTTPS certificate": 28}.items():
+            lives = [CertificateLife(name=name, begins=0, ends=(1000 + left) * DAY) for left in (days - 1, days + 1)]
+            self.assertEqual([len(self.found(certificates=(life,))) for life in lives], [1, 0], name)
 
     def test_clocks(self) -> None:
         """The middle clock counts as right."""

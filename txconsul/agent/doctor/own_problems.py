@@ -103,7 +103,7 @@ class OwnProblems:
         for life in sorted(self._certificates(), key=lambda life: life.ends):
             if is_early(life.begins, now) and life.name in _CERTIFICATES:
                 yield ClientProblem(code=EARLY_CERTIFICATE, name=_CERTIFICATES[life.name], figure=life.begins)
-            elif expires_soon(life.begins, life.ends, now):
+            elif expires_soon(life.begins, life.ends, now, life.name):
                 code = EXPIRING_CERTIFICATE if now < life.ends else EXPIRED_CERTIFICATE
                 yield ClientProblem(code=code, name=_CERTIFICATES.get(life.name, ""), figure=max(life.ends, 0))
 

@@ -26,6 +26,8 @@ from txconsul.records.operator.doctor import (
 
 #: A certificate should be replaced this long before its end, or in the last part of its life if that is shorter.
 RENEW_SECONDS, RENEW_SHARE = 28 * DAY, 0.4
+#: The same for an authority. Its successor must reach all who trust it, and may have to come from another team.
+AUTHORITY_RENEW_SECONDS = 90 * DAY
 #: So shortly before its end, that is critical.
 CRITICAL_SECONDS = DAY
 
@@ -33,8 +35,9 @@ _RELOAD = "txconsul reload"
 #: What to do, and the command at its end, by purpose.
 _ACTIONS = {
     MESH_ROOT: (
-        "Change the mesh's root certificate. Save the output of txconsul connect ca get-config in a file, set another "
-        "PrivateKey and RootCert in it, or another PrivateKeyBits, and run",
+        "The leader replaces only a root that the built-in authority has generated; if that fails, see its log. To "
+        "change any other, save the output of txconsul connect ca get-config in a file, set another PrivateKey and "
+        "RootCert in it, or for Vault another RootPKIPath, and run",
         "txconsul connect ca set-config -config-file FILE",
     ),
     MESH_INTERMEDIATE: (
@@ -55,10 +58,12 @@ _ACTIONS = {
         for protocol in ("HTTPS", "gRPC")
     },
 }
+#: The purposes of the authorities that an operator may have to replace.
+_AUTHORITIES = frozenset(_ACTIONS) - {MESH_INTERMEDIATE}
 _DEFAULT_ACTION = ("Replace the certificate, and run at each such agent", _RELOAD)
 
 
-def expires_soon(not_before: float, not_after: float, now: float) -> bool:
+def expires_soon(not_before: float, not_after: float, now: float, purpose: str = "") -> bool:
     """
     Return whether a certificate has expired, or is so near its expiry that it should be replaced. All times are in
     seconds.
@@ -66,7 +71,8 @@ def expires_soon(not_before: float, not_after: float, now: float) -> bool:
     >>> expires_soon(0, 365 * 86400, 300 * 86400), expires_soon(0, 365 * 86400, 340 * 86400)
     (False, True)
     """
-    return not_after - now < min(RENEW_SECONDS, RENEW_SHARE * (not_after - not_before))
+    seconds = AUTHORITY_RENEW_SECONDS if purpose in _AUTHORITIES else RENEW_SECONDS
+    return not_after - now < min(seconds, RENEW_SHARE * (not_after - not_before))
 
 
 def agreed_time(examination: Examination) -> int:
@@ -97,7 +103,7 @@ def summarize_certificates(examination: Examination) -> list[CertificateSummary]
             nodes=tuple(sorted({*nodes[life]})),
             begins=pack_time(life.begins * SECOND),
             ends=pack_time(life.ends * SECOND),
-            expiring=expires_soon(life.begins, life.ends, now),
+            expiring=expires_soon(life.begins, life.ends, now, life.name),
         )
         for life in sorted(nodes, key=lambda life: (life.ends, life.name))
     ]
