@@ -44,6 +44,20 @@ class LeafTests(SynchronousTestCase):
         self.leaf.signed("a", at, at + 100, at)
         self.assertGreaterEqual(self.leaf.next_deadline() or 0, at + 60)
 
+    def test_early(self) -> None:
+        """A certificate that is not valid yet is replaced after a minute, unless it is valid by then."""
+        self.leaf.signed("a", 3600, 9000, 0)
+        self.assertEqual(self.leaf.next_deadline(), 60)
+        self.leaf.signed("a", 50, 9000, 0)
+        self.assertGreater(self.leaf.next_deadline() or 0, 5000)
+
+    def test_clockSetBack(self) -> None:
+        """A certificate is replaced soon if the clock is set to a time before its start."""
+        self.leaf.moved(5, 10)
+        self.assertGreaterEqual(self.leaf.next_deadline() or 0, 65)
+        self.leaf.moved(3600, 10)
+        self.assertLessEqual(self.leaf.next_deadline() or 99, 40)
+
     def test_late(self) -> None:
         """A certificate that is old when it arrives is renewed immediately."""
         self.leaf.signed("a", 0, 100, 95)

@@ -90,35 +90,45 @@ def _public_key(holder: str | x509.Certificate) -> Any:
 # ---- roots ----
 
 
-def new_root(datacenter: str, now: float, entropy: Entropy) -> tuple[str, str]:
-    """Create a root certificate, and return it with its key."""
+def new_root(datacenter: str, now: float, entropy: Entropy, earlier: float = 0.0) -> tuple[str, str]:
+    """
+    Create a root certificate, and return it with its key.
+
+    @param earlier: seconds by which its validity begins earlier than usual.
+    """
     key, pem = new_key("ec", 256, entropy)
     name = _common_name(f"txconsul agents {datacenter[:30]} {fingerprint(pem)[:16]}")
-    return _authority_certificate(name, key.public_key(), name, key, now, entropy), pem
+    return _authority_certificate(name, key.public_key(), name, key, now, entropy, earlier), pem
 
 
-def link(root: str, signer_root: str, signer_key: str, now: float, entropy: Entropy) -> str:
+def link(root: str, signer_root: str, signer_key: str, now: float, entropy: Entropy, earlier: float = 0.0) -> str:
     """Sign a root with another one, so that agents which know only that one accept its certificates."""
     certificate, issuer = read_certificate(root), read_certificate(signer_root).subject
     return _authority_certificate(
-        certificate.subject, certificate.public_key(), issuer, read_key(signer_key), now, entropy
+        certificate.subject, certificate.public_key(), issuer, read_key(signer_key), now, entropy, earlier
     )
 
 
-def with_new_root(cluster: SecureCluster, now: float, entropy: Entropy) -> SecureCluster:
-    """Make a new root the active one. The earlier roots stay trusted."""
+def with_new_root(cluster: SecureCluster, now: float, entropy: Entropy, *, is_renewal: bool = False) -> SecureCluster:
+    """
+    Make a new root the active one. The earlier roots stay trusted.
+
+    @param is_renewal: no operator has asked for it. Its validity then begins with that of the present root: if this
+        clock is ahead, the agents must still accept each other after it is set back.
+    """
     old = cluster.authority
-    root, key = new_root(old.datacenter, now, entropy)
-    links = (*old.links, link(root, old.roots[-1], cluster.private_key, now, entropy))[-LINKS_MAX:]
+    earlier = max(now - read_certificate(old.roots[-1]).not_valid_before_utc.timestamp(), 0.0) if is_renewal else 0.0
+    root, key = new_root(old.datacenter, now, entropy, earlier)
+    links = (*old.links, link(root, old.roots[-1], cluster.private_key, now, entropy, earlier))[-LINKS_MAX:]
     authority = replace(old, roots=(*old.roots, root), links=links, version=old.version + 1)
     return replace(cluster, authority=authority, private_key=key)
 
 
 def _authority_certificate(
-    subject: x509.Name, public: Any, issuer: x509.Name, key: PrivateKey, now: float, entropy: Entropy
+    subject: x509.Name, public: Any, issuer: x509.Name, key: PrivateKey, now: float, entropy: Entropy, earlier: float
 ) -> str:
     builder = (
-        _begin(subject, public, issuer, key, now, ROOT_SECONDS, entropy)
+        _begin(subject, public, issuer, key, now - earlier, ROOT_SECONDS + earlier, entropy)
         .add_extension(key_usage(digital_signature=True, key_cert_sign=True, crl_sign=True), critical=True)
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
     )

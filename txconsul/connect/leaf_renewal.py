@@ -47,7 +47,7 @@ class Leaf:
     def __init__(self, rng: Random) -> None:
         self._rng = rng
         self._signer = self._active = ""
-        self._ends = 0.0
+        self._starts = self._ends = 0.0
         self._due: float | None = None
         self._asking = False
         self._failures = 0
@@ -77,23 +77,32 @@ class Leaf:
         """A new certificate, signed with this key, is valid from C{starts} to C{ends}."""
         self._asking = False
         self._signer = signer
-        self._ends = ends
+        self._starts, self._ends = starts, ends
         self._failures = 0
         latest = starts + (ends - starts) * LATEST_SHARE
         # If the new one has already expired, a clock is wrong, and an immediate request would not help.
         soonest = now if now < ends else now + RETRY.longest
         earliest = max(starts + (ends - starts) * EARLIEST_SHARE, soonest)
         self._due = earliest + self._rng.random() * max(latest - earliest, 0.0)
+        self._renew_if_early(now, RETRY.longest)
+
+    def _renew_if_early(self, now: float, pause: float) -> None:
+        """Replace the certificate after a pause if it is not valid by then, since a clock was wrong."""
+        if self._due is not None and now + pause < self._starts:
+            self._due = min(self._due, now + pause)
 
     def discard(self) -> None:
         """The certificate must not be used any more."""
         self._signer, self._due = "", None
 
-    def moved(self, seconds: float) -> None:
+    def moved(self, seconds: float, now: float) -> None:
         """The wall clock was changed: the certificate expires this much later, or earlier, on the driver's clock."""
+        self._starts += seconds
         self._ends += seconds
         if self._due is not None:
             self._due += seconds
+        if now < self._starts:
+            self._renew_if_early(now, self._rng.random() * SPREAD_SECONDS)
 
     def failed(self, now: float, *, busy: bool = False) -> None:
         """

@@ -17,7 +17,7 @@ ROOTS_MAX = 16
 
 
 def _created(root: str) -> float:
-    return read_certificate(root).not_valid_before_utc.timestamp() + EARLY_SECONDS
+    return read_certificate(root).not_valid_after_utc.timestamp() - ROOT_SECONDS
 
 
 def trusted_until(authority: PublicAuthority) -> list[float]:

@@ -226,7 +226,7 @@ class LeafCertificates(Service):
         if abs(set_by) >= CLOCK_SET_SECONDS:
             self._offset = offset
             for leaf in self._cached.values():
-                leaf.life.moved(-set_by)
+                leaf.life.moved(-set_by, self._clock.seconds())
                 leaf.driver.schedule_drain()
 
     # ---- queries ----

@@ -82,7 +82,7 @@ class RootRotation(StoredPhases):
         await self._writer.exclusively(partial(self._rotate, distrust))
         return self.status()
 
-    async def _rotate(self, distrust: bool = False) -> None:
+    async def _rotate(self, distrust: bool = False, *, is_renewal: bool = False) -> None:
         writer, cluster = self._writer, self._writer.cluster
         if distrust:
             await begin_distrust(writer, cluster)
@@ -92,7 +92,7 @@ class RootRotation(StoredPhases):
                 " its rotation; with -distrust they all leave it now"
             )
         else:
-            await writer.put(with_new_root(cluster, writer.now(), writer.entropy))
+            await writer.put(with_new_root(cluster, writer.now(), writer.entropy, is_renewal=is_renewal))
         self._log.info(
             "The agents' authority has a new root: fingerprint={root}",
             root=fingerprint(writer.cluster.authority.roots[-1]),
@@ -132,7 +132,7 @@ class RootRotation(StoredPhases):
             return self._distrust if self._is_overdue(cluster) or not self._late(cluster) else POLL_SECONDS
         if (needed := needed_roots(authority, now)) != authority.roots:
             return partial(self._trust_only, needed)
-        return self._rotate if is_due_for_renewal(authority, now) else CHECK_SECONDS
+        return partial(self._rotate, is_renewal=True) if is_due_for_renewal(authority, now) else CHECK_SECONDS
 
     def _is_overdue(self, cluster: SecureCluster) -> bool:
         root, now = cluster.authority.roots[-1], self._clock.seconds()
