@@ -19,6 +19,7 @@ from simulation.raft_cluster import RaftWorld
 from simulation.secured.world import SecuredWorld
 from simulation.seeds import discard_log, simulate, simulate_all
 from simulation.single_faults.world import DoctorWorld
+from simulation.years.world import YearsWorld
 from simulation.zones.world import ZonesWorld
 
 _ABOUT = "Simulate clusters with faults: run many seeds, or repeat a failed one."
@@ -37,7 +38,8 @@ def _parser() -> argparse.ArgumentParser:
     secured = kinds.add_parser(SecuredWorld.kind, help="two years of a secured cluster, with long pauses")
     doctor = kinds.add_parser(DoctorWorld.kind, help="one long fault at a time, and what the doctor says about it")
     zones = kinds.add_parser(ZonesWorld.kind, help="redundancy zones that lose servers, are lost, and return")
-    for kind in (raft, agents, nodes, federation, outages, secured, doctor, zones):
+    years = kinds.add_parser(YearsWorld.kind, help="25 years of a secured federation with the mesh")
+    for kind in (raft, agents, nodes, federation, outages, secured, doctor, zones, years):
         _add_world_options(kind)
     gossip = kinds.add_parser("gossip", help="pools of gossip nodes: what they do, measured in virtual time")
     gossip.add_argument("experiments", nargs="*", metavar="EXPERIMENT", help=f"{', '.join(EXPERIMENTS)}; else all")

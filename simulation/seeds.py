@@ -23,9 +23,20 @@ from simulation.outages.world import OutagesWorld
 from simulation.raft_cluster import RaftWorld
 from simulation.secured.world import SecuredWorld
 from simulation.single_faults.world import DoctorWorld
+from simulation.years.world import YearsWorld
 from simulation.zones.world import ZonesWorld
 
-World = RaftWorld | AgentsWorld | NodesWorld | DatacentersWorld | OutagesWorld | SecuredWorld | DoctorWorld | ZonesWorld
+World = (
+    RaftWorld
+    | AgentsWorld
+    | NodesWorld
+    | DatacentersWorld
+    | OutagesWorld
+    | SecuredWorld
+    | DoctorWorld
+    | ZonesWorld
+    | YearsWorld
+)
 #: A report about the violated invariant, or None; and how many histories were checked.
 Result = tuple[str | None, int]
 

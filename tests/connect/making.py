@@ -27,6 +27,12 @@ def authority(seed: int, bits: int = 256) -> tuple[PrivateKey, x509.Certificate]
     return made, read_certificate(signing.root(made, seed, f"root {seed}", AuthorityID(TRUST), NOW, 3600))
 
 
+def supplied_root(seed: int, lifetime: float) -> dict[str, str]:
+    """Return the settings of the built-in authority for an operator's root, which is valid for so many seconds."""
+    made, pem = signing.new_key("ec", 256, Random(seed).randbytes)
+    return {"PrivateKey": pem, "RootCert": signing.root(made, seed, f"root {seed}", AuthorityID(TRUST), NOW, lifetime)}
+
+
 def request(id: SpiffeID, *names: str, seed: int = 99) -> str:
     """Return a certificate signing request."""
     return signing.new_request(id, key(seed), names, ())

@@ -5,7 +5,8 @@ The record of the active root also has the intermediate certificate that signs l
 there is one. It is the last of C{intermediate_certs}, and C{signing_key_id} names its key.
 
 An inactive root without C{signing_key_id} is I{announced}: a new primary datacenter will sign under it once it is
-trusted everywhere. An inactive root without C{rotated_out_at} is never removed, also by Consul.
+trusted everywhere. An inactive root without C{rotated_out_at} is never removed, also by Consul. If
+it has a cross-signed certificate, it is the I{successor} of the active root, which the leader is just replacing.
 
 Source: the roots that Consul's leaders write.
 """
@@ -27,6 +28,10 @@ from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.mesh.ca import CARoot
 from txconsul.records.raft.log import NO_TIME
+
+_YEAR_SECONDS = 365 * 86400.0
+#: A generated root is replaced so long before its end. That is twice the longest lifetime of leaf certificates.
+REPLACE_SECONDS = 2 * _YEAR_SECONDS
 
 _read_certificate = lru_cache(4)(read_certificate)
 
@@ -56,6 +61,31 @@ def with_announced(roots: Iterable[CARoot], root: CARoot, now: float) -> tuple[C
     """The roots with C{root} as the announced one."""
     others = with_trusted([other for other in roots if other.id != root.id], (), now)
     return (*others, replace(root, active=False, signing_key_id=""))
+
+
+def is_due_for_replacement(root: CARoot, lifetime: float, now: float) -> bool:
+    """
+    Return whether a generated root ends within L{REPLACE_SECONDS}, and within half of its lifetime.
+
+    @param lifetime: that of a new root.
+    """
+    begins, ends = unpack_time(root.not_before) / SECOND, unpack_time(root.not_after) / SECOND
+    return ends - now <= min(REPLACE_SECONDS, (ends - begins) / 2, lifetime / 2)
+
+
+def successor_begins(root: CARoot, lifetime: float, now: float) -> float:
+    """
+    Return the start of the validity for the successor of a root. It is early, since the leader's clock may be ahead.
+
+    A short-lived root begins only a little earlier, because the doctor warns in the last part of its validity.
+    """
+    return min(now, unpack_time(root.not_before) / SECOND) if lifetime >= _YEAR_SECONDS else now - lifetime / 10
+
+
+def successor(roots: Iterable[CARoot]) -> CARoot | None:
+    """Return the root that is about to replace the active one; None if there is none."""
+    waiting = (root for root in roots if not root.active and root.rotated_out_at == NO_TIME)
+    return next((root for root in waiting if root.intermediate_certs), None)
 
 
 def with_trusted(roots: Iterable[CARoot], listed: Iterable[CARoot], now: float) -> tuple[CARoot, ...]:
@@ -100,7 +130,13 @@ def intermediate_of(root: CARoot) -> x509.Certificate | None:
 def is_due(root: CARoot, now: float) -> bool:
     """Whether the intermediate certificate must be renewed."""
     certificate = intermediate_of(root)
-    return certificate is not None and is_past_half_life(certificate, now)
+    return certificate is not None and (is_past_half_life(certificate, now) or is_early(root, now))
+
+
+def is_early(root: CARoot, now: float) -> bool:
+    """Return whether the intermediate certificate is not valid yet, as after a clock was ahead."""
+    certificate = intermediate_of(root)
+    return certificate is not None and now < certificate.not_valid_before_utc.timestamp()
 
 
 def with_intermediate(root: CARoot, pem: str, now: float) -> CARoot:

@@ -96,7 +96,12 @@ def root(key: PrivateKey, serial: int, name: str, id: AuthorityID, now: float, l
 
 
 def cross_sign(
-    certificate: x509.Certificate, issuer: x509.Certificate, key: PrivateKey, serial: int, now: float
+    certificate: x509.Certificate,
+    issuer: x509.Certificate,
+    key: PrivateKey,
+    serial: int,
+    now: float,
+    lifetime: float = CROSS_SIGNED_SECONDS,
 ) -> str:
     """
     Sign another CA's certificate, so that clients that only trust this CA accept its leaf certificates.
@@ -104,9 +109,7 @@ def cross_sign(
     @param issuer: the certificate of C{key}.
     """
     public: Any = certificate.public_key()
-    builder = certificate_builder(
-        certificate.subject, issuer.subject, public, serial, now - DRIFT_SECONDS, CROSS_SIGNED_SECONDS
-    )
+    builder = certificate_builder(certificate.subject, issuer.subject, public, serial, now - DRIFT_SECONDS, lifetime)
     for copied in certificate.extensions:
         if not isinstance(copied.value, x509.AuthorityKeyIdentifier):
             builder = builder.add_extension(copied.value, copied.critical)

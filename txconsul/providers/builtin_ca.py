@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from functools import lru_cache, partial
-from typing import cast
+from typing import NamedTuple, cast
 
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
@@ -58,6 +58,21 @@ def provider_state(configuration: CAConfiguration) -> dict[str, str] | None:
     return configuration.state or None
 
 
+class NextRoot(NamedTuple):
+    """
+    A root that is not stored yet, as PEM.
+
+    @ivar cross_signed: its certificate from the present root.
+    """
+
+    key: str
+    certificate: str
+    cross_signed: str
+
+    def __repr__(self) -> str:
+        return "<NextRoot>"
+
+
 @implementer(ICAProvider)
 class BuiltinCA:
     """The authority with one configuration. All its state is in the replicated state."""
@@ -98,28 +113,57 @@ class BuiltinCA:
             await self._write(state)
         if state.root_cert:
             return state.root_cert
-        settings = self._settings
-        key = settings.private_key
-        if not key:
-            _, key = await self._worker.run(
-                signing.new_key, settings.private_key_type, settings.private_key_bits, self._entropy
-            )
+        settings, key = self._settings, await self._root_key()
         certificate = settings.root_cert or await self._new_root(key)
         if settings.root_cert and read_certificate(settings.root_cert).public_key() != read_key(key).public_key():
             raise InvalidRequest("the root cert is for a different private key")
         await self._write(replace(state, private_key=key, root_cert=certificate))
         return certificate
 
-    async def _new_root(self, pem: str) -> str:
+    def generated_root(self) -> str:
+        """Return the stored root certificate, unless an operator has supplied it; otherwise an empty string."""
+        state = self._states().get(self._id)
+        return "" if state is None or self._settings.root_cert else state.root_cert
+
+    async def next_root(self, begins: float) -> NextRoot:
+        """
+        Create a root that can replace the present one. Clients that know only that one accept it until that one ends.
+
+        @param begins: the start of its validity, in seconds since 1970.
+        """
+        old_key, issuer = self._signing_key_and_issuer()
+        key = await self._root_key()
+        certificate = await self._new_root(key, begins)
+        ends = max(issuer.not_valid_after_utc.timestamp(), self._now()) + signing.CROSS_SIGNED_SECONDS
+        new, serial = read_certificate(certificate), await self._serial()
+        cross_signed = await self._worker.run(signing.cross_sign, new, issuer, old_key, serial, begins, ends - begins)
+        return NextRoot(key, certificate, cross_signed)
+
+    async def replace_root(self, root: NextRoot) -> None:
+        """Sign under another root from now on. The key of the present one is deleted."""
+        await self._write(CAConsulProviderState(id=self._id, private_key=root.key, root_cert=root.certificate))
+
+    async def _root_key(self) -> str:
+        """Return the key that an operator has supplied, or else a new one."""
+        settings = self._settings
+        if settings.private_key:
+            return settings.private_key
+        _, key = await self._worker.run(
+            signing.new_key, settings.private_key_type, settings.private_key_bits, self._entropy
+        )
+        return key
+
+    async def _new_root(self, pem: str, begins: float | None = None) -> str:
         try:
             key = read_key(pem)
         except BadCertificate as error:
             raise InvalidRequest(f"error generating CA: error parsing private key: {error}") from None
         name = signing.authority_name("consul", self._cluster_id, self._entropy)
         id = AuthorityID(trust_domain(self._cluster_id))
-        lifetime = self._settings.root_cert_ttl / SECOND
-        serial = await self._serial()
-        return await self._worker.run(signing.root, key, serial, name, id, self._now(), lifetime)
+        serial, now = await self._serial(), self._now()
+        begins = now if begins is None else begins
+        lifetime = now - begins + self._settings.root_cert_ttl / SECOND
+        return await self._worker.run(signing.root, key, serial, name, id, begins, lifetime)
 
     async def sign(self, request: x509.CertificateSigningRequest, names: x509.SubjectAlternativeName) -> str:
         self._signing_key_and_issuer()  # fails before a serial number is used up

@@ -20,6 +20,7 @@ from tests.agent.cluster.job_statuses import statuses
 from tests.agent.doctor.faults import KEY, ROOT, UNKNOWN, FaultTestCase, SecuredFaultTestCase, expired
 from tests.agent.doctor.traffic import DNS_PORT
 from tests.cli.invoking import invoke
+from tests.connect.making import supplied_root
 from tests.net.tls.issued import SERVER, STRANGER
 from txconsul.agent.secure.operator_parts import UnadmittedMembers
 from txconsul.agent.secure.renewal import CredentialsRenewal
@@ -81,14 +82,16 @@ def expired_certificate(test):
 
 
 def expired_root(test):
+    """A root that an operator has supplied is near its end."""
     test.start(1, 0)
     configuration = test.do(test.leader, "GET", "connect/ca/configuration")
+    configuration["Config"] |= supplied_root(1, 3650 * 86400)
     test.do(test.leader, "PUT", "connect/ca/configuration", configuration)
     test.leader.kill()
     test.leader.configuration.pop("tls", None)
     test.leader.wall_offset += 3640 * 86400
     test.leader.start()
-    configuration["Config"]["PrivateKeyBits"] = 384
+    configuration["Config"] |= supplied_root(2, 7300 * 86400)
     (test.folder / "ca.json").write_text(json.dumps(configuration))
     return test.leader, {"FILE": str(test.folder / "ca.json")}
 

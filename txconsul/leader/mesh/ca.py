@@ -10,7 +10,7 @@ Source: Consul's documentation of its certificate authority and of root rotation
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
+from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -34,6 +35,7 @@ from txconsul.language.duration import SECOND, format_duration
 from txconsul.leader.mesh.ca_state import CAChanges, CAState
 from txconsul.leader.mesh.leaf_signing import LeafSigner
 from txconsul.leader.mesh.provider_maintenance import ProviderMaintenance
+from txconsul.leader.mesh.root_replacement import end_replacement, replace_root_if_due
 from txconsul.leader.proposals import Propose
 from txconsul.metrics.jobs import Job
 from txconsul.providers.builtin_ca import BuiltinCA, provider_state
@@ -49,10 +51,12 @@ from txconsul.storage.disk_thread import Worker
 
 #: Seconds before a failed initialization is repeated.
 RETRY_SECONDS = 5.0
-#: Seconds between two checks, which remove old roots and renew the intermediate certificate.
+#: Seconds between two checks, which replace and remove old roots, and renew the intermediate certificate.
 CHECK_SECONDS = 3600.0
 #: Seconds before a failed check is repeated.
 CHECK_RETRY_SECONDS = 60.0
+#: Seconds between two looks at the time of day. If that has jumped by more, as after a suspension, a check follows.
+CLOCK_CHECK_SECONDS = 30.0
 
 
 class CertificateAuthority(Service):
@@ -119,6 +123,10 @@ class CertificateAuthority(Service):
         )
         self.is_configuring = False
         self._timer: IDelayedCall | None = None
+        self._clock_check = LoopingCall(self._check_after_jump)
+        self._clock_check.clock = clock
+        #: The difference between the time of day and the reactor's clock at the last check.
+        self._offset = 0.0
         self._maintenance = ProviderMaintenance(self._state.signer, provider_job)
 
     @property
@@ -132,6 +140,7 @@ class CertificateAuthority(Service):
         """Leadership was gained."""
         super().startService()
         self.is_configuring = True
+        self._clock_check.start(CLOCK_CHECK_SECONDS, now=False)
         self._check()
 
     def stopService(self) -> None:
@@ -139,12 +148,18 @@ class CertificateAuthority(Service):
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+        if self._clock_check.running:
+            self._clock_check.stop()
         self.is_configuring = False
         self._maintenance.stop()
         super().stopService()
 
+    def _check_after_jump(self) -> None:
+        if abs(self._now() - self._clock.seconds() - self._offset) > CLOCK_CHECK_SECONDS:
+            self._check_within(0)
+
     def _check(self) -> None:
-        self._timer = None
+        self._timer, self._offset = None, self._now() - self._clock.seconds()
         self._job.started()
         checked = self._state.changing.run(self._bring_up_to_date)
         checked.addCallbacks(self._on_checked, self._on_check_failure)
@@ -185,7 +200,7 @@ class CertificateAuthority(Service):
             await self._state.signer(self._state.configuration())
         except TxconsulError as error:
             return error
-        await self._update_intermediate()
+        await self._update_signer()
         return None
 
     async def _initialize(self) -> None:
@@ -215,7 +230,8 @@ class CertificateAuthority(Service):
         return replace(first, state=provider_state(first))
 
     async def _ensure_root(self) -> None:
-        """Create a root certificate if there is no active one."""
+        """Create a root certificate if there is no active one, and end an interrupted replacement."""
+        await end_replacement(self._state, self._now())
         if self._state.active_root() is None:
             configuration = self._state.configuration()
             root = await self._new_root(await self._state.provider(configuration), configuration)
@@ -349,22 +365,24 @@ class CertificateAuthority(Service):
 
     async def _remove_old_roots(self) -> None:
         """Remove old roots when all of their leaf certificates have expired."""
-        await self._store_roots(root_records.without_old(self._state.roots(), self._now() - 2 * self._leaf_seconds()))
-
-    async def _store_roots(self, roots: Sequence[CARoot]) -> None:
-        """Replace the roots, if these differ."""
-        if set(roots) != set(self._state.roots()):
-            await self._state.change(CARequest(op="set-roots", index=self._state.roots_index(), roots=tuple(roots)))
+        await self._state.store_roots(
+            root_records.without_old(self._state.roots(), self._now() - 2 * self._leaf_seconds())
+        )
 
     def _leaf_seconds(self) -> float:
         return AuthoritySettings.read(self._state.configuration().config).leaf_cert_ttl / SECOND
 
     # ---- the intermediate certificate ----
 
-    async def _update_intermediate(self) -> None:
-        """Renew the intermediate certificate of an external provider, and follow changes that others made there."""
+    async def _update_signer(self) -> None:
+        """
+        Renew the certificate that signs: the root of the built-in provider, or the intermediate certificate of an
+        external one. Also follow changes that others made there.
+        """
         configuration, active = self._state.configuration(), self._state.active_root()
         provider = await self._state.provider(configuration)
+        if isinstance(provider, BuiltinCA):
+            await replace_root_if_due(self._state, provider, self._now())
         if active is None or not isinstance(provider, VerifiedExternalCA):
             return
         root = await self._new_root(provider, configuration)
@@ -396,9 +414,18 @@ class CertificateAuthority(Service):
         """
         pem = await current_intermediate(provider)
         if renew or not root_records.can_sign_under(root, pem, self._now()):
+            if renew and root_records.is_early(root, self._now()):
+                ask = partial(self._ask_for_valid, ask)
             pem = await provider.renew(root.root_cert, ask)
             self._log.info("The certificate authority has a new intermediate certificate")
         return root_records.with_intermediate(root, pem, self._now())
+
+    async def _ask_for_valid(self, ask: Callable[[str], Awaitable[str]], csr: str) -> str:
+        """Refuse a certificate that is not valid yet either. Otherwise each check would renew all leaf certificates."""
+        pem = await ask(csr)
+        if self._now() < read_certificate(pem).not_valid_before_utc.timestamp():
+            raise InvalidRequest("the new intermediate certificate is not valid yet: check the clocks")
+        return pem
 
     # ---- signing ----
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TypeVar
 
@@ -160,6 +160,11 @@ class CAState:
     def change(self, request: CARequest) -> Deferred[object]:
         """Write a change to the log."""
         return self.changing.write(request)
+
+    async def store_roots(self, roots: Sequence[CARoot]) -> None:
+        """Replace the roots, if these differ."""
+        if set(roots) != set(self.roots()):
+            await self.change(CARequest(op="set-roots", index=self.roots_index(), roots=tuple(roots)))
 
     async def next_leaf_index(self, datacenter: str) -> int:
         """The index for a new leaf certificate."""

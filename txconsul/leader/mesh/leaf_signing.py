@@ -19,7 +19,7 @@ from txconsul.connect import signing
 from txconsul.connect.ca_settings import AuthoritySettings
 from txconsul.connect.certificate_parsing import authority_key_id, hex_text, nanoseconds, read_certificate, read_request
 from txconsul.connect.leaf_signing_requests import LeafSubject, read_leaf_subject
-from txconsul.connect.root_records import intermediate_of
+from txconsul.connect.root_records import intermediate_of, successor
 from txconsul.connect.spiffe import AgentID, GatewayID, ServiceID, SpiffeID
 from txconsul.endpoints.mesh.ca import NotInitialized, SigningTooOften
 from txconsul.errors import InvalidRequest, Unavailable
@@ -117,6 +117,7 @@ class LeafSigner:
             raise NotInitialized()
         self._signed_at = -inf
         check_not_expired(root, self._now())
+        next_root = successor(self._state.roots())  # the provider may have its key already
         provider, pem = await self._state.signer(configuration), ""
         try:
             pem = await provider.sign(request, names)
@@ -126,7 +127,7 @@ class LeafSigner:
                 if signer != root.signing_key_id:  # others may have changed the certificates in its service
                     self._check_provider()
         self._signed_at, self._for_user = self._clock.seconds(), True
-        return with_chain(pem, root)
+        return with_chain(pem if next_root is None else with_chain(pem, next_root), root)
 
     async def probe(self, seconds: float) -> bool:
         """See L{txconsul.door.server_context.MeshAuthority.probe}. The certificate and its key are discarded."""

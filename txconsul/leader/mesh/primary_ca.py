@@ -78,9 +78,9 @@ class PrimaryAuthority(CertificateAuthority):
                 await self._state.change(CARequest(op="set-config", config=configuration))
         await super()._ensure_root()
 
-    async def _update_intermediate(self) -> None:
+    async def _update_signer(self) -> None:
         if not await self._state.signs_as_secondary():
-            await super()._update_intermediate()
+            await super()._update_signer()
         elif not (self._has_taken_over() and await self._continue_takeover()):
             self._check_within(WAITING_CHECK_SECONDS)
 
@@ -102,7 +102,7 @@ class PrimaryAuthority(CertificateAuthority):
         if root.id != active.id:  # both datacenters may use one root, in Vault or from their settings
             announced = root_records.announced(self._state.roots())
             if announced is None or announced.id != root.id:
-                await self._store_roots(root_records.with_announced(self._state.roots(), root, self._now()))
+                await self._state.store_roots(root_records.with_announced(self._state.roots(), root, self._now()))
                 self._log.info("The certificate authority has a root of its own, and distributes it before it signs")
                 self._distributed_at, self._waiting_since = None, self._clock.seconds()
                 return False
@@ -174,5 +174,5 @@ class PrimaryAuthority(CertificateAuthority):
         former = {root.id for root in self._state.roots() if not root.active and root_records.is_of_secondary(root)}
         if former and (used := former & await self._distribution.active_roots()):
             now, roots = pack_time(int(self._now() * SECOND)), self._state.roots()
-            await self._store_roots([replace(r, rotated_out_at=now) if r.id in used else r for r in roots])
+            await self._state.store_roots([replace(r, rotated_out_at=now) if r.id in used else r for r in roots])
         await super()._remove_old_roots()

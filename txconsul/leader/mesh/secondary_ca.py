@@ -115,7 +115,7 @@ class SecondaryAuthority(CertificateAuthority):
         response = await call_method(self._ask, ca.roots, request, Context())
         await self._source().before_applying(version)
         self._primary_roots = tuple(response.value.roots)
-        await self._state.changing.run(self._update_intermediate)
+        await self._state.changing.run(self._update_signer)
         return response.index
 
     def _primary_root(self) -> CARoot | None:
@@ -137,13 +137,13 @@ class SecondaryAuthority(CertificateAuthority):
             listed = [
                 root for root in self._primary_roots if root.external_trust_domain == active.external_trust_domain
             ]
-            await self._store_roots(root_records.with_trusted(self._state.roots(), listed, self._now()))
+            await self._state.store_roots(root_records.with_trusted(self._state.roots(), listed, self._now()))
 
     async def _remove_old_roots(self) -> None:
         listed, roots = {root.id for root in self._primary_roots}, self._state.roots()
         recent = root_records.without_old(roots, self._now() - 2 * self._leaf_seconds())
         if listed:  # otherwise it is not known which are in use
-            await self._store_roots([root for root in roots if root in recent or root.id in listed])
+            await self._state.store_roots([root for root in roots if root in recent or root.id in listed])
 
     # ---- the intermediate certificate ----
 
@@ -154,7 +154,7 @@ class SecondaryAuthority(CertificateAuthority):
         if self._state.active_root() is None and self._primary_roots:
             await self._use(self._state.configuration())
 
-    async def _update_intermediate(self) -> None:
+    async def _update_signer(self) -> None:
         """Get an intermediate certificate for the primary's active root, if there is none or it is due."""
         if not (self.running and self._primary_roots):
             return

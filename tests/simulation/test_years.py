@@ -1,0 +1,103 @@
+"""Years of a secured federation without an operator; and renewals that are left out, which the rules must notice."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from simulation.seeds import simulate
+from simulation.years import world
+from simulation.years.world import YEAR, YearsWorld
+from tests import SEED_BASE, long_search, slow, tries
+from txconsul.agent.secure import secured_agent
+from txconsul.connect import agents_authority, root_records
+from txconsul.connect.leaf_renewal import Leaf
+from txconsul.leader.secure import root_rotation
+from txconsul.providers.builtin_ca import BuiltinCA
+
+
+def shorten(case, off=4 * YEAR):
+    """Let the worlds of a test end after the first new root of the mesh. All machines are off for so many seconds."""
+    case.patch(world, "YEARS", 7.9)
+    case.patch(world, "ROUNDS", {"shutdown": 1})
+    case.patch(world, "SHUTDOWNS", ((off, off),))
+
+
+class YearsTests(SynchronousTestCase):
+    """No rule is violated."""
+
+    @slow
+    def test_eachRoot(self):
+        """Each kind of round, and then eight years in which each root is replaced; that of the mesh by two leaders."""
+        rounds = [*world.ROUNDS]
+        shorten(self)
+        self.patch(world, "INTERRUPTIONS", {"2": 1})
+        self.patch(world, "ABSENCES", world.ABSENCES[-1:])
+        short = YearsWorld(4, first_rounds=rounds)  # this seed has three servers in the primary datacenter
+        short.run()
+        for rule in ("new root of mesh", "new root of dc1", "new root of dc2", "tokens_end", "interruptions"):
+            self.assertGreater(short.checked[rule], 0, rule)
+
+    @long_search
+    def test_seeds(self):
+        """25 years, from one end of a certificate to the next. That takes minutes, so only a larger search does it."""
+        for seed in range(SEED_BASE, SEED_BASE + tries(1) // 10):
+            report = simulate(seed, kind="years")
+            if report is not None:
+                self.fail("\n" + report)
+
+
+@long_search
+class MissingRenewalTests(SynchronousTestCase):
+    """The simulation fails without each renewal."""
+
+    def assertFinds(self, rule, text, off=4 * YEAR):
+        """A short world violates a rule."""
+        shorten(self, off)
+        report = simulate(1, 1, kind="years") or "nothing was found"
+        self.assertRegex(report.splitlines()[0], rf"{text}.*\(({rule})\)")
+
+    def test_agentCertificate(self):
+        """Agents that do not renew their certificates."""
+        self.patch(secured_agent, "_is_due", lambda certificate, now: False)
+        self.assertFinds("certificates_are_renewed", "the certificate of an agent")
+
+    def test_agentsRoot(self):
+        """Leaders that do not replace the root of the agents."""
+        self.patch(root_rotation, "is_due_for_renewal", lambda authority, now: False)
+        self.assertFinds("roots_are_replaced", "dc1, dc2")
+
+    def test_agentsRootBeginsLate(self):
+        """A new root of the agents that is not valid after the clocks are set back."""
+        self.patch(root_rotation, "with_new_root", lambda *given, is_renewal: agents_authority.with_new_root(*given))
+        self.assertFinds("doctor_is_healthy|users_succeed", "")
+
+    def test_leaf(self):
+        """Agents that do not notice that the time of day has passed the end of a service's certificate."""
+        self.patch(Leaf, "moved", lambda leaf, seconds, now: None)
+        self.assertFinds("users_succeed", r"has expired \(at depth 0\)")
+
+    def test_earlyLeaf(self):
+        """Agents that keep a service's certificate that is not valid yet."""
+        self.patch(Leaf, "_renew_if_early", lambda leaf, now, pause: None)
+        self.assertFinds("users_succeed", r"not yet valid.* \(at depth 0\)")
+
+    def test_intermediate(self):
+        """A secondary datacenter that keeps its first intermediate certificate."""
+        self.patch(root_records, "is_due", lambda root, now: False)
+        self.assertFinds("doctor_is_healthy", "intermediate certificate .* expires in", off=0.95 * YEAR)
+
+    def test_meshRoot(self):
+        """A leader that does not replace the root of the mesh."""
+        self.patch(root_records, "is_due_for_replacement", lambda root, lifetime, now: False)
+        self.assertFinds("roots_are_replaced", "mesh")
+
+    def test_crossSigning(self):
+        """A new root of the mesh that the old one has not signed."""
+        next_root = BuiltinCA.next_root
+
+        async def self_signed(provider, begins):
+            root = await next_root(provider, begins)
+            return root._replace(cross_signed=root.certificate)
+
+        self.patch(BuiltinCA, "next_root", self_signed)
+        self.assertFinds("sidecars_trust_each_other|roots_are_cross_signed", "refuse")

@@ -1,0 +1,69 @@
+"""
+Replaces a root that the built-in certificate authority has generated, before it ends.
+
+The configuration stays the same, so the new key takes the place of the old one in the state. That needs three writes,
+all with Consul's commands:
+
+  1. The new root is added as the successor of the active one, with its cross-signed certificate. Proxies trust it.
+  2. The provider gets the new key.
+  3. The successor becomes the active root.
+
+After the first write, another leader begins anew. After the second, it does the third.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+from twisted.logger import Logger
+
+from txconsul.connect import root_records
+from txconsul.connect.ca_settings import AuthoritySettings
+from txconsul.connect.certificate_parsing import root_record
+from txconsul.errors import Unavailable
+from txconsul.language.duration import SECOND
+from txconsul.leader.mesh.ca_state import CAState
+from txconsul.providers.builtin_ca import BuiltinCA
+from txconsul.records.mesh.ca import CAConfiguration, CARoot
+
+_log = Logger("txconsul.leader")
+
+
+async def replace_root_if_due(state: CAState, provider: BuiltinCA, now: float) -> None:
+    """
+    Replace the active root, if the provider has generated it and it ends soon.
+
+    @raise Unavailable: another leader has changed the CA while this one made the key.
+    """
+    configuration, roots, active = state.configuration(), state.roots(), state.active_root()
+    lifetime = AuthoritySettings.read(configuration.config).root_cert_ttl / SECOND
+    if active is None or not root_records.is_due_for_replacement(active, lifetime, now):
+        return
+    if not _has_generated(provider, configuration, active):
+        return
+    new = await provider.next_root(root_records.successor_begins(active, lifetime, now))
+    root = root_record(new.certificate, configuration.provider, configuration.cluster_id)
+    if (state.configuration(), state.roots()) != (configuration, roots):
+        raise Unavailable("the CA was changed in the meantime")
+    await state.store_roots([*roots, replace(root, active=False, intermediate_certs=(new.cross_signed,))])
+    if (stored := root_records.successor(state.roots())) is None or stored.id != root.id:
+        raise Unavailable("the roots were changed in the meantime")
+    await provider.replace_root(new)
+    await end_replacement(state, now)
+
+
+async def end_replacement(state: CAState, now: float) -> None:
+    """Activate the successor of the root if the provider has its key. Otherwise it has never signed, and is removed."""
+    configuration, successor = state.configuration(), root_records.successor(state.roots())
+    if successor is None:
+        return
+    provider = await state.provider(configuration) if configuration.provider == "consul" else None
+    if isinstance(provider, BuiltinCA) and _has_generated(provider, configuration, successor):
+        await state.store_roots(root_records.with_active(state.roots(), replace(successor, active=True), now))
+        _log.info("The certificate authority has replaced its root, which was near its end")
+    else:
+        await state.store_roots([root for root in state.roots() if root.id != successor.id])
+
+
+def _has_generated(provider: BuiltinCA, configuration: CAConfiguration, root: CARoot) -> bool:
+    pem = provider.generated_root()
+    return bool(pem) and root_record(pem, configuration.provider, configuration.cluster_id).id == root.id
