@@ -21,15 +21,16 @@ import subprocess
 import sys
 import threading
 import time
+import traceback
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import ExitStack, nullcontext
 from datetime import datetime
 from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from benchmarks.agents import ENVIRONMENT, program_command
+from benchmarks.agents import program_command
 from benchmarks.production_clients import DB_PORT, UPSTREAM_PORT, Clients, Outages, fill_catalog, mesh_status
 from benchmarks.production_flood import DEFAULT_RATE, Flood
 from benchmarks.secured import (
@@ -37,12 +38,15 @@ from benchmarks.secured import (
     HTTPS_PORT,
     Datacenter,
     SecuredAgent,
+    program_environment,
     secured_datacenter,
     wait_for,
 )
 
 KILL_EVERY_SECONDS = 60.0
 DOWN_SECONDS = 20.0
+ROLES = ("leader", "client agent", "follower")
+ENVOY_ADMIN_PORT = 19000
 _MEMBER_FAILED = re.compile(r"^(\S+) .*Member changed node=(\S+) status=critical", re.M)
 _ELECTED = re.compile(r"^(\S+) .*Won the election", re.M)
 _LONG_TURN = re.compile(r"A turn of the reactor took long")
@@ -76,18 +80,17 @@ def start_mesh(datacenter: Datacenter, cleanup: ExitStack) -> None:
         sidecar = {"Proxy": {"LocalServiceAddress": agent.host, "Upstreams": upstreams}}
         service = {"Name": name, "Address": agent.host, "Port": DB_PORT, "Connect": {"SidecarService": sidecar}}
         datacenter.connect(agent, token).put("agent/service/register", service)
-        environment = {
+        environment = program_environment(agent.program) | {
             "CONSUL_HTTP_ADDR": f"https://{agent.host}:{HTTPS_PORT}",
             "CONSUL_GRPC_ADDR": f"https://{agent.host}:{GRPC_TLS_PORT}",
             "CONSUL_HTTP_TOKEN": token,
             "CONSUL_CACERT": datacenter.ca_file,
             "CONSUL_GRPC_CACERT": datacenter.ca_file,
         }
-        flags = [f"-sidecar-for={name}", f"-admin-bind={agent.host}:19000", "--", "--disable-hot-restart"]
+        flags = [f"-sidecar-for={name}", f"-admin-bind={agent.host}:{ENVOY_ADMIN_PORT}"]
+        command = [*program_command(agent.program), "connect", "envoy", *flags, "--", "--disable-hot-restart"]
         log = cleanup.enter_context((datacenter.directory / f"envoy-{name}.log").open("w"))
-        envoy = subprocess.Popen(
-            [*program_command(""), "connect", "envoy", *flags], env=ENVIRONMENT | environment, stdout=log, stderr=log
-        )
+        envoy = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
         cleanup.callback(envoy.wait)
         cleanup.callback(envoy.kill)
     wait_for(lambda: mesh_status(web.host, "/allowed") == 200, "a request through the mesh")
@@ -100,11 +103,19 @@ def find_leader(datacenter: Datacenter) -> SecuredAgent:
     return next(server for server in datacenter.servers if server.host == host)
 
 
+def kill_and_restart(datacenter: Datacenter, agent: SecuredAgent) -> None:
+    """Kill an agent, start it again after a while, and wait until it knows the leader."""
+    agent.kill()
+    time.sleep(DOWN_SECONDS)
+    agent.start()
+    wait_for(partial(datacenter.connect(agent).get, "status/leader"), f"{agent.name} to start")
+
+
 def kill_agents(datacenter: Datacenter, outages: Outages, minutes: float) -> Counter[str]:
     """Kill and restart one agent after the other, and return how often each role was killed."""
     kills: Counter[str] = Counter()
     start = time.monotonic()
-    roles = itertools.cycle(("leader", "client agent", "follower"))
+    roles = itertools.cycle(ROLES)
     clients = itertools.cycle(datacenter.clients)
     for number in range(int(minutes * 60 / KILL_EVERY_SECONDS)):
         time.sleep(max(0.0, start + (number + 0.2) * KILL_EVERY_SECONDS - time.monotonic()))
@@ -114,23 +125,12 @@ def kill_agents(datacenter: Datacenter, outages: Outages, minutes: float) -> Cou
         elif role == "client agent":
             agent = next(clients)
         with outages.record(agent, role):
-            agent.kill()
-            time.sleep(DOWN_SECONDS)
-            agent.start()
-            wait_for(partial(datacenter.connect(agent).get, "status/leader"), f"{agent.name} to start")
+            kill_and_restart(datacenter, agent)
         kills[role] += 1
         memory = ", ".join(f"{member.resident_mb():.0f}" for member in datacenter.agents)
         print(f"minute {number + 1}: killed {agent.name} ({role}); MB: {memory}", file=sys.stderr, flush=True)
     time.sleep(max(0.0, start + minutes * 60 - time.monotonic()))
     return kills
-
-
-def count_lost_writes(datacenter: Datacenter, acknowledged: set[str]) -> int:
-    """How many of these keys are missing at any server."""
-    lost: set[str] = set()
-    for server in datacenter.servers:
-        lost |= acknowledged.difference(datacenter.connect(server).get("kv/written/?keys&stale") or ())
-    return len(lost)
 
 
 def count_lost_sessions(datacenter: Datacenter, sessions: Iterable[str]) -> int:
@@ -153,38 +153,50 @@ def _timestamp(logged: str) -> float:
     return datetime.fromisoformat(logged).timestamp()
 
 
-def report(
-    datacenter: Datacenter, clients: Clients, outages: Outages, instances: int, start: float, flood: Flood | None
-) -> bool:
-    """Print the counts, and return whether nothing went wrong."""
+def _try_count(count: Callable[..., int], *arguments: object) -> int | None:
+    """Return a count, or None if it fails, so that the other counts of a long run are still printed."""
+    try:
+        return count(*arguments)
+    except Exception:
+        traceback.print_exc()
+        return None
+
+
+def count_results(
+    datacenter: Datacenter, clients: Clients, outages: Outages, instances: int, start: float
+) -> tuple[dict[str, int], dict[str, int | None]]:
+    """Return the counts of what has happened, and those of the faults. None stands for an unknown count."""
     logs = "".join(agent.log.read_text(errors="replace") for agent in datacenter.agents)
     elections = [at for at in map(_timestamp, _ELECTED.findall(logs)) if at > start]
     faults = {
-        "sessions lost": count_lost_sessions(datacenter, clients.sessions.values()),
-        "acknowledged writes lost": count_lost_writes(datacenter, clients.acknowledged),
-        "instances wrong in the catalog": count_wrong_instances(datacenter, instances),
+        "sessions lost": _try_count(count_lost_sessions, datacenter, clients.sessions.values()),
+        "acknowledged writes lost": _try_count(clients.count_lost_writes),
+        "instances wrong in the catalog": _try_count(count_wrong_instances, datacenter, instances),
         "running agents declared failed": sum(
             not outages.covers(_timestamp(at), name) for at, name in _MEMBER_FAILED.findall(logs)
         ),
         "elections while the leader ran": sum(not outages.covers(at, "leader") for at in elections),
         "requests failed without an outage": len(clients.failures),
         "denied requests that passed the mesh": clients.wrongly_allowed,
+        "exceptions in this program": len(clients.exceptions),
         "tracebacks": logs.count("Traceback (most recent call last)"),
     }
     figures = {
-        "acknowledged writes of keys": len(clients.acknowledged),
+        "acknowledged writes of keys": clients.succeeded["key"],
         **{f"successful: {name}": count for name, count in sorted(clients.succeeded.items())},
         "requests failed during outages": clients.failed_in_outages,
         "turns of more than 250 ms": len(_LONG_TURN.findall(logs)),
         "lines of the agents' logs": logs.count("\n"),
     }
-    if flood is not None:
-        figures |= {f"flood: status {status or 'none'}": count for status, count in sorted(flood.statuses.items())}
+    return figures, faults
+
+
+def report(figures: dict[str, int], faults: dict[str, int | None]) -> bool:
+    """Print the counts, and return whether nothing went wrong."""
     print("| what | count |\n|---|---|")
     for name, count in {**figures, **faults}.items():
-        print(f"| {name} | {count:,} |")
-    print(*clients.failures[:20], sep="\n")
-    return not any(faults.values())
+        print(f"| {name} | {'unknown' if count is None else format(count, ',')} |")
+    return all(count == 0 for count in faults.values())
 
 
 def main() -> int:
@@ -206,7 +218,10 @@ def main() -> int:
             kills = kill_agents(datacenter, outages, arguments.minutes)
         time.sleep(5)  # for the last changes to reach the catalog and all servers
         print("killed:", ", ".join(f"{role} {count} times" for role, count in kills.items()))
-        return not report(datacenter, clients, outages, arguments.instances, start, flood)
+        figures, faults = count_results(datacenter, clients, outages, arguments.instances, start)
+        if flood is not None:
+            figures |= {f"flood: status {status or 'none'}": count for status, count in sorted(flood.statuses.items())}
+        return not report(figures, faults)
 
 
 if __name__ == "__main__":

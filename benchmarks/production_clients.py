@@ -7,14 +7,16 @@ import itertools
 import math
 import random
 import socket
+import sys
 import threading
 import time
+import traceback
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from typing import Any
+from typing import Any, NamedTuple
 
 from twisted.names import dns
 
@@ -44,8 +46,10 @@ class Outages:
         """Record the time of this block as an outage."""
         names, start = {agent.name, role}, time.time()
         self._outages.append((names, start, math.inf))
-        yield
-        self._outages[-1] = (names, start, time.time() + RECOVERY_SECONDS)
+        try:
+            yield
+        finally:
+            self._outages[-1] = (names, start, time.time() + RECOVERY_SECONDS)
 
     def covers(self, moment: float, *names: str) -> bool:
         """Whether an agent with one of these names or roles was down at this moment."""
@@ -85,19 +89,38 @@ def mesh_status(host: str, path: str) -> int:
         return connection.getresponse().status
 
 
+def _keep_and_show(errors: list[str], text: str) -> None:
+    errors.append(line := f"{time.strftime('%X')} {text}")
+    print(line, file=sys.stderr, flush=True)
+
+
+class Work(NamedTuple):
+    """
+    An action that one thread repeats at one agent.
+
+    @ivar period: the mean seconds from one start to the next, unless the action takes longer.
+    @ivar needed: the names and roles of the agents without which it may fail; by default its agent and the leader.
+    """
+
+    action: Callable[[SecuredAgent, Connection], None]
+    agent: SecuredAgent
+    period: float
+    needed: tuple[str, ...] = ()
+
+
 class Clients:
     """
     A request may fail while its own agent or the leader is down, or if any agent is killed while it runs.
 
-    @ivar acknowledged: the keys whose write was acknowledged.
     @ivar sessions: the IDs of the sessions, by the name of the agent that renews them.
     @ivar failures: the errors of all other requests that failed.
+    @ivar exceptions: the tracebacks of errors that are not those of a request, such as a missing field of a response.
     """
 
     def __init__(self, datacenter: Datacenter, outages: Outages, instances: int) -> None:
-        self.acknowledged: set[str] = set()
         self.succeeded: Counter[str] = Counter()
         self.failures: list[str] = []
+        self.exceptions: list[str] = []
         self.failed_in_outages = self.wrongly_allowed = 0
         self._datacenter = datacenter
         self._outages = outages
@@ -109,22 +132,30 @@ class Clients:
             agent.name: datacenter.connect(agent, self._token).put("session/create", session)["ID"]
             for agent in datacenter.agents
         }
+        self._acknowledged: set[str] = set()
         self._jobs = itertools.count()
         self._stopping = threading.Event()
         self._counting = threading.Lock()
 
+    def work(self) -> list[Work]:
+        """Return what the threads do."""
+        agents, (web, db) = self._datacenter.agents, self._datacenter.clients
+        periods = {self.key: 0.1, self.health: 0.1, self.dns: 0.1, self.check: 0.5, self.token: 1.0, self.watch: 0.1}
+        return [
+            *[Work(action, agent, period) for action, period in periods.items() for agent in agents],
+            *[Work(self.renewal, agent, 1.0) for agent in agents],
+            *[Work(self.service, agent, 0.5) for agent in (web, db)],
+            *[Work(self.ui_list, agent, 30.0) for agent in (web, db)],
+            # The mesh needs no server. It needs the agent of db, without which db counts as unhealthy.
+            Work(self.mesh, web, 0.1, (db.name,)),
+        ]
+
     @contextmanager
     def running(self) -> Iterator[None]:
         """Run all clients during this block."""
-        datacenter = self._datacenter
-        pauses = {self.key: 0.1, self.health: 0.1, self.dns: 0.1, self.check: 0.5, self.token: 1.0, self.watch: 0.1}
-        work = [(action, agent, pause) for action, pause in pauses.items() for agent in datacenter.agents]
-        work += [(self.renewal, agent, 1.0) for agent in datacenter.agents]
-        work += [(self.service, agent, 0.5) for agent in datacenter.clients]
-        work += [(self.ui_list, agent, 30.0) for agent in datacenter.clients]
-        work += [(self.mesh, datacenter.clients[0], 0.1)]
-        with ThreadPoolExecutor(len(work)) as threads:
-            running = [threads.submit(self._repeat, *arguments) for arguments in work]
+        all_work = self.work()
+        with ThreadPoolExecutor(len(all_work)) as threads:
+            running = [threads.submit(self._repeat, work) for work in all_work]
             try:
                 yield
             finally:
@@ -132,26 +163,52 @@ class Clients:
         for thread in running:
             thread.result()
 
-    def _repeat(self, action: Callable[[SecuredAgent, Connection], None], agent: SecuredAgent, pause: float) -> None:
-        # The mesh needs no server. It needs the agent of db, without which db counts as unhealthy.
-        needed = (self._datacenter.clients[1].name,) if action == self.mesh else (agent.name, "leader")
-        with closing(self._datacenter.connect(agent, self._token)) as api:
-            while not self._stopping.wait(pause * random.uniform(0.5, 1.5)):
-                start = time.time()
-                try:
-                    action(agent, api)
-                except OSError as error:
-                    interrupted = action != self.mesh and self._outages.started_between(start - 1, time.time())
-                    with self._counting:
-                        if interrupted or self._outages.covers(start, *needed):
-                            self.failed_in_outages += 1
-                        else:
-                            self.failures.append(f"{time.strftime('%X')} {action.__name__} at {agent.name}: {error}")
-                else:
-                    with self._counting:
-                        self.succeeded[action.__name__] += 1
-                if pause > 10:  # the agent may be restarted before the next request
+    def _repeat(self, work: Work) -> None:
+        due = time.monotonic()
+        with closing(self._datacenter.connect(work.agent, self._token)) as api:
+            while True:
+                due = max(due + work.period * random.uniform(0.5, 1.5), time.monotonic())
+                if self._stopping.wait(due - time.monotonic()):
+                    return
+                self._attempt(work, api)
+                if work.period > 10:  # the agent may be restarted before the next request
                     api.close()
+
+    def _attempt(self, work: Work, api: Connection) -> None:
+        """Run an action once, and count its result."""
+        action, agent, _, needed = work
+        start = time.time()
+        try:
+            action(agent, api)
+        except OSError as error:
+            interrupted = action != self.mesh and self._outages.started_between(start - 1, time.time())
+            if interrupted or self._outages.covers(start, *needed or (agent.name, "leader")):
+                with self._counting:
+                    self.failed_in_outages += 1
+            else:
+                _keep_and_show(self.failures, f"{action.__name__} at {agent.name}: {error}")
+        except Exception:
+            api.close()
+            self.add_exception(f"{action.__name__} at {agent.name}")
+        else:
+            with self._counting:
+                self.succeeded[action.__name__] += 1
+
+    def count_actions(self) -> int:
+        """Count the actions that have succeeded so far."""
+        with self._counting:
+            return self.succeeded.total()
+
+    def add_exception(self, what: str) -> None:
+        """Keep the exception that is being handled, and show it at once."""
+        _keep_and_show(self.exceptions, f"{what}: {traceback.format_exc()}")
+
+    def count_lost_writes(self) -> int:
+        """Count the keys whose write was acknowledged, and that are missing at any server."""
+        lost: set[str] = set()
+        for server in self._datacenter.servers:
+            lost |= self._acknowledged.difference(self._datacenter.connect(server).get("kv/written/?keys&stale") or ())
+        return len(lost)
 
     def _any_service(self) -> str:
         return f"service{random.randrange(self._instances // GROUP)}"
@@ -161,7 +218,7 @@ class Clients:
         key = f"written/{uuid.uuid4()}"
         if api.put(f"kv/{key}", b"value") is not True:
             raise RequestFailed(f"{key} was not written")
-        self.acknowledged.add(key)
+        self._acknowledged.add(key)
 
     def renewal(self, agent: SecuredAgent, api: Connection) -> None:
         """Renew the agent's session; at another agent while its own is down. A lost one is counted at the end."""

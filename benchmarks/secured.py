@@ -14,7 +14,7 @@ import tempfile
 import time
 import uuid
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -32,13 +32,20 @@ class RequestFailed(OSError):
 
 def wait_for(condition: Callable[[], T], what: str, seconds: float = DEADLINE_SECONDS) -> T:
     """Return the first true result of C{condition}. @raise TimeoutError: there was none in time."""
-    deadline = time.monotonic() + seconds
+    deadline, last_error = time.monotonic() + seconds, None
     while time.monotonic() < deadline:
-        with suppress(OSError):
+        try:
             if result := condition():
                 return result
+        except OSError as error:
+            last_error = f"; the last error was {error}"
         time.sleep(0.2)
-    raise TimeoutError(f"waited {seconds:g} s for {what}")
+    raise TimeoutError(f"waited {seconds:g} s for {what}{last_error or ''}")
+
+
+def program_environment(program: str) -> dict[str, str]:
+    """Return the environment for L{program_command}. An installed program must not import the code of this checkout."""
+    return {name: value for name, value in ENVIRONMENT.items() if name != "PYTHONPATH" or not program}
 
 
 class Connection:
@@ -53,15 +60,15 @@ class Connection:
         self._token = token
         self.index = 0
 
-    def request(self, method: str, path: str, body: object = None, token: str = "") -> Any:
+    def send(self, method: str, path: str, body: object = None, token: str = "") -> bytes:
         """
-        Return the decoded response; None for an empty one and for 404. C{index} is its C{X-Consul-Index} afterwards.
+        Return the body of the response, which is empty for 404. C{index} is its C{X-Consul-Index} afterwards.
 
         @raise RequestFailed: for any other status than 200.
         """
         data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         try:
-            self._connection.request(method, f"/v1/{path}", data, {"X-Consul-Token": token or self._token})
+            self._connection.request(method, path, data, {"X-Consul-Token": token or self._token})
             response = self._connection.getresponse()
             content = response.read()
         except (OSError, http.client.HTTPException) as error:
@@ -70,7 +77,11 @@ class Connection:
         if response.status not in (200, 404):
             raise RequestFailed(f"{method} {path}: {response.status} {content[:200]!r}")
         self.index = int(response.getheader("X-Consul-Index", "0"))
-        return json.loads(content) if content and response.status == 200 else None
+        return content if response.status == 200 else b""
+
+    def request(self, method: str, path: str, body: object = None, token: str = "") -> Any:
+        """Send a request for a path below C{/v1/}, and return the decoded response, or None. See L{send}."""
+        return json.loads(self.send(method, f"/v1/{path}", body, token) or b"null")
 
     def get(self, path: str, token: str = "") -> Any:
         """See L{request}."""
@@ -99,6 +110,7 @@ class SecuredAgent(Process):
     def __init__(self, directory: Path, settings: dict[str, Any], program: str) -> None:
         self.name: str = settings["node_name"]
         self.host: str = settings["bind_addr"]
+        self.data_directory = Path(settings["data_dir"])
         self.log = directory / f"{self.name}.log"
         self._file = directory / f"{self.name}.json"
         self._settings = settings
@@ -114,7 +126,7 @@ class SecuredAgent(Process):
         """Start the process."""
         command = [*program_command(self.program), "agent", "-config-file", str(self._file)]
         with self.log.open("a") as log:
-            self.process = subprocess.Popen(command, env=ENVIRONMENT, stdout=log, stderr=subprocess.STDOUT)
+            self.process = subprocess.Popen(command, env=program_environment(self.program), stdout=log, stderr=log)
 
 
 class Datacenter:
@@ -158,14 +170,18 @@ class Datacenter:
         api.close()
         return secret
 
-    def start(self, servers: int, clients: int) -> None:
-        """Start the agents, each with an agent token for its own node only. Wait until all are in the catalog."""
+    def start(self, servers: int, clients: int, **changes: object) -> None:
+        """
+        Start the agents, each with an agent token for its own node only. Wait until all are in the catalog.
+
+        @param changes: settings that replace the default ones.
+        """
         for _ in range(servers):
-            self.add_agent(servers, server=True)
+            self.add_agent(servers, server=True, **changes)
         api = self.connect(self.servers[0])
         wait_for(lambda: api.get("acl/token/self"), "the management token")
         for _ in range(clients):
-            self.add_agent(servers, server=False)
+            self.add_agent(servers, server=False, **changes)
         dns_token = self.create_token(READ_CATALOG)
         for agent in self.agents:
             own_token = self.create_token(NodeIdentities=[{"NodeName": agent.name, "Datacenter": "dc1"}])
@@ -222,7 +238,8 @@ class Datacenter:
     def run_command(self, *words: str) -> None:
         """Run a command of the CLI in the datacenter's directory."""
         command = [*program_command(self._program), *words]
-        subprocess.run(command, cwd=self.directory, env=ENVIRONMENT, check=True, capture_output=True)
+        environment = program_environment(self._program)
+        subprocess.run(command, cwd=self.directory, env=environment, check=True, capture_output=True)
 
 
 @contextmanager

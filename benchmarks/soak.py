@@ -20,16 +20,17 @@ from typing import NamedTuple
 from twisted.names import dns
 
 from benchmarks.agents import DNS_PORT
-from benchmarks.secured import READ_CATALOG, Connection, Datacenter, secured_datacenter
+from benchmarks.secured import READ_CATALOG, Connection, Datacenter, SecuredAgent, secured_datacenter
 
 THREADS = 8
 ROUNDS = 10
 
 
 class Agents(NamedTuple):
-    """One thread's connections."""
+    """One thread's connections to a server and a client agent, which C{both} lists."""
 
     datacenter: Datacenter
+    both: list[SecuredAgent]
     server: Connection
     client: Connection
 
@@ -75,7 +76,7 @@ def nodes(agents: Agents, name: str) -> None:
     agents.read(f"catalog/node/{name}")
     query = dns.Message()
     query.addQuery(f"{name}.service.consul".encode(), dns.SRV)
-    for agent in agents.datacenter.agents:
+    for agent in agents.both:
         with socket.socket(type=socket.SOCK_DGRAM) as udp:
             udp.settimeout(60)
             udp.sendto(query.toStr(), (agent.host, DNS_PORT))
@@ -102,7 +103,7 @@ def entries(agents: Agents, name: str) -> None:
 
 def queries(agents: Agents, name: str) -> None:
     """Blocking queries that time out, each on a TLS connection of its own."""
-    for agent in agents.datacenter.agents:
+    for agent in agents.both:
         with closing(agents.datacenter.connect(agent)) as connection:
             connection.get(f"kv/{name}?index=999999999&wait=1ms")
             connection.get(f"health/service/{name}?index=999999999&wait=1ms")
@@ -116,6 +117,7 @@ def cached(agents: Agents, name: str) -> None:
 KINDS: dict[str, Callable[[Agents, str], None]] = {
     churn.__name__: churn for churn in (tokens, policies, sessions, nodes, services, entries, queries, cached)
 }
+DEFAULT_KINDS = [kind for kind in KINDS if kind != "cached"]
 
 
 def measure(kinds: list[str], times: int) -> None:
@@ -123,7 +125,7 @@ def measure(kinds: list[str], times: int) -> None:
     with secured_datacenter(servers=1, clients=1) as datacenter, ThreadPoolExecutor(THREADS) as threads:
 
         def run(numbers: range) -> None:
-            agents = Agents(datacenter, *map(datacenter.connect, datacenter.agents))
+            agents = Agents(datacenter, datacenter.agents, *map(datacenter.connect, datacenter.agents))
             with closing(agents.server), closing(agents.client):
                 for number in numbers:
                     for kind in kinds:
@@ -144,7 +146,7 @@ def main() -> None:
     """Print the table."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--times", type=int, default=10_000, help="how often each kind runs")
-    default = ",".join(kind for kind in KINDS if kind != "cached")
+    default = ",".join(DEFAULT_KINDS)
     parser.add_argument("--only", default=default, help="some of %(default)s; or cached, which fills a larger cache")
     arguments = parser.parse_args()
     measure(arguments.only.split(","), arguments.times)
