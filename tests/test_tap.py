@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 
 from twisted.application.service import IServiceMaker
@@ -10,6 +11,8 @@ from twisted.plugin import getPlugins
 from twisted.python.usage import UsageError
 from twisted.trial.unittest import SynchronousTestCase
 
+from txconsul.agent.listeners.http import ui_url
+from txconsul.configuration import AGENT_FLAGS, agent_flags
 from txconsul.tap import Options
 
 
@@ -52,9 +55,27 @@ class OptionsTests(SynchronousTestCase):
         configuration = self.options("--config-file", str(path)).configuration
         self.assertEqual(configuration.data_dir, "elsewhere")
 
+    def test_webUI(self) -> None:
+        """It is on while only this machine can connect, unless a setting says otherwise. A reload agrees."""
+        for arguments, url in (
+            ([], "http://127.0.0.1:8500/ui/"),
+            (["-client", "::1", "-ui-content-path", "/x"], "http://[::1]:8500/x/"),
+            (["-client", "0.0.0.0", "-ui"], "http://localhost:8500/ui/"),
+            (["-client", "0.0.0.0", "-ui-dir", "."], "http://localhost:8500/ui/"),
+            (["-ui-dir", "."], "http://127.0.0.1:8500/ui/"),
+            (["-client", "0.0.0.0"], ""),
+            (["-hcl", 'addresses { http = "127.0.0.1 192.0.2.1" }'], ""),
+            (["-hcl", 'addresses { http = "127.0.0.1 unix:///x" }'], ""),
+            (["-ui=false"], ""),
+            (["-hcl", "ui = false"], ""),
+            (["-hcl", "ui_config { enabled = false }"], ""),
+        ):
+            options = self.options("--server", *arguments)
+            self.assertEqual((ui_url(options.configuration), ui_url(options.reread())), (url, url), arguments)
+
     def test_refused(self) -> None:
         """What cannot be used ends twist with a message that names flag or key, an unknown flag as a usage error."""
-        self.assertIn("-sever", str(self.assertRaises(UsageError, self.options, "--sever")))
+        self.assertIn('-sever; did you mean "-server"?', str(self.assertRaises(UsageError, self.options, "--sever")))
         for arguments, word in (
             (["--server", "-hcl", "colour = 1"], "colour"),
             (["--server", "-hcl", 'acl { enabled = true default_policy = "maybe" }'], "acl.default_policy"),
@@ -64,6 +85,11 @@ class OptionsTests(SynchronousTestCase):
             self.assertIn(word, str(self.assertRaises(SystemExit, self.options, *arguments)))
 
     def test_usage(self) -> None:
-        """The usage lists the agent's flags."""
+        """The usage begins with examples that work, and lists each flag once."""
+        usage = Options().getUsage()
+        examples = re.findall("^  twist txconsul (.*)", usage.partition("\n  -server\n")[0], re.M)
+        self.assertEqual([agent_flags(example.split()).rest for example in examples], [()] * 3)
+        listed = sorted(re.findall(r"^  -([\w-]+)", usage, re.M))
+        self.assertEqual(listed, sorted(flag.name for flag in AGENT_FLAGS))
         self.assertIn("-data-dir", Options().getUsage())
         self.assertIn("-data-dir", str(Options()))

@@ -2,13 +2,14 @@
 C{twist txconsul}: the agent as a Twisted application.
 
 The flags are those of the agent, with one dash or two. The defaults make C{--server --dc dc1} a working server: without
-agents to join it elects itself, and its data directory is C{./txconsul-data}.
+agents to join it elects itself, its data directory is C{./txconsul-data}, and it serves the web UI to this machine.
 """
 
 from __future__ import annotations
 
+import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from io import StringIO
@@ -17,7 +18,8 @@ from typing import Any, TextIO
 
 import msgspec
 from twisted.application.service import IService, MultiService
-from twisted.logger import ILogObserver, LogEvent, globalLogPublisher
+from twisted.logger import ILogObserver, LegacyLogObserverWrapper, LogEvent, Logger, globalLogPublisher
+from twisted.python.logfile import LogFile
 from twisted.python.usage import UsageError
 
 from txconsul.errors import not_on_windows
@@ -29,15 +31,34 @@ from txconsul.agent.lifecycle.startup import assemble, default_data_dir, explain
 from txconsul.agent.lifecycle.startup_validation import load_and_validate
 from txconsul.agent.logs.formatting import LEVELS, BackgroundLines, filter_by_level, json_line, text_line
 from txconsul.agent.logs.thread import Out
-from txconsul.configuration import AgentConfiguration
+from txconsul.configuration import AgentConfiguration, load
 from txconsul.configuration.flags import AGENT_FLAGS, AgentFlags, agent_flags
+from txconsul.configuration.sections.agent import LogSection
 from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import FlagError, HelpRequested, defaults_text
+from txconsul.language.ip_addresses import parse_ip
 from txconsul.net.interfaces import global_reactor
 from txconsul.process import handle_signals, monotonic, stop_failed
 
 #: The option of C{twist} that makes the observer for its log file.
 _LOG_FACTORY = "fileLogObserverFactory"
+#: The start of the help. L{_MAIN_FLAGS} follow, and then all others.
+_EXAMPLES = """\
+Run a single server, with its web UI at http://localhost:8500/ui/:
+  twist txconsul --server --dc dc1
+
+Run one of three servers:
+  twist txconsul --server --bootstrap-expect 3 --retry-join 10.0.0.1 --bind 10.0.0.2
+
+Run a client agent with the services that are defined in a directory:
+  twist txconsul --retry-join 10.0.0.1 --config-dir /etc/txconsul.d --data-dir /var/lib/txconsul
+"""
+_MAIN_FLAGS = (
+    *("server", "dc", "bootstrap-expect", "retry-join", "bind"),
+    *("client", "data-dir", "config-dir", "log-level", "dev"),
+)
+
+_log = Logger("txconsul.agent")
 
 
 class Options(dict[str, object]):
@@ -64,9 +85,8 @@ class Options(dict[str, object]):
         """
         reactor = global_reactor()
         try:
-            flags = agent_flags(list(options or ()))
-            flags = _with_data_dir(flags)
-            configuration = load_and_validate(flags, reactor)
+            self.reread = partial(_load, _with_data_dir(agent_flags(list(options or ()))), reactor)
+            configuration = self.reread()
         except HelpRequested:
             print(self.getUsage())
             raise SystemExit(0) from None
@@ -75,17 +95,19 @@ class Options(dict[str, object]):
             raise UsageError(str(error)) from None
         except TxconsulError as error:
             raise SystemExit(f"txconsul: {error}") from None
-        self.configuration = _with_bootstrap(configuration)
-        self.reread = lambda received={}: _with_bootstrap(load_and_validate(flags, reactor, received))
+        self.configuration = configuration
 
     def getUsage(self, width: int | None = None) -> str:
         """
-        The list of flags. After an error it is only a hint, because C{twist} prints it below the error, which would
-        scroll away.
+        Return examples and the list of flags. After an error it is only a hint, because C{twist} prints it below the
+        error, which would scroll away.
         """
         if self._refused:
             return "\nRun 'twist txconsul --help' for the list of options.\n"
-        return f"{self.getSynopsis()}\n\n{defaults_text(AGENT_FLAGS, 'Options, with one dash or two:')}"
+        flags = {flag.name: flag for flag in AGENT_FLAGS}
+        main = "".join([defaults_text([flags.pop(name)], "") for name in _MAIN_FLAGS])
+        others = defaults_text(flags.values(), "Other options:")
+        return f"{self.getSynopsis()}\n\n{_EXAMPLES}\nThe main options, with one dash or two:\n{main}\n{others}"
 
     def getSynopsis(self) -> str:
         """The usage in one line."""
@@ -93,6 +115,24 @@ class Options(dict[str, object]):
 
     def __str__(self) -> str:
         return self.getUsage()
+
+
+def _load(flags: AgentFlags, reactor: Any, received: Mapping[str, object] = {}) -> AgentConfiguration:
+    """Load the configuration, with the defaults that depend on other settings."""
+    configuration = _with_bootstrap(load_and_validate(flags, reactor, received))
+    if configuration.ui.is_served or not _is_only_local(configuration):
+        return configuration
+    # The default has the setting's deprecated name, so that false under either name overrides it.
+    ui = load(flags, defaults={"ui": True}, received=received).ui
+    return msgspec.structs.replace(configuration, ui=ui)
+
+
+def _is_only_local(configuration: AgentConfiguration) -> bool:
+    """Return whether HTTP and HTTPS listen only on loopback addresses, and no load balancer is in front of them."""
+    return all(
+        (ip := parse_ip(address.host)) is not None and ip.is_loopback and not address.is_proxied
+        for address in (*configuration.http_addresses, *configuration.https_addresses)
+    )
 
 
 def _with_data_dir(flags: AgentFlags) -> AgentFlags:
@@ -130,6 +170,59 @@ def _formatter(factory: Callable[[TextIO], ILogObserver]) -> Callable[[LogEvent]
     return format_line
 
 
+class _TwistdService(MultiService):
+    """Gives the application of C{twistd} an observer, which C{twistd} then uses in the place of its own."""
+
+    def __init__(self, observer: ILogObserver) -> None:
+        super().__init__()
+        self._observer = observer
+
+    def setServiceParent(self, parent: Any) -> None:
+        super().setServiceParent(parent)
+        parent.setComponent(ILogObserver, self._observer)
+
+
+class _RotatedFile:
+    """The log file of C{twistd}. After SIGUSR1, the thread that writes rotates it before the next line."""
+
+    def __init__(self, path: str) -> None:
+        self._file = LogFile.fromFullPath(path)
+        self._is_due = False
+        signal.signal(signal.SIGUSR1, self._on_signal)
+
+    def _on_signal(self, number: int, frame: object) -> None:
+        self._is_due = True
+
+    def write(self, text: str, /) -> None:
+        if self._is_due:
+            self._is_due = False
+            self._file.rotate()
+        self._file.write(text)
+
+    def flush(self) -> None:
+        self._file.flush()
+
+
+def _under_twistd(twistd: Mapping[str, Any], log: LogSection, open_log: Callable[[Out], ILogObserver]) -> MultiService:
+    """Return a parent for the agent that logs to where C{twistd}'s options say, with the agent's level and format."""
+    path = twistd["logfile"] or ("-" if twistd["nodaemon"] else "twistd.log")
+    if twistd["logger"]:
+        if log.json or log.level.lower() != "info":
+            _log.warn("-log-level and -log-json have no effect on the observer of twistd's option --logger")
+        return MultiService()
+    if twistd["syslog"]:
+        from twisted.python.syslog import SyslogObserver
+
+        if log.json:
+            _log.warn("-log-json has no effect with twistd's option --syslog")
+        observer: ILogObserver = LegacyLogObserverWrapper(SyslogObserver(twistd["prefix"]).emit)
+    elif path == "-" and not twistd["nodaemon"]:
+        return MultiService()  # twistd refuses this
+    else:
+        observer = open_log(sys.stdout if path == "-" else _RotatedFile(path))
+    return _TwistdService(filter_by_level(observer, log.level))
+
+
 def makeService(options: Options) -> IService:
     """
     Make the agent for these options.
@@ -161,12 +254,13 @@ def makeService(options: Options) -> IService:
         if not _twist_has("--log-level"):
             options.parent["logLevel"] = LEVELS[configuration.log.level.lower()]
 
-    parent = MultiService()
     try:
+        is_twistd = options.parent is not None and "nodaemon" in options.parent
+        open_own = partial(open_log, line=own_line)
+        parent = _under_twistd(options.parent, configuration.log, open_own) if is_twistd else MultiService()
         file = log_file(configuration)
         if file is not None:  # in addition to the log of twist's own options
-            lines = open_log(file, own_line)
-            globalLogPublisher.addObserver(filter_by_level(lines, configuration.log.level))
+            globalLogPublisher.addObserver(filter_by_level(open_own(file), configuration.log.level))
         to_syslog = syslog(configuration)
         if to_syslog is not None:
             globalLogPublisher.addObserver(filter_by_level(to_syslog, configuration.log.level))

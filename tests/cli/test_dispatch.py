@@ -144,9 +144,23 @@ class HelpTests(SynchronousTestCase):
             outcome = invoke(*name, "-h")
             shown = outcome.out.decode()
             self.assertEqual(outcome.status, 0)
-            self.assertTrue(shown.startswith("Usage: txconsul " + " ".join(name)), name)
+            self.assertRegex(shown, f"^(Usage: .*\n)?Usage: txconsul {' '.join(name)}")
             self.assertNotIn("\t", shown)
             self.assertLessEqual(max(map(len, shown.splitlines())), 80, name)
+
+    def test_hints(self) -> None:
+        """A mistyped command or flag gets the nearest one, and a word that is like none gets no hint."""
+        for words, meant in (
+            ("kv gte", "kv get"),
+            ("list-peers", "operator raft list-peers"),
+            ("docter", "doctor"),
+            ("kv get -recurs a", "-recurse"),
+            ("kv get -Stale a", "-stale"),
+            ("kv get -colour a", ""),
+            ("colour", ""),
+        ):
+            hint = invoke(*words.split()).err.splitlines()[0].partition("; did you mean ")[2]
+            self.assertEqual(hint, meant and f'"{meant}"?', words)
 
     def test_sections(self) -> None:
         """Flags about the agent stand before a command's own, each wrapped and sorted."""

@@ -34,7 +34,12 @@ from txconsul.cli.http_flags import HTTP_FLAGS
 from txconsul.testing import MemoryCluster
 
 #: The flags of the agent are settings; see tests/configuration/test_flags.py.
-FLAGS = {name: command_function(row).flags for name, row in COMMANDS.items() if row.target and name != ("agent",)}
+#: C{doctor} is the same as C{operator doctor}.
+FLAGS = {
+    name: command_function(row).flags
+    for name, row in COMMANDS.items()
+    if row.target and name not in (("agent",), ("doctor",))
+}
 WITHOUT_EFFECT = re.compile("[Ww]ithout effect|no effect|which is the default|Not available")
 #: These need a process or a data directory, so their own modules test the effects. Here they must only read each flag.
 NOT_RUN = {

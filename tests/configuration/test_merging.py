@@ -89,7 +89,7 @@ class MergeTests(SynchronousTestCase):
         for values in (DEFAULTS, DEV, FIXED, FIXED_DEV):
             decoded = decode(values, json=False)
             self.assertEqual(decoded.values, values)
-            self.assertEqual(decoded.unknown, [])
+            self.assertEqual(decoded.unknown, {})
 
 
 class OrderTests(ConfigurationTestCase):
@@ -195,7 +195,8 @@ class OrderTests(ConfigurationTestCase):
         error = self.assertRaises(ConfigurationError, self.load, f"-config-file={path}")
         self.assertEqual(
             str(error),
-            f"failed to parse {path}: 2 errors occurred:\n\t* invalid config key ports.htttp (line 1)\n"
+            f"failed to parse {path}: 2 errors occurred:\n\t* invalid config key ports.htttp (line 1)"
+            '; did you mean "ports.http"?\n'
             "\t* invalid config key colour (line 1)\n\n",
         )
         self.assertEqual((error.key, error.file), ("ports.htttp", path))

@@ -12,7 +12,7 @@ import signal
 import sys
 from pathlib import Path
 
-from tests.real.process import ROOT, TWIST, Process, ProcessTestCase
+from tests.real.process import ROOT, TWIST, Process, ProcessTestCase, until
 
 
 class TwistTests(ProcessTestCase):
@@ -69,6 +69,23 @@ class TwistTests(ProcessTestCase):
             self.wait_until_it_serves(process)
             self.put("a", "1")
             process.kill()
+
+    def test_twistd(self) -> None:
+        """Under C{twistd}, the log has the agent's format and level. An option of twistd that prevents it is named."""
+        twistd = (sys.executable, "-c", "from twisted.scripts.twistd import run; run()", "-n", "--pidfile=")
+        flags = ("txconsul", "--server", self.listening(), "-log-json")
+        for level, has_info in (("info", True), ("warn", False)):
+            path = self.directory / f"{level}.log"
+            process = self.run_program(*twistd, f"--logfile={path}", *flags, f"-log-level={level}")
+            until(lambda: self.ask("GET", "/v1/status/leader").json(), lambda: "no leader")
+            process.signal(signal.SIGTERM)
+            process.wait()
+            levels = {json.loads(line)["@level"] for line in path.read_text().splitlines()}
+            self.assertEqual("info" in levels, has_info)
+        observer = "import sys, twisted.logger\nmake = lambda: twisted.logger.textFileLogObserver(sys.stdout)\n"
+        (self.directory / "own_log.py").write_text(observer)
+        process = self.run_program(*twistd, "--logger=own_log.make", *flags)
+        process.wait_for("-log-json have no effect on the observer of twistd's option --logger")
 
     def test_badConfiguration(self) -> None:
         """A configuration that cannot be used ends it with status 1, unknown flags with 64; both with a message."""

@@ -10,12 +10,12 @@ Source: Consul's documentation of ACL rules.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from difflib import get_close_matches
 
 from txconsul.acl.resource_types import CLUSTER_WIDE, KINDS
 from txconsul.language.go.quote import quote
 from txconsul.language.hcl.scanner import HCLError
 from txconsul.language.hcl.tree import Body, Elements, Item, read
+from txconsul.language.spelling import did_you_mean, nearest
 
 #: Rules and fields of Consul Enterprise, and rules of former versions.
 _ELSEWHERE = frozenset({"namespace", "namespace_prefix", "partition", "partition_prefix", "sentinel", "sameness"})
@@ -77,5 +77,5 @@ def _unknown_name_message(what: str, name: str, known: Iterable[str]) -> str:
     if lower in _FORMER:
         return f"{what} {quote(name)} has no effect any more"
     whole = lower.removesuffix("_prefix")
-    near = [whole] if whole in CLUSTER_WIDE else get_close_matches(lower, known, 1)
-    return f"unknown {what} {quote(name)} has no effect" + (f"; did you mean {quote(near[0])}?" if near else "")
+    near = whole if whole in CLUSTER_WIDE else nearest(lower, known, similarity_min=0.6)
+    return f"unknown {what} {quote(name)} has no effect{did_you_mean(near)}"

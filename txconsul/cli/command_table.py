@@ -107,6 +107,7 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
     ),
     ("debug",): CommandRow("Record an agent's state, log and metrics into an archive", ".commands.debug:run"),
     ("env",): CommandRow("Print the variables for the secured agent of this machine", ".commands.env:run"),
+    ("doctor",): CommandRow("Find the cause of trouble in a datacenter", ".commands.operator.doctor:run"),
     ("event",): CommandRow("Send a user event to all agents of a datacenter", ".commands.event:run"),
     ("exec",): CommandRow("Run a command on many nodes", ".commands.exec:run"),
     ("force-leave",): CommandRow("Mark a failed node as left", ".commands.members:force_leave"),
@@ -170,7 +171,7 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
     ("operator", "datacenter", "forget"): CommandRow(
         "Distrust a secured datacenter that is gone", ".commands.operator.forget_datacenter:run"
     ),
-    ("operator", "doctor"): CommandRow("Find the cause of trouble in a datacenter", ".commands.operator.doctor:run"),
+    ("operator", "doctor"): CommandRow("The same as txconsul doctor", ".commands.operator.doctor:run"),
     ("operator", "export-for-consul"): CommandRow(
         "Write a secured agent's files for Consul", ".commands.operator.export_for_consul:run", on_windows=False
     ),

@@ -17,6 +17,7 @@ from txconsul.cli.command_call import CommandFunction, Connect, write_line
 from txconsul.cli.command_table import COMMANDS, ENTERPRISE_COMMANDS, SHOW_HELP, CommandRow
 from txconsul.cli.go_error_messages import go_quoted, to_bytes
 from txconsul.errors import not_on_windows
+from txconsul.language.spelling import did_you_mean, nearest
 
 #: The exit status without a command, or with an unknown one; shells use the same.
 UNKNOWN_COMMAND = 127
@@ -103,15 +104,14 @@ def _find_command(words: Sequence[str], table: Table) -> tuple[str, ...] | None:
 
 
 def _unknown_command_message(word: str, group: tuple[str, ...], table: Table) -> str:
-    """The message for a word that is none of a group's commands."""
-    from difflib import get_close_matches
-
+    """Return the message for a word that is none of a group's commands. It may be a command of another group."""
     if (*group, word) in ENTERPRISE_COMMANDS:
         return f"There is no command {go_quoted(' '.join((*group, word)))}: it belongs to Consul Enterprise"
     names = [subcommand for subcommand, _ in _subcommands(group, table)]
-    similar = get_close_matches(word, names, 1) or [name for name in names if name.startswith(word)][:1]
-    hint = f"; did you mean {go_quoted(' '.join((*group, *similar)))}?" if similar else ""
-    return f"There is no command {go_quoted(' '.join((*group, word)))}{hint}"
+    below = [name for name in table if name[-1] == word and name[: len(group)] == group]
+    similar = nearest(word, names)
+    meant = below[0] if len(below) == 1 else (*group, similar) if similar else ()
+    return f"There is no command {go_quoted(' '.join((*group, word)))}{did_you_mean(' '.join(meant))}"
 
 
 def _subcommands(group: tuple[str, ...], table: Table) -> list[tuple[str, str]]:

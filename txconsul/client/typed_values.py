@@ -13,7 +13,6 @@ import re
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from difflib import get_close_matches
 from pathlib import PurePath
 from types import NoneType
 from typing import Any, get_origin
@@ -22,6 +21,7 @@ import msgspec
 
 from txconsul.client import config_types as types
 from txconsul.client.errors import InvalidValue
+from txconsul.language.spelling import nearest
 
 #: So many unknown keys are named after one change; the others are counted.
 WARNINGS_MAX = 20
@@ -101,8 +101,8 @@ class ConfigDecoder:
         self._warned = (self._warned & conversion.texts.keys()).union(new)
         for key in new[:WARNINGS_MAX]:
             name, fields = conversion.unknown[key]
-            nearest = get_close_matches(name.lower()[:100], fields, 1, cutoff=0)
-            hint = f"; the nearest is {nearest[0]!r}" if nearest else ""
+            field = nearest(name, fields, similarity_min=0)
+            hint = f"; the nearest is {field!r}" if field else ""
             _log.warning("configuration %r: key %r matches no field%s", self._name, key, hint)
         if len(new) > WARNINGS_MAX:
             _log.warning("configuration %r: %d more keys match no field", self._name, len(new) - WARNINGS_MAX)

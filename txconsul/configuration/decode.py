@@ -25,6 +25,7 @@ from txconsul.configuration.value_types import (
     ValueKind,
 )
 from txconsul.errors import ConfigurationError
+from txconsul.language.spelling import nearest
 from txconsul.records.weak_decode import brief, opaque, unwrap_block
 
 _INTEGER_RANGES = {
@@ -33,6 +34,8 @@ _INTEGER_RANGES = {
     "uint32": (0, 2**32 - 1),
     "uint64": (0, 2**64 - 1),
 }
+#: So many unknown keys of a file get a hint, which takes time.
+_HINTS_MAX = 20
 #: The result for a value that is null or invalid.
 _OMIT = object()
 
@@ -41,11 +44,12 @@ _OMIT = object()
 class Decoded:
     """
     @ivar values: what was set, nested as in the file; keys that were not set are not there.
-    @ivar unknown: dotted keys that the schema does not have, in their order.
+    @ivar unknown: dotted keys that the schema does not have, in their order, each with the dotted key that it probably
+        means, or an empty one.
     """
 
     values: dict[str, object]
-    unknown: list[str] = field(default_factory=list)
+    unknown: dict[str, str] = field(default_factory=dict)
 
 
 def decode(
@@ -74,7 +78,7 @@ class _Decoder:
     def __init__(self, integer_type: str, place: Callable[[str], str]) -> None:
         self._integer_type = integer_type
         self._place = place
-        self.unknown: list[str] = []
+        self.unknown: dict[str, str] = {}
         self.errors: list[str] = []
         self.first_key = ""
 
@@ -101,7 +105,8 @@ class _Decoder:
             dotted = f"{name}.{key}" if name else key
             known = key if key in block.fields else folded.get(key.casefold())
             if known is None or (known != key and known in raw):
-                self.unknown.append(dotted)
+                similar = nearest(key, block.fields) if len(self.unknown) < _HINTS_MAX else ""
+                self.unknown[dotted] = similar and dotted.removesuffix(key) + similar
             elif value is not None:
                 decoded = self.decode_value(block.fields[known], value, f"{name}.{known}" if name else known)
                 if decoded is not _OMIT:

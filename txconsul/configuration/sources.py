@@ -25,6 +25,7 @@ from txconsul.language.hcl.key_line_numbers import KeyLines
 from txconsul.language.hcl.scanner import HCLError
 from txconsul.language.hcl.values import parse as parse_hcl
 from txconsul.language.jsontext import BadJSONText, parse_object
+from txconsul.language.spelling import did_you_mean
 from txconsul.language.text_file_decoding import BadText, decode_text
 
 #: Definitions of ten thousand services are about 3 MiB.
@@ -157,8 +158,8 @@ def _validate_listed_files(
 def _decode_defaults(caller_defaults: Mapping[str, object]) -> dict[str, object]:
     decoded = decode(dict(caller_defaults), json=False)
     if decoded.unknown:
-        problem = several([f"invalid config key {key}" for key in decoded.unknown])
-        raise ConfigurationError(problem, decoded.unknown[0])
+        problem = several([f"invalid config key {key}{did_you_mean(meant)}" for key, meant in decoded.unknown.items()])
+        raise ConfigurationError(problem, next(iter(decoded.unknown)))
     return decoded.values
 
 
@@ -196,7 +197,9 @@ def _add_source(sources: MergedSources, source: _Source) -> dict[str, object]:
     if ignored:
         warn(f"without effect in this release of txconsul: {', '.join(ignored)}")
     if unknown:
-        problem = several([f"invalid config key {key}{place(key)}" for key in unknown])
+        problem = several(
+            [f"invalid config key {key}{place(key)}{did_you_mean(decoded.unknown[key])}" for key in unknown]
+        )
         raise ConfigurationError(f"failed to parse {source.name}: {problem}", unknown[0], source.name)
     values = decoded.values
     moved = move_deprecated(values)

@@ -9,9 +9,11 @@ from txconsul.api.request_target import ReadDefaults
 from txconsul.api.route_definition import Route
 from txconsul.api.route_table import ROUTES, ROUTES_WITH_ACL
 from txconsul.api.settings import HTTPSettings
+from txconsul.configuration.addresses import is_wildcard
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.interfaces import INetwork
 from txconsul.language.duration import SECOND
+from txconsul.language.host_port import join_address
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.limited_worker import LimitedWorker
 from txconsul.ui.files import disabled_routes, web_routes
@@ -46,11 +48,21 @@ def http_settings(configuration: AgentConfiguration) -> HTTPSettings:
     )
 
 
+def ui_url(configuration: AgentConfiguration) -> str:
+    """Return an address at which a browser on this machine finds the web UI; empty if there is none."""
+    for scheme, addresses in (("http", configuration.http_addresses), ("https", configuration.https_addresses)):
+        for address in addresses:
+            if configuration.ui.is_served and address.host and address.port:
+                host = "localhost" if is_wildcard(address.host) else address.host
+                return f"{scheme}://{join_address(host, address.port)}{configuration.ui.content_path}"
+    return ""
+
+
 def http_routes(configuration: AgentConfiguration, network: INetwork, worker: Worker) -> list[Route]:
     """Return the routes: the API and, if it is enabled, the web UI. @param worker: reads the files of the UI."""
     ui = configuration.ui
     routes = ROUTES_WITH_ACL if configuration.acl.enabled else ROUTES
-    if not ui.enabled:
+    if not ui.is_served:
         return [*routes, *disabled_routes(ui.content_path)]
     metrics = NO_METRICS
     if ui.metrics_url:

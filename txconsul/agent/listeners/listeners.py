@@ -18,6 +18,7 @@ from txconsul.agent.listeners import reloaded_parts
 from txconsul.agent.listeners.audit_log import Auditing
 from txconsul.agent.listeners.dns import dns_server, reloadable_dns
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
+from txconsul.agent.listeners.http import ui_url
 from txconsul.agent.listeners.https import HTTPSOptions, ListenerCertificates, certificates_of, serves_envoys
 from txconsul.agent.listeners.ports import Ports
 from txconsul.agent.logs.formatting import LEVELS
@@ -149,6 +150,8 @@ class Listeners:
             secure = wrap(self._https, http, self._network.clock)
             for address in wildcard_last(config.https_addresses):
                 await self._ports.listen("HTTPS", address, secure)
+        if url := ui_url(config):
+            self._logger.info("The web UI is at {url}", url=url)
         has_grpc = bool(config.grpc_addresses) or serves_envoys(config)
         if not has_grpc and not config.dns_addresses:
             return

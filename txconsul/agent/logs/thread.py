@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from contextlib import suppress
 from threading import Condition, Thread
@@ -32,15 +33,20 @@ class LogThread:
         """@param describe_loss: returns a line that says how many lines were dropped."""
         self._out = out
         self._describe_loss = describe_loss
-        self._changed = Condition()
         self._queued: list[str] = []
         self._size = self._dropped = 0
         self._writing = self._is_slow = self._closed = False
+        self._start()
+
+    def _start(self) -> None:
+        self._process, self._changed = os.getpid(), Condition()
         self._thread = Thread(target=self._write_queued, name="log", daemon=True)
         self._thread.start()
 
     def write(self, text: str, /) -> None:
         """Queue a line."""
+        if self._process != os.getpid():  # twistd has forked to become a daemon, which has ended the thread
+            self._start()
         with self._changed:
             if self._size >= QUEUED_MAX:
                 self._dropped += 1

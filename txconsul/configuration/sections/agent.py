@@ -374,7 +374,12 @@ class DNS(Section, frozen=True, kw_only=True):
 class UI(Section, frozen=True, kw_only=True):
     """C{ui_config}."""
 
-    enabled: bool = setting("Serve the web interface.", "Enabled", dev=True, flag="ui")
+    enabled: bool = setting(
+        "Serve the web interface. Under `twist`, that is the default if HTTP and HTTPS have only loopback addresses.",
+        "Enabled",
+        dev=True,
+        flag="ui",
+    )
     dir: str = setting("Directory with a web interface of your own.", "Dir", flag="ui-dir")
     content_path: str = setting("Path of the web interface.", "ContentPath", otherwise="`/ui/`", flag="ui-content-path")
 
@@ -395,6 +400,11 @@ class UI(Section, frozen=True, kw_only=True):
         otherwise="those of Prometheus's queries",
     )
     metrics_headers: _Headers = setting("Headers for the metrics server.", key="ui_config.metrics_proxy.add_headers")
+
+    @property
+    def is_served(self) -> bool:
+        """Whether the agent serves a web interface: its own, or that of a directory."""
+        return self.enabled or bool(self.dir)
 
     @staticmethod
     def derive_fields(values: MergedValues) -> dict[str, object]:

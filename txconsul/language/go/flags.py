@@ -23,6 +23,7 @@ from txconsul.errors import TxconsulError, mask_secrets
 from txconsul.language.duration import BadDuration, format_duration, parse_duration
 from txconsul.language.go.quote import quote
 from txconsul.language.go.strconv import NumError, atoi, parse_bool, parse_float, parse_int, parse_uint
+from txconsul.language.spelling import did_you_mean, nearest
 
 
 class FlagError(TxconsulError):
@@ -201,7 +202,8 @@ def parse(flags: Iterable[Flag], arguments: Sequence[str]) -> Parsed:
         if definition is None:
             if name in ("h", "help"):
                 raise HelpRequested
-            raise FlagError(f"flag provided but not defined: -{name}")
+            similar = nearest(name, [flag.name for flag in known.values() if not flag.hidden])
+            raise FlagError(f"flag provided but not defined: -{name}{did_you_mean(similar and f'-{similar}')}")
         if not equals:
             if definition.kind.boolean:
                 text = "true"

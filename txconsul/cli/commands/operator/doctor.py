@@ -29,6 +29,7 @@ _OLDER_AGENT = "jobs, failed clients, removed servers, and the details of Consul
 @command(*CLIENT_FLAGS, DATACENTER_FLAG, Flag("detailed", BOOL, "Show all findings and consequences in full."))
 def run(call: Call) -> int:
     """
+    Usage: txconsul doctor [options]
     Usage: txconsul operator doctor [options]
 
       Looks for the cause of trouble in a datacenter: a lost quorum, failed servers
