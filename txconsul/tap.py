@@ -215,7 +215,8 @@ def _under_twistd(twistd: Mapping[str, Any], log: LogSection, open_log: Callable
 
         if log.json:
             _log.warn("-log-json has no effect with twistd's option --syslog")
-        observer: ILogObserver = LegacyLogObserverWrapper(SyslogObserver(twistd["prefix"]).emit)
+        emit: Any = SyslogObserver(twistd["prefix"]).emit
+        observer: ILogObserver = LegacyLogObserverWrapper(emit)
     elif path == "-" and not twistd["nodaemon"]:
         return MultiService()  # twistd refuses this
     else:

@@ -14,6 +14,8 @@ from pathlib import Path
 
 from tests.real.process import ROOT, TWIST, Process, ProcessTestCase, until
 
+TWISTD = (sys.executable, "-c", "from twisted.scripts.twistd import run; run()")
+
 
 class TwistTests(ProcessTestCase):
     """The agent under Twisted's own runner."""
@@ -72,12 +74,12 @@ class TwistTests(ProcessTestCase):
 
     def test_twistd(self) -> None:
         """Under C{twistd}, the log has the agent's format and level. An option of twistd that prevents it is named."""
-        twistd = (sys.executable, "-c", "from twisted.scripts.twistd import run; run()", "-n", "--pidfile=")
+        twistd = (*TWISTD, "-n", "--pidfile=")
         flags = ("txconsul", "--server", self.listening(), "-log-json")
         for level, has_info in (("info", True), ("warn", False)):
             path = self.directory / f"{level}.log"
             process = self.run_program(*twistd, f"--logfile={path}", *flags, f"-log-level={level}")
-            until(lambda: self.ask("GET", "/v1/status/leader").json(), lambda: "no leader")
+            until(lambda: self.ask("GET", "/v1/status/leader").json() or None, lambda: "no leader")
             process.signal(signal.SIGTERM)
             process.wait()
             levels = {json.loads(line)["@level"] for line in path.read_text().splitlines()}
@@ -86,6 +88,23 @@ class TwistTests(ProcessTestCase):
         (self.directory / "own_log.py").write_text(observer)
         process = self.run_program(*twistd, "--logger=own_log.make", *flags)
         process.wait_for("-log-json have no effect on the observer of twistd's option --logger")
+
+    def test_daemon(self) -> None:
+        """C{twistd} forks after it has made the agent. The log and the threads for the disk work afterwards."""
+        flags = ("--server", self.listening(), "-hcl=telemetry { enable_host_metrics = true }")
+        self.assertEqual(self.run_program(*TWISTD, "txconsul", *flags).wait(), 0)
+        pid_file = self.directory / "twistd.pid"
+        pid = until(lambda: int(pid_file.read_text()), lambda: "no process ID")
+
+        def kill() -> None:
+            if pid_file.exists():
+                os.kill(pid, signal.SIGKILL)
+
+        self.addCleanup(kill)
+        until(lambda: self.ask("GET", "/v1/status/leader").json() or None, lambda: "no leader")
+        os.kill(pid, signal.SIGTERM)
+        until(lambda: not pid_file.exists() or None, lambda: "the daemon does not stop")
+        self.assertIn("agent: Stopped", (self.directory / "twistd.log").read_text())
 
     def test_badConfiguration(self) -> None:
         """A configuration that cannot be used ends it with status 1, unknown flags with 64; both with a message."""

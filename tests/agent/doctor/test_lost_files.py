@@ -41,6 +41,7 @@ class LostFilesTests(SynchronousTestCase):
             raft.snapshots.open(snapshots(self.path)[0].name)[1].close()
             stores = (raft.log, raft.stable, raft.snapshots)
             self.files = DataFiles(self.path, stores, {"node-id": id}, worker or Inline(), self.warnings)
+            self.files.compare()
             yield raft
 
     def codes(self):

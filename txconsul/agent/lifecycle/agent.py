@@ -272,6 +272,10 @@ class Agent(ReportingMultiService):
         configuration = self._configuration
         self._basic.network.divide(self._basic.environment.begin())
         self._pid_file.write()
+        # These start a thread, which would not survive if twistd forked afterwards.
+        self._basic.data_files.compare()
+        if configuration.telemetry.enable_host_metrics:
+            self._basic.disk_usage.refresh()
         for warning in configuration.warnings:
             self._log.warn("{text}", text=warning)
         self._log.info(

@@ -42,8 +42,7 @@ class DataFiles:
         warnings: AgentWarnings,
     ) -> None:
         """
-        Start the first check of the data directory, which records the files in use. Without a data directory, nothing
-        is checked.
+        Prepare the comparisons. The first one notes which files are there. Without a data directory, there are none.
 
         @param stores: the stores of Raft. Stores from plugins name no files, and are ignored.
         @param texts: by the name of a file, a text in lower case that shows that the file is this agent's.
@@ -57,7 +56,6 @@ class DataFiles:
         #: Used only in the worker: device and inode of each needed path, and the files of L{_KEPT} that were there.
         self._identities: dict[str, tuple[int, int] | None] = {}
         self._seen: set[str] = set()
-        self.compare()
 
     def compare(self) -> None:
         """

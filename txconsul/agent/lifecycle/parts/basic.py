@@ -85,7 +85,6 @@ class BasicParts:
         metrics.gauges(self.job_registry.gauges)
         if configuration.telemetry.enable_host_metrics:
             times = CPUTimes()
-            self.disk_usage.refresh()
             metrics.gauges(lambda: host_gauges(times, self.disk_usage))
 
         self.cache_budget = CacheBudget(configuration, clock, metrics)
