@@ -79,7 +79,7 @@ class TwistTests(ProcessTestCase):
         for level, has_info in (("info", True), ("warn", False)):
             path = self.directory / f"{level}.log"
             process = self.run_program(*twistd, f"--logfile={path}", *flags, f"-log-level={level}")
-            until(lambda: self.ask("GET", "/v1/status/leader").json() or None, lambda: "no leader")
+            until(lambda: self.ask("GET", "/v1/status/leader").json(), lambda: "no leader")
             process.signal(signal.SIGTERM)
             process.wait()
             levels = {json.loads(line)["@level"] for line in path.read_text().splitlines()}
@@ -101,9 +101,9 @@ class TwistTests(ProcessTestCase):
                 os.kill(pid, signal.SIGKILL)
 
         self.addCleanup(kill)
-        until(lambda: self.ask("GET", "/v1/status/leader").json() or None, lambda: "no leader")
+        until(lambda: self.ask("GET", "/v1/status/leader").json(), lambda: "no leader")
         os.kill(pid, signal.SIGTERM)
-        until(lambda: not pid_file.exists() or None, lambda: "the daemon does not stop")
+        until(lambda: not pid_file.exists(), lambda: "the daemon does not stop")
         self.assertIn("agent: Stopped", (self.directory / "twistd.log").read_text())
 
     def test_badConfiguration(self) -> None:
