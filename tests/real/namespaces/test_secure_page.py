@@ -1,4 +1,4 @@
-"""The commands of docs/secure.md, and the last ones of docs/getting-started.md, on machines of their own."""
+"""The commands of docs/secure.md, and the secured cluster of docs/getting-started.md, on machines of their own."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class SecurePageTests(SynchronousTestCase):
 
     def test_gettingStarted(self):
         """Two servers form one datacenter, and a third one another."""
-        self.follow(self.start("getting-started.md").partition("## A secured cluster")[2])
+        self.follow(self.start("getting-started.md").partition("## A secured cluster")[2].partition("\n## ")[0])
         self.check("one$ sleep 1; txconsul catalog nodes", "Node ...", "one ...", "two ...")
         self.check("one$ sleep 1; txconsul catalog nodes -datacenter dc2", "Node ...", "far ...")
 
