@@ -9,7 +9,7 @@ from txconsul.serf.outputs import Event, EventKind, MemberEvent
 
 class ServersWithACLs:
     """
-    Warns at an agent without ACLs for as long as a server has ACLs enabled. A server that has failed still counts.
+    Warns that this agent has ACLs disabled, for as long as any server has ACLs enabled. A failed server counts too.
     """
 
     def __init__(self, warnings: AgentWarnings) -> None:

@@ -39,10 +39,11 @@ def file_certificates(
     chain: Sequence[Certificate], trusted: Sequence[Certificate], listeners: Iterable[ListenerCertificates]
 ) -> Iterator[CertificateLife]:
     """
-    Yield the lifetimes of the certificates from files, which an operator must replace before they expire.
+    Yield the lifetimes of the certificates that the agent has read from files, since an operator must replace them
+    before they expire.
 
-    These are the certificates of the agent and of its listeners, and their authorities. An authority is named once,
-    also if several listeners depend on it.
+    These are the agent's certificate, the certificates of its listeners, and the certificate authorities on which they
+    depend. An authority is yielded only once, even if several listeners depend on it.
 
     @param chain, trusted: the agent's certificates and the trusted authorities of C{tls.internal_rpc}.
     """
@@ -65,7 +66,7 @@ def authorities_in_use(chain: Sequence[Certificate], trusted: Sequence[Certifica
     Return the certificate authorities on which an agent depends.
 
     These are the issuers of the agent's certificate or, if no issuer is found, the trusted authority that expires last.
-    Other authorities in C{ca_file} may expire without harm, as the old authority does after a change.
+    Other authorities in C{ca_file} may expire without harm, such as an old authority that has been replaced.
 
     @param chain: the agent's certificate and the intermediate certificates; empty if no file gives a certificate.
     """
@@ -88,8 +89,8 @@ def _issuers(chain: Sequence[Certificate], trusted: Sequence[Certificate]) -> li
 
 def secured_certificates(issued: Identity, now: float) -> Iterator[CertificateLife]:
     """
-    Yield the lifetimes of a secured agent's active root and own certificate, but only if they are not valid yet. Their
-    expiry needs no report, because the agent renews both by itself.
+    Yield the lifetimes of a secured agent's own certificate and of the active root certificate. A lifetime is yielded
+    only if it begins in the future.
 
     @param now: in seconds since 1970.
     """

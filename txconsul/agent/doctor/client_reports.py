@@ -140,16 +140,16 @@ class ClientReports:
 
     def troubled(self, count: int) -> list[str]:
         """
-        Return the names of the client agents that most recently reported a problem, and of the agents that most
-        recently became unable to report. Each of the two groups has at most C{count} names.
+        Return the names of client agents with recent trouble: at most C{count} agents that have reported a problem, and
+        at most C{count} agents that have become unable to report. In both groups, the most recent come first.
         """
         return [name for names in (self._reports, self._unreported_since) for name in islice(reversed(names), count)]
 
     async def summarize(self, authorizer: Authorizer, missed: Iterable[str]) -> MemberProblems:
         """
-        Return the problems of all gossip members, grouped by kind, with only the names that a token may read.
+        Return the problems of all gossip members, grouped by kind, with only the names that C{authorizer} may read.
 
-        @param missed: the servers that have failed, and are still missed.
+        @param missed: the names of the failed servers that the doctor still reports as missing.
         """
         groups = ProblemGroups(authorizer)
         pinging = self._pinged.add_to(groups, missed) if self._context.status.is_leader else succeed([])

@@ -35,8 +35,9 @@ class CommitProbe:
         """
         Return a Deferred that fires when the leader has committed a Raft entry, however long that takes.
 
-        If no entry was committed recently, a barrier is proposed, unless an earlier barrier still waits. The Deferred
-        fails if this server is not the leader, or while a snapshot is being restored.
+        If no entry was committed recently, the leader proposes a barrier, an entry that changes no state. It proposes
+        none while an earlier barrier still waits. The Deferred fails if this server is not the leader, or while a
+        snapshot is being restored.
         """
         consensus = self._consensus
         if not consensus.is_leader:

@@ -38,10 +38,11 @@ _Claim = tuple[Address, str]
 
 class CopyAnnouncer:
     """
-    Announces this agent to the servers and to another agent, when the other agent has this agent's name.
+    Reports a name conflict: when another agent uses this agent's node name, it sends this agent's address to that agent
+    and to the servers.
 
-    No member passes on an address that it has ignored, so in a large pool the servers would otherwise not hear of the
-    conflict.
+    Gossip members ignore a second address for a name, and do not pass it on. So in a large pool, the servers would
+    otherwise not hear of the conflict.
     """
 
     def __init__(self, pool: GossipPool) -> None:
@@ -80,7 +81,7 @@ class CopyFinder:
     def on_member(self, member: Member, is_present: bool) -> None:
         """
         Track the node ID of a member that has joined, changed or gone. If another member already has the ID, remember
-        this member as a possible copy.
+        that this member may be a duplicate of that agent.
         """
         if not (id := member.tags.get("id")):
             return
@@ -103,8 +104,8 @@ class CopyFinder:
 
     def add_to(self, groups: ProblemGroups) -> Deferred[list[None]]:
         """
-        Ping the addresses of all suspected copies. If several agents respond under the name or node ID of one member,
-        add a problem for that member to C{groups}.
+        Add a problem to C{groups} for each agent that runs twice. To find these agents, ping the addresses that have
+        used another member's name or node ID. An agent runs twice if several agents respond under its name or ID.
         """
 
         def add(addresses: list[str], name: str) -> None:

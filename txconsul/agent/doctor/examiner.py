@@ -119,7 +119,8 @@ class Examiner:
 
     def signs(self) -> list[tuple[str, ...]]:
         """
-        Return the signs of trouble that make a server examine its datacenter for the timeline of findings.
+        Return the signs of trouble that this server sees, such as a missing leader. If a sign lasts, the server
+        diagnoses its datacenter by itself, and records the findings for C{/v1/txconsul/timeline}.
 
         A recent request for a diagnosis counts as a sign, because some faults show no other sign.
         """
@@ -128,8 +129,10 @@ class Examiner:
 
     async def examine_alone(self) -> Diagnosis:
         """
-        Return a diagnosis of this datacenter that the server makes by itself, without a request or a token. It covers
-        everything about this server, but only what the other servers tell any caller.
+        Diagnose this datacenter on the server's own initiative, without a user's request or token.
+
+        The diagnosis uses everything that this server knows. From the other servers, it gets only the facts that need
+        no permission.
         """
         return await self._examine(None, ALLOW_ALL)
 
@@ -137,8 +140,8 @@ class Examiner:
         """
         Return the doctor's diagnosis of a datacenter; an empty name means this agent's datacenter.
 
-        The token needs C{operator:read}. If no server can check the token, the diagnosis is limited. An agent that was
-        removed from a secured cluster reports only its removal.
+        The token needs C{operator:read}. If no server can check the token, the diagnosis has only a few basic facts,
+        and is marked as limited. An agent that was removed from a secured cluster reports only its removal.
         """
         if not self._reporter.is_removed:
             diagnosis = await self._diagnose(datacenter, token)
@@ -180,15 +183,19 @@ class Examiner:
 
     def dismiss(self, node: str) -> str:
         """
-        Stop reporting a node as missing, at this agent only. Return the ID of a failed server, the name of an agent
-        that the leader has not seen, or an empty string if the node was not missing.
+        Make the doctor stop reporting the node C{node} as missing, at this agent only.
+
+        If the node is a failed server, return its ID. If it is an agent that the leader expects but has not seen in
+        gossip, return its name. If it was not missing, return an empty string.
         """
         return self._reporter.dismiss(node)
 
     async def dismiss_everywhere(self, node: str, token: str) -> bool:
         """
-        Stop reporting a node as missing, at this agent and at all living txconsul servers. Return whether any of them
-        had missed the node. Do nothing for a client agent that gossip knows.
+        Make the doctor stop reporting the node C{node} as missing, at this agent and at all living txconsul servers.
+        Return whether any of them had listed the node as missing.
+
+        If the node is a client agent in the LAN gossip pool, do nothing and return False.
         """
         member = self._pools.lan.core.members.get(node)
         if member is not None and server_of(member) is None:

@@ -48,8 +48,9 @@ class KeyComparison:
     """
     Compares the gossip keys of one pool's members, while this server is the leader.
 
-    The members of a secured cluster confirm their keys by a tag. Other members are asked by Serf's query, which
-    Consul's agents know too. The query is sent only for a diagnosis, and all viewers share it.
+    In a secured cluster, each member shows a digest of its keys in a gossip tag. In other clusters, the members are
+    asked with Serf's query for keys, which Consul's agents support too. The query is sent only for a diagnosis, and
+    several diagnoses share one query.
     """
 
     def __init__(self, context: ServerContext, pools: Pools, pool: GossipPool, wall_ns: Callable[[], int]) -> None:
@@ -151,10 +152,10 @@ class KeyComparison:
 
 class PingedMembers:
     """
-    Finds out why members have failed, by pinging the most recently failed members over a stream.
+    Finds out why members have failed, by pinging the most recently failed members over TCP.
 
     A member that runs with another gossip key or with a refused certificate still responds, with an error. This server
-    opens the connection, so no other host can cause the result.
+    opens the connection, so no other host can forge the result.
     """
 
     def __init__(self, pool: GossipPool) -> None:

@@ -64,7 +64,8 @@ class MemberHistory:
     """
     Remembers which servers and client agents have failed, from the events of the LAN gossip pool.
 
-    @ivar failed_clients: the times of their failures by name, the oldest first. Gossip limits their number.
+    @ivar failed_clients: the time at which each client agent failed, by its name, the oldest first. Only members of the
+        gossip pool are listed, which limits the size.
     """
 
     _log = Logger("txconsul.agent")
@@ -126,8 +127,8 @@ class MemberHistory:
 
     def dismiss(self, name: str) -> str:
         """
-        Mark a failed server as dismissed, so that the doctor no longer reports it as missing. The server stays in this
-        agent's reports with the mark, since other servers may not have learned of the dismissal.
+        Make the doctor stop reporting the failed server C{name} as missing, by marking the server as dismissed. The
+        server stays in this agent's reports with the mark, since other servers may not have learned of the dismissal.
 
         @return: the server's ID; empty if the server was not missing.
         """

@@ -39,7 +39,8 @@ _ANONYMOUS = Context(source="probe")
 
 class OtherDatacenters:
     """
-    Asks the other datacenters whether they replicate. The calls need no token, so they work without replicated ACLs.
+    Asks the other datacenters whether they replicate from their primary datacenter. The RPC calls need no token, so
+    they work even if no ACL tokens were replicated.
     """
 
     def __init__(self, pools: Pools, context: DoorContext, primaries: Callable[[], Sequence[PrimaryChoice]]) -> None:
@@ -57,8 +58,10 @@ class OtherDatacenters:
 
     def links(self) -> Deferred[list[DatacenterLink]]:
         """
-        Return a record for each other datacenter, sorted by name, with its numbers of servers, its primary and its
-        state of replication. The records have no results of probes. At a client agent, the list is empty.
+        Ask the other datacenters for their state, and return a record for each, sorted by name. A record has the
+        datacenter's server counts, its primary datacenter, and whether its replication works.
+
+        The results of the doctor's probes are not filled in here. At a client agent, the list is empty.
         """
         return self._rounds.get(None, self._ask_all)
 

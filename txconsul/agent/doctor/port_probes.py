@@ -53,7 +53,8 @@ class PortProbes:
         """
         Try the RPC port and the gossip port of each server, and return the ports that refuse or do not respond.
 
-        @param leader: the one that this server knows. After a change, the open ports are tried again.
+        @param leader: the present leader, as this server knows it. Earlier results are reused only for the same leader,
+            so after a change of the leader the open ports are tried again.
         """
         probes = []
         for server in servers:

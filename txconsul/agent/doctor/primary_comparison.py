@@ -46,10 +46,10 @@ class _PrimaryReply(NamedTuple):
 
 class PrimaryComparison(PeriodicService):
     """
-    Warns if the servers of the WAN pool have different primary datacenters.
+    Warns if the servers of the WAN pool disagree about which datacenter is the primary.
 
-    Servers of Consul and of older releases do not announce their primary. A datacenter that has only such servers is
-    asked, with methods that need no token.
+    Servers of Consul and of older releases do not announce their primary datacenter in gossip. If a datacenter has only
+    such servers, it is asked with RPC methods that need no token.
     """
 
     jobs = NoJob("it only logs; the doctor compares the primaries itself")
@@ -73,16 +73,16 @@ class PrimaryComparison(PeriodicService):
 
     def choices(self) -> tuple[PrimaryChoice, ...]:
         """
-        Return which primary datacenter the living servers of each datacenter have, but only if the servers disagree. If
-        all servers have the same primary, return an empty tuple.
+        If the living servers of the WAN pool disagree about which datacenter is the primary, return the servers grouped
+        by their own datacenter and by the primary that they name. If they agree, return an empty tuple.
         """
         choices = self.all_choices()
         return choices if len({choice.primary for choice in choices}) > 1 else ()
 
     def all_choices(self) -> tuple[PrimaryChoice, ...]:
         """
-        Return which primary datacenter the living servers of each datacenter have. Servers whose primary is not known
-        are left out.
+        Return the living servers of the WAN pool, grouped by their own datacenter and by the datacenter that they name
+        as the primary. A server is left out if its primary is not known.
         """
         groups: dict[tuple[str, str], list[ServerParts]] = {}
         for server in self._living_servers():

@@ -107,11 +107,11 @@ class _Latest(NamedTuple):
 
 class Probes:
     """
-    Tries what users need of this agent, such as a write and a read. The probes run only on request, and all requests
-    share them.
+    Tests whether the operations that users need, such as a write and a read, work at this agent.
 
-    A client agent only reads and compares leaders. A follower has the leader commit an entry, and waits until it has
-    stored that itself, so a disk that hangs shows at once, even in an idle cluster.
+    The probes run only on request, and all requests share them. A client agent only reads, and compares the leaders
+    that the servers name. A follower asks the leader to commit a Raft entry, and waits until the entry is on the
+    follower's own disk. So a disk that hangs shows at once, even in an idle cluster.
     """
 
     def __init__(
@@ -184,7 +184,10 @@ class Probes:
         return self._commits.commit()
 
     def unfinished(self) -> tuple[UnfinishedWork, ...]:
-        """Return the writes to this server's disk that hang. Right after a sync that hung, a slow one counts too."""
+        """
+        Return the writes to this server's disk that have not finished after L{HANGING_SECONDS}. If a sync has just hung
+        for that long, the lower limit C{SLOW_SYNC} applies instead.
+        """
         if self._consensus is None:
             return ()
         ages = self._consensus.unfinished_writes()

@@ -88,7 +88,7 @@ class Reporter:
     Makes this agent's report for the doctor. A report has only the names that the caller's token may read;
     C{operator:read} is enough for the names of servers.
 
-    @ivar outcomes: tries what users need.
+    @ivar outcomes: runs the probes, such as a write and a read.
     @ivar ports: tries the connections to the servers.
     @ivar history: the members that have failed.
     @ivar clients: in a server, the reports of client agents.
@@ -251,8 +251,10 @@ class Reporter:
 
     async def report_alone(self) -> AgentReport:
         """
-        Return a short report of what may keep this agent from the servers: its certificates, its warnings, and a wrong
-        gossip key or address. The report needs no response from a server.
+        Return a short report for the case that this agent cannot reach the servers. It has the possible causes: the
+        agent's certificates, its warnings, and a wrong gossip key or advertised address.
+
+        The report needs no response from a server.
         """
         certificates, issued = [*self.certificates()], self._tls.certificate
         if self._configuration.tls.automatic and issued is not None:
@@ -269,8 +271,8 @@ class Reporter:
 
     def with_public_facts(self, report: AgentReport) -> AgentReport:
         """
-        Return a copy of a report that also says whether this agent is secured, and whether it runs on stored data.
-        These facts need no permission.
+        Return a copy of C{report} with two facts that need no permission: whether this agent belongs to a secured
+        cluster, and whether it uses data from its disk that no server has confirmed.
         """
         stored, report = self._stored, replace(report, is_secured=self._configuration.is_secured)
         if not stored.in_use:
@@ -284,8 +286,10 @@ class Reporter:
 
     def dismiss(self, node: str) -> str:
         """
-        Stop reporting a node as missing. Return the ID of a failed server, the name of an agent that the leader has not
-        seen, or an empty string if the node was not missing.
+        Make the doctor stop reporting the node C{node} as missing.
+
+        If the node is a failed server, return its ID. If it is an agent that the leader expects but has not seen in
+        gossip, return its name. If it was not missing, return an empty string.
         """
         server, id = self._server, self.history.dismiss(node)
         if server is None or not server.status.is_leader or not server.unseen.since(node):
@@ -331,10 +335,11 @@ class Reporter:
 
     def signs_of_trouble(self) -> list[tuple[str, ...]]:
         """
-        Return the signs of trouble that this server sees without a call, such as a missing leader or a failing job.
+        Return the signs of trouble that this server sees in its own state, such as a missing leader or a failing job.
+        No other agent is asked. A healthy server returns an empty list.
 
-        The signs tell the server when to examine its datacenter for the timeline of findings. A healthy server has
-        none.
+        If a sign lasts, the server diagnoses its datacenter by itself, and records the findings for
+        C{/v1/txconsul/timeline}.
         """
         server = self._server
         assert server is not None
@@ -430,8 +435,11 @@ class Reporter:
 
     def certificates(self) -> Iterator[CertificateLife]:
         """
-        Yield the lifetimes of the certificates that an operator must replace, and of the mesh's signing certificates. A
-        secured agent's certificates are included while they are not valid yet.
+        Yield the lifetimes of the certificates that the doctor checks: the certificates from files, which an operator
+        must replace, and the signing certificates of the service mesh.
+
+        A secured agent renews its certificates by itself, so these are included only if their validity has not begun
+        yet.
         """
         identity = self._tls.configured_identity
         chain = [] if self._configuration.tls.automatic else [entry.to_cryptography() for entry in identity.chain]

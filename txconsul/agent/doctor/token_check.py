@@ -34,7 +34,7 @@ async def permissions_of(token: str, context: DoorContext, server_calls: ServerC
     If the usual server is slow, all servers are asked. If no server responds, C{acl.down_policy} decides, as for other
     requests.
 
-    @return: None if no server can check the token, and this agent may not go on without the check.
+    @return: None if no server can check the token, and the agent is not allowed to decide without a server.
     @raise PermissionDenied: there is no such token.
     """
     try:

@@ -74,10 +74,10 @@ def first_result(
     attempts: Sequence[Callable[[], Deferred[T]]], seconds: float, clock: IReactorTime, head_start: float = 0.0
 ) -> Deferred[T]:
     """
-    Run several attempts, and return the result of the first attempt that succeeds. The other attempts are then
-    cancelled, as they are when an attempt is refused for its token.
+    Run several attempts at the same time, and return the first successful result. The other attempts are then
+    cancelled. If an attempt fails with L{PermissionDenied}, the others are cancelled too.
 
-    @param seconds: the time limit of all of them together.
+    @param seconds: the time limit of all attempts together.
     @param head_start: seconds for which the first attempt runs alone.
     @return: the result; it fails with L{PermissionDenied} or L{AllFailed}.
     """

@@ -11,8 +11,9 @@ _log = Logger("txconsul.agent")
 
 class AgentWarnings:
     """
-    The present warnings of an agent. The doctor gets only their codes, and has its own words for them. Paths and IDs
-    are only in the log.
+    Keeps the warnings that apply to an agent now, each under a code, and logs them.
+
+    The doctor gets only the codes, and has its own text for each code. So paths and IDs appear only in the log.
     """
 
     def __init__(self) -> None:
@@ -26,7 +27,7 @@ class AgentWarnings:
 
     def add(self, code: str, text: str) -> None:
         """
-        Start or update the warning with a code. Its text is logged, unless the warning already has this text.
+        Start or update the warning C{code}. C{text} is logged, unless the warning already has this text.
 
         @param code: one of L{WARNINGS}.
         """
@@ -36,5 +37,5 @@ class AgentWarnings:
             _log.warn("{text}", text=text)
 
     def remove(self, code: str) -> None:
-        """End the warning with a code, so that the doctor no longer reports it. Do nothing if it is not present."""
+        """End the warning C{code}, so that the doctor no longer reports it. Do nothing if it is not present."""
         self._texts.pop(code, None)

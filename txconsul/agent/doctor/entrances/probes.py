@@ -59,8 +59,10 @@ class EntranceProbes:
 
     async def failures(self, authorizer: Authorizer) -> tuple[EntranceFailure, ...]:
         """
-        Return the failures of requests to this agent: the failures that were counted, and the failures that probes of
-        its tokens and DNS recursors find now. An error is hidden if it may have names that the caller may not read.
+        Return the ways in which requests to this agent fail. The result combines the failures of real requests, which
+        the agent counts, with a test of its default token, DNS token and DNS recursors.
+
+        An error's text is hidden if it may contain names that C{authorizer} may not read.
         """
         dns, tokens = self._dns() if self._has_dns else None, self._tokens
         probes = [self._try_token(HTTP, tokens.default)]

@@ -21,8 +21,10 @@ AWAITED_SECONDS = 60.0
 
 def unseen_agents(server: ServerContext, authorizer: Authorizer, now: float) -> Steps[tuple[ProblemGroup, ...]]:
     """
-    Return the expected agents that the leader has not seen in gossip, grouped as still awaited or as missing. Servers
-    of the Raft group are left out, because other rules report them.
+    Return the agents that the leader expects in the gossip pool but has not seen there, in two groups. An agent is
+    "awaited" for the first L{AWAITED_SECONDS}, and "missing" afterwards.
+
+    Servers of the Raft group are left out, because other rules of the doctor report them.
 
     @param now: in seconds since 1970.
     """
