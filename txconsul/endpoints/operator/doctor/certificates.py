@@ -77,10 +77,11 @@ def expires_soon(not_before: float, not_after: float, now: float, purpose: str =
 
 def agreed_time(examination: Examination) -> int:
     """
-    Return the time of an examination, in nanoseconds since 1970.
+    Return the time at which the doctor examined the datacenter, in nanoseconds since 1970.
 
-    The clock of the asked agent may be wrong. So with three or more clocks, their median is used if it differs from
-    that agent's clock by more than C{CLOCK_MAX}.
+    Normally this is the time of the agent that was asked for the diagnosis, but that agent's clock may be wrong. If at
+    least three clocks are known, and their median differs from that clock by more than C{CLOCK_MAX}, the median is used
+    instead.
     """
     ahead = sorted(examination.clocks.values())
     middle = ahead[(len(ahead) - 1) // 2] if len(ahead) > 2 else 0

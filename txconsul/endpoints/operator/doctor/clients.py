@@ -107,8 +107,10 @@ _BROKEN = {
 
 def is_known_problem(problem: ClientProblem) -> bool:
     """
-    Return whether a reported problem has a code, name and figure that a client agent of this release can send.
-    Accepting only such problems limits the number of findings.
+    Return whether a problem that a client agent reports is valid: its fields C{code}, C{name} and C{figure} have values
+    that this release can send.
+
+    Servers accept only such problems, which limits the number of findings.
     """
     if problem.code in _OF_CERTIFICATES:
         return problem.name in CERTIFICATE_NAMES and 0 <= problem.figure <= FIGURE_MAX
@@ -123,19 +125,21 @@ def is_known_problem(problem: ClientProblem) -> bool:
 
 def worst_figure(code: str, one: int, other: int) -> int:
     """
-    Return the worse of two figures for the problem C{code}: the larger difference of clocks, and otherwise the smaller
-    figure, such as the earlier expiry of a certificate or the less free space.
+    Return the worse of two measured values for the problem C{code}.
+
+    For a wrong clock, the larger deviation is worse. For all other problems, the smaller value is worse, such as an
+    earlier expiry of a certificate or less free disk space.
     """
     return max(one, other, key=abs) if code == codes.CLOCK_SKEW else min(one, other)
 
 
 def with_member_findings(findings: Sequence[Finding], examination: Examination, datacenter: str) -> list[Finding]:
     """
-    Return the findings, with one more finding for each kind of problem that gossip members have.
+    Return C{findings}, plus one new finding for each kind of problem that gossip members have.
 
-    Other rules may have found the same kind of problem. If their finding is only about the asked client agent, it
-    becomes a part of the new finding. If a job or certificate fails at servers too, the new finding becomes a
-    consequence of the servers' finding.
+    C{findings} may already have a finding of the same kind. If that finding is only about the client agent that was
+    asked for the diagnosis, it becomes a part of the new finding. If it is about a job or a certificate of servers, the
+    new finding is listed as its consequence.
     """
     own, result, added = examination.reports[0], list(findings), list[Finding]()
     for group in merge_groups(examination):
@@ -200,10 +204,10 @@ def check_cut_off_agent(report: AgentReport) -> Iterator[Finding]:
 
 def merge_groups(examination: Examination) -> list[ProblemGroup]:
     """
-    Return the problems of members, merged from the servers' reports into one group for each kind of problem.
+    Merge the servers' lists of member problems, and return one group of members for each kind of problem.
 
-    The servers' lists overlap, since each server has all reports unless it has just started. A group is left out if all
-    its agents name the problem in their own reports.
+    The lists overlap, since client agents' reports reach every server; only a server that has just started lacks some.
+    A group is left out if each of its agents has already told the doctor of the problem directly.
     """
     merged: dict[tuple[str, str], ProblemGroup] = {}
     named = {(report.obstacle, report.node) for report in examination.reports}

@@ -23,71 +23,93 @@ PRIMARY = "primary"
 
 def reachable(node: str) -> str:
     """
-    Return the name of the condition that an agent runs and can talk to other agents, for example with a valid
-    certificate and the gossip key. Findings list such names in C{breaks} and C{needs}.
+    Return a label that stands for "the agent C{node} runs and can talk to other agents". This needs a valid certificate
+    and the gossip key, for example.
+
+    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
+    what it depends on in C{needs}.
     """
     return f"reachable {node}"
 
 
 def link(one: str, other: str) -> str:
     """
-    Return the name of the condition that the network carries traffic between two agents, in both directions. Findings
-    list such names in C{breaks} and C{needs}.
+    Return a label that stands for "the network carries traffic between the agents C{one} and C{other}, in both
+    directions".
+
+    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
+    what it depends on in C{needs}.
     """
     return f"link {sorted((one, other))}"
 
 
 def disk(node: str) -> str:
     """
-    Return the name of the condition that an agent can write to its data directory in time. Findings list such names in
-    C{breaks} and C{needs}.
+    Return a label that stands for "the agent C{node} can write to its data directory in time".
+
+    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
+    what it depends on in C{needs}.
     """
     return f"disk {node}"
 
 
 def clock(node: str) -> str:
     """
-    Return the name of the condition that an agent's clock is right. Findings list such names in C{breaks} and C{needs}.
+    Return a label that stands for "the clock of the agent C{node} is right".
+
+    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
+    what it depends on in C{needs}.
     """
     return f"clock {node}"
 
 
 def registers(node: str) -> str:
     """
-    Return the name of the condition that an agent's node, services and checks reach the catalog. Findings list such
-    names in C{breaks} and C{needs}.
+    Return a label that stands for "the agent C{node} can register its node, services and checks in the catalog".
+
+    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
+    what it depends on in C{needs}.
     """
     return f"registers {node}"
 
 
 def token(node: str) -> str:
     """
-    Return the name of the condition that an agent's own token exists and may write the agent's node. Findings list such
-    names in C{breaks} and C{needs}.
+    Return a label that stands for "the agent C{node} has a token that exists and may write the agent's node".
+
+    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
+    what it depends on in C{needs}.
     """
     return f"token {node}"
 
 
 def follows(node: str) -> str:
     """
-    Return the name of the condition that a server knows the leader and keeps up with the leader's log. Findings list
-    such names in C{breaks} and C{needs}.
+    Return a label that stands for "the server C{node} knows the leader and keeps up with the leader's log".
+
+    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
+    what it depends on in C{needs}.
     """
     return f"follows {node}"
 
 
 def responds(datacenter: str) -> str:
     """
-    Return the name of the condition that another datacenter responds. Findings list such names in C{breaks} and
-    C{needs}.
+    Return a label that stands for "the remote datacenter C{datacenter} responds".
+
+    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
+    what it depends on in C{needs}.
     """
     return f"responds {datacenter}"
 
 
 def connected(nodes: Iterable[str]) -> tuple[str, ...]:
     """
-    Return the names of the conditions under which some agents can talk to each other: each agent is reachable, and each
-    pair of agents has a working link.
+    Return labels for all that must work so that the agents in C{nodes} can talk to each other: a L{reachable} label for
+    each agent, and a L{link} label for each pair.
+
+    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
+    what it depends on in C{needs}.
     """
     names = list(nodes)
     return (*map(reachable, names), *[link(one, other) for one, other in combinations(names, 2)])
@@ -95,8 +117,11 @@ def connected(nodes: Iterable[str]) -> tuple[str, ...]:
 
 def working(servers: Iterable[str]) -> tuple[str, ...]:
     """
-    Return the names of the conditions under which some servers can elect a leader and commit entries: the servers are
-    connected, their disks work, and they follow the leader.
+    Return labels for all that must work so that the servers in C{servers} can elect a leader and commit entries: they
+    can talk to each other, their disks work, and they keep up with the leader.
+
+    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
+    what it depends on in C{needs}.
     """
     names = list(servers)
     return (*connected(names), *map(disk, names), *map(follows, names))

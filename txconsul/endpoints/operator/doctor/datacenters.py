@@ -95,8 +95,8 @@ def _with_probe(link: DatacenterLink, probe: ProbeResult) -> DatacenterLink:
 
 def list_datacenters(diagnosis: Diagnosis) -> DatacenterLinks:
     """
-    Return the state of the local datacenter and of all other datacenters, taken from a diagnosis. A limited diagnosis
-    gives no datacenters.
+    Return the state of the local datacenter and of all other datacenters, taken from a diagnosis. If the diagnosis is
+    marked as limited, as when no server could check the token, no datacenters are listed.
     """
     examination, summary = diagnosis.examination, diagnosis.summary
     links = DatacenterLinks(datacenter=diagnosis.datacenter, primary=examination.primary, time=diagnosis.time)
@@ -126,8 +126,8 @@ def _secondaries(examination: Examination, datacenter: str) -> Sequence[Datacent
 
 def check_isolation(examination: Examination) -> Iterator[Finding]:
     """
-    Yield a finding if some servers reach none of two or more other datacenters. The fault is then probably in this
-    datacenter.
+    Yield a finding if a server fails to reach every other datacenter. The rule needs at least two other datacenters,
+    because only then is the fault probably in this datacenter.
     """
     tried = {
         report.node: probes

@@ -118,10 +118,11 @@ def diagnose_without_token(
     Return a limited diagnosis for the case that no server can check the caller's token. The diagnosis has only what
     anybody may know, and no names or addresses.
 
-    @param leaders: the leader of each server that responds, as C{/v1/status/leader} shows it without a token.
+    @param leaders: for each server that responds, the leader that it names in C{/v1/status/leader}, which needs no
+        token.
     @param now: the present time, in nanoseconds since 1970.
     @param own: this agent's report. It says only whether the agent is secured or runs on stored data. If the caller has
-        the agent's own token, the report also says what keeps the agent from the servers.
+        the agent's own token, the report also says why the agent cannot reach the servers.
     """
     if not leaders:
         problem, title = "no-servers", "No server responds"
@@ -146,8 +147,8 @@ def diagnose_without_token(
 
 def diagnose_removed(datacenter: str, now: int) -> Diagnosis:
     """
-    Return a limited diagnosis that says only that this agent was removed from the cluster. Anybody may know this,
-    because no server checks tokens for a removed agent.
+    Return a diagnosis that says only that this agent was removed from the cluster. The caller needs no permission for
+    this, because no server checks tokens for a removed agent.
     """
     finding = warning_finding(REMOVED_AGENT, "This agent", "This agent", ())
     return _limited((replace(finding, area=AGENT),), datacenter, now)

@@ -94,9 +94,10 @@ _Reported = tuple[str, EntranceFailure]
 
 def check_entrances(examination: Examination) -> Iterator[Finding]:
     """
-    Yield the findings about requests that keep failing at an entrance of agents, such as HTTP, RPC or DNS. Each
-    entrance and cause gives one finding, however many agents are affected. Config entries whose rate limits refuse
-    requests get findings of their own.
+    Yield findings about requests that keep failing at the agents' interfaces, such as HTTP, RPC or DNS.
+
+    There is one finding for each pair of interface and cause, however many agents are affected. A config entry whose
+    rate limit refuses requests gets a finding of its own.
     """
     reported: dict[str, list[_Reported]] = {}
     for report in examination.reports:

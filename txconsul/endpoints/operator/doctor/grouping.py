@@ -12,11 +12,13 @@ from txconsul.records.operator.doctor import CRITICAL, Finding, SingleFinding
 
 def group_by_cause(findings: Iterable[Finding]) -> tuple[Finding, ...]:
     """
-    Return the findings that no other finding explains, each with the findings that it explains as its consequences.
-    Critical findings come first, and among equals the findings that name a machine or link.
+    Group findings by their root cause. Return the root causes, each with the findings that it causes in its field
+    C{consequences}.
 
-    If findings explain each other, as for both ends of a link, the first is the cause. A consequence of several causes
-    is listed once, below the cause that explains most.
+    Critical findings come first. Within one severity, the findings that name a machine or a link come first.
+
+    If two findings cause each other, as for both ends of a link, the first counts as the cause. A finding with several
+    causes is listed once, under the cause that has the most consequences.
     """
     found = list(findings)
     needing: dict[str, list[int]] = {}

@@ -52,8 +52,11 @@ class _Fault(NamedTuple):
 
 def explained_silence(examination: Examination) -> set[str]:
     """
-    Return the names of the servers that run, but gave no report because of a faulty link. Either TLS with the server
-    fails, or only the link from the asked agent is cut.
+    Return the names of the servers that are running, but sent the doctor no report because the connection to them is
+    faulty.
+
+    Either TLS with the server fails, or other agents reach the server while the agent that makes the diagnosis does
+    not.
     """
     own, *others = examination.reports
     explained = {fault.target for fault in _tls_faults(examination) if fault.source is own}
@@ -125,9 +128,9 @@ def check_links(examination: Examination, findings: Iterable[Finding], tolerance
     Yield findings about closed ports and blocked gossip between living agents: one for each faulty link, or one for an
     agent that has several faulty links.
 
-    @param findings: the findings of the other rules. If they say that an agent cannot be reached at all, its links are
-        not reported.
-    @param tolerance: how many more voters may fail.
+    @param findings: the findings of the other rules. If they already say that an agent is unreachable, this rule does
+        not report the agent's links.
+    @param tolerance: how many more voting servers may fail before the quorum is lost.
     """
     broken = {condition for finding in findings for condition in finding.breaks}
     faults = [

@@ -26,8 +26,8 @@ def check_primaries(examination: Examination) -> list[Finding]:
 
 def compare_primaries(choices: Sequence[PrimaryChoice]) -> Finding | None:
     """
-    Return a finding if the servers have different primary datacenters, and otherwise None. Servers also write this
-    finding to their logs.
+    Return a finding if the servers disagree about which datacenter is the primary, and otherwise None. Servers also
+    write this finding to their logs.
     """
     if len({choice.primary for choice in choices}) < 2:
         return None

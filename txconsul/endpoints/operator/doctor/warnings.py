@@ -15,9 +15,10 @@ from txconsul.records.operator.doctor import AGENT, CRITICAL, WARNING, AgentRepo
 
 class WarningWords(NamedTuple):
     """
-    The words of a finding. In C{title} and C{cause}, C{{}} stands for the names of the agents.
+    The texts of the doctor's finding for one kind of warning. In C{title} and C{cause}, C{{}} stands for the names of
+    the agents.
 
-    @ivar may_follow: whether it can be a consequence of an agent that is cut off.
+    @ivar may_follow: whether the warning may be a mere consequence of the agent being unreachable.
     """
 
     title: str
@@ -128,8 +129,8 @@ WARNINGS: Mapping[str, WarningWords] = {
 
 def check_warnings(reports: Sequence[AgentReport]) -> Iterator[Finding]:
     """
-    Yield findings for the warnings in the agents' own reports. Servers with the same warning share one finding. A
-    warning of the asked client agent gets a finding of its own.
+    Yield findings for the warnings in the agents' own reports. Servers with the same warning share one finding. If a
+    client agent makes the diagnosis, each of its warnings gets a finding of its own.
     """
     nodes: dict[tuple[str, bool], list[str]] = {}
     for report in reports:
@@ -142,8 +143,8 @@ def check_warnings(reports: Sequence[AgentReport]) -> Iterator[Finding]:
 
 def warning_finding(code: str, who: str, names: str, nodes: Sequence[str]) -> Finding:
     """
-    Return the finding for the warning with a code. C{who} names the affected agents in the finding's title, and
-    C{names} names them in its cause.
+    Return the doctor's finding for the warning C{code} at the agents C{nodes}. C{who} is the text for these agents in
+    the finding's title, and C{names} is the text for them in the finding's cause.
     """
     unknown = WarningWords("A warning at {}", "A newer release at {} warns of a problem.", "Read the log there.")
     words = WARNINGS.get(code, unknown)

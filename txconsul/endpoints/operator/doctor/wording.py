@@ -48,8 +48,8 @@ def force_leave(node: str) -> str:
 
 def with_name(command: str, name: str) -> str:
     """
-    Return a command line with a name as its last argument, quoted so that neither a shell nor the command's parser of
-    flags reads the name as something else.
+    Return the command line C{command} with C{name} as its last argument. The name is quoted for the shell. If it begins
+    with a dash, C{--} comes before it, so that the command does not read it as a flag.
     """
     return f"{command} {'-- ' if name.startswith('-') else ''}{shlex.quote(name)}"
 

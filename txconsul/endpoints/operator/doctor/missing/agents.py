@@ -38,8 +38,11 @@ def _names(group: ProblemGroup) -> str:
 
 def not_seen(examination: Examination) -> Iterator[str]:
     """
-    Yield phrases that name the agents and datacenters that have not been seen since a start, a restore or an admission.
-    While there are any, the datacenter is not known to be healthy.
+    Yield phrases for the doctor's output that name the expected agents and datacenters that have not appeared in gossip
+    yet.
+
+    They are expected after a start of the servers, a restore of a snapshot, or their admission to a secured cluster.
+    Until they appear, the datacenter is not known to be healthy.
     """
     for group in _groups(examination, AWAITED_AGENT):
         yield f"{_names(group)}: not seen {_SINCE}"
@@ -49,8 +52,9 @@ def not_seen(examination: Examination) -> Iterator[str]:
 
 def check_missing_agents(examination: Examination) -> Iterator[Finding]:
     """
-    Yield a finding for the expected agents that the leader has still not seen, some time after a start of the servers,
-    a restore or an admission.
+    Yield a finding for the agents that the leader expects, but that have not appeared in gossip for too long.
+
+    Agents are expected after a start of the servers, a restore of a snapshot, or their admission to a secured cluster.
     """
     for group in _groups(examination, MISSING_AGENT):
         only = group.nodes[0] if group.count == len(group.nodes) == 1 else ""

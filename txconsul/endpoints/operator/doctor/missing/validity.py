@@ -43,7 +43,8 @@ _DEFAULT_ACTION = ("replace the certificate, and run at each such agent", "txcon
 
 def is_early(begins: float, now: float) -> bool:
     """
-    Return whether a certificate is not valid yet, by more than clocks may differ. Times are in seconds.
+    Return whether a certificate's validity begins more than C{CLOCK_HARMFUL} after C{now}. This margin allows for
+    clocks that differ. Both times are in seconds.
 
     >>> is_early(1030, 1000), is_early(2000, 1000)
     (False, True)
