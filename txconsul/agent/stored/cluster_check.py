@@ -30,7 +30,7 @@ CHECK_SECONDS, RETRY_SECONDS = 300.0, 3.0
 
 class ClusterCheck(Service):
     """
-    Checks that a client agent's stored items belong to the cluster of its servers.
+    Checks that a client agent's stored items came from the cluster of its present servers.
 
     It asks a server for the root certificates of the mesh when a server joins, and at intervals. While no item is
     stored, it asks nothing.
@@ -60,8 +60,8 @@ class ClusterCheck(Service):
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
         """
-        Schedule a check when gossip shows that a server has joined or changed, since the server may be of another
-        cluster.
+        When gossip shows that a server has joined or changed, schedule a check that the stored items come from the
+        servers' cluster. The new server may belong to another cluster.
         """
         if (
             isinstance(event, MemberEvent)
@@ -72,12 +72,15 @@ class ClusterCheck(Service):
             self._check_soon()
 
     def startService(self) -> None:
-        """Schedule the first check of the stored items' cluster, if any items are stored."""
+        """Schedule the first check that the stored items come from the servers' cluster, if any items are stored."""
         super().startService()
         self._check_soon()
 
     def stopService(self) -> None:
-        """Cancel the running check of the stored items' cluster, and the timer for the next check."""
+        """
+        Stop checking that the stored items come from the servers' cluster: cancel a running check, and the timer for
+        the next check.
+        """
         super().stopService()
         self._alarm.cancel()
         cancel(self._check)

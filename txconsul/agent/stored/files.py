@@ -38,9 +38,10 @@ class FileContent(msgspec.Struct, frozen=True):
 
     @ivar contact: the agent's last contact with a server when it wrote the file, in seconds since 1970.
     @ivar is_compressed: whether C{data} is compressed with zlib. Data is compressed only in the file, not in memory.
-    @ivar confirmed: the item's last confirmation when the file was written. Release 0.3.0 wrote none.
+    @ivar confirmed: when a server had last confirmed that the item is current, as of the writing of the file. Release
+        0.3.0 did not write this field.
     @ivar version: identifies the item and its data, as in L{txconsul.agent.stored.item_records.StoredItem}.
-    @ivar node_id: the node ID of the agent that wrote the file. Release 0.3.0 wrote none.
+    @ivar node_id: the node ID of the agent that wrote the file. Release 0.3.0 did not write this field.
     """
 
     kind: str
@@ -165,12 +166,12 @@ class CacheDirectory(NamedTuple):
         """
         Write and delete files, and return the number of bytes written and the errors.
 
-        A file that cannot be replaced is deleted. Afterwards, the old contents do not return even after a power
-        failure.
+        A file that cannot be replaced is deleted. The directory is synced, so a power failure cannot bring back a
+        file's old content.
 
         @param sync_contents: whether to sync each new file. If false, only the directory is synced, and a power failure
             may leave the new files damaged.
-        @param changes: by the name of a file, its new content; None deletes the file.
+        @param changes: the new content of each file, by the file's name. None deletes the file.
         """
         written, errors = 0, {}
         for name, content in changes.items():

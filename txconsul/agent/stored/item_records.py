@@ -13,7 +13,7 @@ from txconsul.agent.stored.files import FileContent
 
 class ClusterMarks(msgspec.Struct, frozen=True):
     """
-    What a client agent can learn about its cluster without a token.
+    The IDs by which a client agent recognizes its cluster. The agent can learn them without a token.
 
     @ivar roots: the IDs of the root certificates of the mesh.
     @ivar servers: the node IDs of the servers.
@@ -24,10 +24,10 @@ class ClusterMarks(msgspec.Struct, frozen=True):
 
     def is_same_cluster(self, other: ClusterMarks) -> bool:
         """
-        Return whether two sets of marks describe the same cluster.
+        Return whether this record and C{other} describe the same cluster.
 
-        They do if they share a root certificate, since the roots survive a restore on new servers. Without a mesh there
-        are no roots, and the marks must share a server.
+        If both have root certificates of the mesh, they must share a root, since the roots survive a restore on new
+        servers. Otherwise, as without a mesh, they must share a server.
         """
         if self.roots and other.roots:
             return not set(self.roots).isdisjoint(other.roots)
@@ -36,10 +36,11 @@ class ClusterMarks(msgspec.Struct, frozen=True):
 
 class ContactNote(msgspec.Struct, frozen=True):
     """
-    The content of the file that notes the last contact with a server.
+    The content of the file in which a client agent records its last contact with a server.
 
-    @ivar confirmed: the last confirmations, by L{StoredItem.version}. Release 0.3.0 wrote none.
-    @ivar outdated: L{StoredItem.outdated_since} by the names of files, for release 0.3.0.
+    @ivar confirmed: when a server last confirmed that each item is current, by L{StoredItem.version}. Release 0.3.0 did
+        not write this field.
+    @ivar outdated: each item's L{StoredItem.outdated_since}, by the name of its file. This field is for release 0.3.0.
     """
 
     cluster: ClusterMarks | None = None
@@ -52,10 +53,11 @@ class StoredItem:
     """
     A piece of data that a client agent keeps over a restart, such as a certificate or a cached response.
 
-    @ivar owners: the IDs of the services that need it; empty if the agent does.
-    @ivar put_at: when it came from a server, by the reactor's clock; minus infinity if it was loaded.
-    @ivar outdated_since: the time of day of its last confirmation; None while each contact confirms it.
-    @ivar version: differs from that of every other item, and changes with the data.
+    @ivar owners: the IDs of the services that need the item; empty if the agent itself needs it.
+    @ivar put_at: when the item came from a server, by the reactor's clock; minus infinity if it was loaded from a file.
+    @ivar outdated_since: when a server last confirmed that the item is current, in seconds since 1970. It is None while
+        every contact with a server counts as such a confirmation.
+    @ivar version: an identifier that no other item has, and that changes when the data changes.
     """
 
     kind: str
@@ -69,8 +71,8 @@ class StoredItem:
 
 def version_of(name: str, time: float, number: int = 0) -> bytes:
     """
-    Return an identifier of 8 bytes for the data that the file C{name} gets at C{time}. C{number} tells apart changes
-    that have the same time.
+    Return an identifier of 8 bytes for one version of a stored item. It is a hash of the item's file name, the time of
+    the change, and C{number}, which distinguishes changes at the same time.
     """
     return sha256(f"{name} {time} {number}".encode()).digest()[:8]
 
@@ -79,8 +81,8 @@ def loaded_item(name: str, file: FileContent, note: ContactNote, noted_at: float
     """
     Return the stored item for a file that was read at the agent's start.
 
-    The time at which a server last confirmed the item is taken from the item's file or from the note of the last
-    contact with a server, whichever is later.
+    The item's age counts from the last time that a server confirmed it. Both C{file} and C{note}, the record of the
+    agent's last contact with a server, may have such a time. The later time is used.
     """
     version = file.version or version_of(name, file.contact)
     if note.confirmed is not None:

@@ -56,7 +56,7 @@ class StoredItems(Service):
     Keeps a client agent's certificates, permissions and cached responses in its data directory, and loads them at the
     start.
 
-    Each item has a kind, which is a word, a key and data. None of the three may contain a token.
+    Each item has a kind (a single word), a key and data. None of the three may contain a token.
 
     @ivar is_enabled: if false, nothing is stored, and existing files are deleted at the start.
     @ivar loaded: whether the files have been read.
@@ -64,10 +64,12 @@ class StoredItems(Service):
     @ivar started_at: when the service started, by the reactor's clock.
     @ivar has_contact: whether a server has responded since the start.
     @ivar on_services_removed: called after the items of deregistered services were deleted.
-    @ivar on_late_contact: called when a server responds after the maximum age, so that what is in use is stored again.
-    @ivar on_first_cluster: called after the loaded items were dropped, since no note named their cluster.
-    @ivar on_checked: called when a server has shown that the items are of its cluster; see L{keep_confirmed}.
-    @ivar on_first_item: called when there is an item after there was none.
+    @ivar on_late_contact: called when a server responds after an outage longer than the maximum age, so that the data
+        in use is stored again.
+    @ivar on_first_cluster: called after the loaded items were dropped because no file said which cluster they came
+        from.
+    @ivar on_checked: called when a server has shown that the items come from its cluster; see L{keep_confirmed}.
+    @ivar on_first_item: called when the number of items rises from zero.
     """
 
     _log = Logger("txconsul.cache")
@@ -142,7 +144,9 @@ class StoredItems(Service):
         return self._waiting_for_load[-1]
 
     def get(self, kind: str, key: str) -> StoredItem | None:
-        """Return the stored item with a kind and a key; None if it is missing or older than the maximum age."""
+        """
+        Return the stored item for C{kind} and C{key}. Return None if it is missing, or older than the maximum age.
+        """
         item = self._items.get(file_name(kind, key)) if self._items else None
         return item if item is not None and self.age(item) <= self.max_age else None
 
@@ -156,32 +160,42 @@ class StoredItems(Service):
 
     @property
     def note_seconds(self) -> float:
-        """Return the seconds between two writes of the file that notes the last contact with a server."""
+        """
+        Return the interval, in seconds, at which the agent writes the time of its last contact with a server to the
+        disk.
+        """
         return min(CONTACT_SECONDS, self.max_age / 10)
 
     def age(self, item: StoredItem | None = None) -> float:
         """
-        Return the seconds since the last contact with a server. For an item that is marked as outdated, return the
-        seconds since a server last confirmed the item, if that is longer.
+        Return the age of the stored data: the seconds since the agent's last contact with a server.
+
+        If C{item} is marked as outdated, its age counts from the last time that a server confirmed it, if that was
+        earlier.
         """
         now = self._now_utc()
         age = max(self._clock.seconds() - self._contact_at, now - self._contact_utc)
         return age if item is None or item.outdated_since is None else max(age, now - item.outdated_since)
 
     def on_dropped(self, kind: str, callback: Callable[[StoredItem], object]) -> None:
-        """Register a callback for each item of a kind that is dropped because it is too old or of another cluster."""
+        """
+        Register C{callback} to be called whenever an item of C{kind} is dropped because it is too old or came from
+        another cluster.
+        """
         self._listeners.setdefault(kind, []).append(callback)
 
     def set_in_use(self, kind: str, key: str, is_in_use: bool) -> None:
         """
-        Note whether the agent uses a stored item that no server has confirmed. The mark is also removed when the item
-        is stored again or deleted.
+        Set or clear the mark that the agent uses a stored item although no server has confirmed that the item is
+        current. Storing the item again, or deleting it, also clears the mark.
         """
         self._set_in_use(file_name(kind, key), is_in_use)
 
     @property
     def in_use(self) -> int:
-        """Return the number of stored items that the agent uses although no server has confirmed them."""
+        """
+        Return the number of stored items that the agent uses although no server has confirmed that they are current.
+        """
         return len(self._in_use)
 
     def gauges(self) -> Iterator[Gauge]:
@@ -227,7 +241,8 @@ class StoredItems(Service):
         @param from_server: False if the data arrived earlier, so that the call does not count as a contact with a
             server.
         @param owners: the IDs of the services that need the item; empty if the agent itself needs it.
-        @return: a Deferred that fires when a restart cannot find an older version any more, or after a second.
+        @return: a Deferred that fires when the item's previous version is gone from the disk, so that a restart cannot
+            load that version. If the disk is slow, the Deferred fires after one second anyway.
         """
         if not self.is_enabled:
             return succeed(None)
@@ -275,9 +290,11 @@ class StoredItems(Service):
 
     def delete(self, kind: str, key: str) -> Deferred[None]:
         """
-        Delete a stored item. If a server has refused the item, call this before the agent applies the refusal.
+        Delete a stored item. If a server has refused the request for the item, call this before the agent acts on the
+        refusal.
 
-        @return: a Deferred that fires when a restart cannot find the item any more, or after a second.
+        @return: a Deferred that fires when the item is gone from the disk, so that a restart cannot load it. If the
+            disk is slow, the Deferred fires after one second anyway.
         """
         if not self.is_enabled:
             return succeed(None)
@@ -302,8 +319,8 @@ class StoredItems(Service):
 
     def set_outdated(self, kind: str, key: str) -> None:
         """
-        Mark an item as outdated, because the agent no longer follows its changes. From now on the item ages, even while
-        the agent has contact with servers.
+        Mark an item as outdated, because the agent no longer fetches its changes from the servers. From now on the
+        item's age grows, even while the agent has contact with servers.
         """
         for item in self._versions(file_name(kind, key)):
             if item.outdated_since is None:
@@ -311,10 +328,11 @@ class StoredItems(Service):
 
     def keep_confirmed(self, kind: str, key: str) -> None:
         """
-        Stop an item from aging while the agent has contact with servers, because the agent or a service uses it. This
-        lasts until L{set_outdated} is called.
+        Remove an item's mark as outdated, because the agent or a service uses the item. Each contact with a server then
+        resets the item's age, until L{set_outdated} is called.
 
-        Call this method only from a callback in L{on_checked}: a use during an outage must not make an item younger.
+        Call this method only from a callback in L{on_checked}, which runs after a server has responded. Using an item
+        during an outage must not reduce its age.
         """
         if (item := self.get(kind, key)) is not None:
             item.outdated_since = None
@@ -411,9 +429,10 @@ class StoredItems(Service):
 
     def note_cluster(self, cluster: ClusterMarks, met_at: float) -> None:
         """
-        Record which cluster the servers belong to, and drop the stored items that may be of another cluster.
+        Record which cluster the servers belong to, and drop the stored items that may have come from another cluster.
 
-        @param met_at: a time, by the reactor's clock, since which the agent has talked only to this cluster.
+        @param met_at: since this time, by the reactor's clock, the agent has talked only to this cluster. Items that
+            arrived later are kept.
         """
         known, self._cluster = self._cluster, cluster
         if known is None:

@@ -28,7 +28,10 @@ class _Registered(Protocol):
 
 
 class ServiceTable(Protocol):
-    """The part of L{LocalState<txconsul.agent.local.local_state.LocalState>} that says who needs an item."""
+    """
+    The methods of L{LocalState<txconsul.agent.local.local_state.LocalState>} that give the agent's registered services.
+    They are used to find the services that need a stored item.
+    """
 
     @property
     def services(self) -> Mapping[str, _Registered]:
@@ -114,8 +117,8 @@ class ItemOwners(Service):
 
     def add_token(self, service_id: str, token: str) -> None:
         """
-        Note that a proxy or an application was authorized for a local service with a token. Only the last L{TOKENS_MAX}
-        tokens of a service are kept.
+        Record that a proxy or an application has used C{token} to act for the local service C{service_id}. Only the
+        last L{TOKENS_MAX} tokens of a service are kept.
         """
         if token in self._used.get(service_id, ()):
             self._used[service_id][token] = self._used[service_id].pop(token)
@@ -147,13 +150,18 @@ class ItemOwners(Service):
         return set(self._agent_tokens())
 
     def service_tokens(self) -> list[str]:
-        """Return the tokens with which local services were registered or authorized."""
+        """
+        Return the tokens of the local services: the tokens with which they were registered, and the tokens that proxies
+        or applications have used to act for them.
+        """
         return [value for key, value in self._current_index() if key == "token"]
 
     def current_tokens(self) -> set[str]:
         """
-        Return the tokens that are in use now. These are the agent's tokens and, for each local service, the token of
-        its registration, the token of its proxy, and the token that was last authorized for it.
+        Return the ACL tokens that the agent and its local services use now.
+
+        Each service has up to three kinds: the token with which it was registered, the token of its proxy, and the last
+        token that a proxy or an application has used to act for it.
         """
         current = self.agent_tokens | {entry.token for entry in self._local.services.values() if not entry.deleted}
         for id, used in self._used.items():
@@ -173,7 +181,7 @@ class ItemOwners(Service):
         return self._find("token", token)
 
     def of_name(self, name: str) -> set[str]:
-        """Return the IDs of the local services with a name, and of their sidecars."""
+        """Return the IDs of the local services called C{name}, and of their sidecars."""
         return self._find("name", name)
 
     def of_link(self, name: str) -> set[str]:
@@ -181,7 +189,7 @@ class ItemOwners(Service):
         return self._find("link", name)
 
     def of_kind(self, kind: str) -> set[str]:
-        """Return the IDs of the local proxies or gateways of a kind."""
+        """Return the IDs of the local proxies or gateways whose service kind is C{kind}."""
         return self._find("kind", kind)
 
     def _find(self, key: str, value: str) -> set[str]:

@@ -26,10 +26,10 @@ class ResponseOwners:
 
     def add(self, service_id: str, key: ResponseKey) -> set[ResponseKey]:
         """
-        Note that a service has read a cached response, and return the responses that the service no longer owns.
+        Record that a service has read the cached response C{key}, which makes the service an owner of the response.
 
-        If a service has used more than L{TOKENS_MAX} tokens, it loses the responses for the token that it used longest
-        ago.
+        A service owns responses for at most L{TOKENS_MAX} tokens. Beyond this limit, it loses the responses for its
+        least recently used token. Return the keys of the lost responses.
         """
         self._owners.setdefault(key, set()).add(service_id)
         by_token = self._keys.setdefault(service_id, {})

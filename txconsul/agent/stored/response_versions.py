@@ -32,7 +32,7 @@ class _Versions:
 
 class ResponseVersions:
     """
-    Finds the stored responses that a newer response to the same request outdates.
+    Finds the stored responses that become outdated when a newer response to the same request arrives.
 
     One request can have many stored responses, because each proxy may have a token of its own.
     """
@@ -42,7 +42,10 @@ class ResponseVersions:
         self._requests: dict[str, _Versions] = {}
 
     def highest_index(self, key: str) -> int:
-        """Return the highest index that any token has got for the request in an item's key; 0 if none is known."""
+        """
+        Return the highest Raft index among the responses to one request, whichever token they were for. C{key} is the
+        key of any of these responses. Return 0 if no index is known.
+        """
         versions = self._requests.get(request_of(key))
         return 0 if versions is None else versions.index
 
@@ -55,10 +58,12 @@ class ResponseVersions:
 
     def replace(self, key: str, data: bytes) -> list[str]:
         """
-        Remember a new response, and return the keys of the responses for other tokens that must be deleted.
+        Remember a new response, and return the keys of the stored responses that it makes outdated. The caller must
+        delete them; this object forgets them.
 
-        These responses are older and have another value, or are from before the restore of a snapshot. They are
-        forgotten here. If the new response has a lower index than an earlier response, it must be from the leader.
+        They are responses to the same request, for other tokens. Such a response is outdated if it has a lower index
+        and a different value. It is also outdated if it has a higher index, which means that a snapshot was restored
+        since. So pass a response with a lower index than before only if it came from the leader.
         """
         versions = self._requests.setdefault(request_of(key), _Versions())
         versions.discard(key)

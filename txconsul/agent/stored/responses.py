@@ -60,9 +60,10 @@ class StoredResponses:
     """
     Stores responses of the agent cache in the data directory, and loads them when no server responds.
 
-    @ivar on_dropped: called with the key of a response in use that must not be used any more.
+    @ivar on_dropped: called with a response's key when the agent must stop using that stored response.
     @ivar has_expired: returns whether a token is known to have expired.
-    @ivar lacks_token: returns whether a token should be stored and is not, so that its expiry is unknown.
+    @ivar lacks_token: returns whether a token's own stored item is missing although it should exist. The token's expiry
+        is then unknown.
     """
 
     def __init__(
@@ -121,8 +122,11 @@ class StoredResponses:
 
     def add_owner(self, service_id: str, key: ResponseKey) -> bool:
         """
-        Keep a response stored for as long as a service is registered. Return whether the service is a new owner of a
-        response that is not stored yet, so that the caller must fetch the response again.
+        Record that the service C{service_id} needs the response C{key}, so that the response stays stored while the
+        service is registered.
+
+        Return True if the caller must fetch the response again. This is the case if the service did not need the
+        response before, and the response is not stored yet.
         """
         if service_id in self._owners.of(key) or not self._services.is_registered(service_id):
             return False
@@ -143,8 +147,10 @@ class StoredResponses:
 
     def add_authorization(self, key: ResponseKey, request: IntentionQueryRequest) -> bool:
         """
-        Keep the intentions and the token stored with which local services authorize connections. Return whether the
-        caller must fetch the intentions again, because they are not stored yet.
+        Record that local services use the intentions of C{request} to authorize connections, so that these intentions
+        and the request's token stay stored.
+
+        Return True if the intentions are not stored yet, so that the caller must fetch them again.
         """
         assert request.match is not None and request.match.entries
         is_needed = False
@@ -181,11 +187,13 @@ class StoredResponses:
 
     def is_behind(self, key: ResponseKey, index: int, is_first: bool) -> bool:
         """
-        Return whether a new response may be older than the stored responses to its request, and so might undo a stored
-        denial. This happens if its server is behind, or if a snapshot was restored.
+        Return whether a new response with the Raft index C{index} may be older than the stored responses to the same
+        request. This happens if the responding server lags, or if a snapshot was restored.
 
-        @param is_first: whether the cache has no response yet. A service may become the response's owner only
-            afterwards.
+        An older response is a risk, because it could allow what a stored response denies.
+
+        @param is_first: whether this is the cache's first response to the request. In that case, no service may be
+            recorded yet as needing the response.
         """
         if key[0] in _INSTANCES:
             return False
@@ -197,10 +205,11 @@ class StoredResponses:
         self, key: ResponseKey, request: ReadRequest, response: ReadResponse[object], before: object, is_roots: bool
     ) -> Deferred[None] | None:
         """
-        Store a response that a server has sent, if a local service or DNS needs it, or if it has the mesh's roots.
+        Store a response from a server in the data directory, if it is needed there. It is needed if a local service or
+        DNS uses it, or if it has the mesh's root certificates (C{is_roots}).
 
-        @param before: the response that the new response replaces in memory, if a server has sent that too.
-        @return: None, or a Deferred that must fire before the agent applies the response.
+        @param before: the previous response in memory, if that response came from a server and not from the disk.
+        @return: a Deferred for which the agent must wait before it uses the response, or None if it need not wait.
         """
         self._items.note_contact()
         self._trying_since.pop(request.datacenter or self._datacenter, None)
@@ -264,22 +273,25 @@ class StoredResponses:
 
     def on_failure(self, key: ResponseKey) -> bool:
         """
-        Mark a stored response as outdated, because fetching it from the servers has failed. Return whether the agent
-        was using the stored response and has had to drop it.
+        Mark a stored response as outdated, because fetching it from the servers has failed. Return True if the agent
+        was using the stored response, and can no longer use it.
         """
         self._set_outdated(item_key(key))
         return key in self._dropped
 
     def on_fetched_once(self, key: ResponseKey) -> None:
         """
-        Mark a stored response as outdated, because the cache does not refresh it in the background. A response that a
-        local service owns is not marked, since the service's proxy repeats the request.
+        Mark a stored response as outdated, because the cache does not refresh it in the background. If a local service
+        needs the response, it is not marked, since the service's proxy repeats the request.
         """
         if not self._owners.of(key):
             self._set_outdated(item_key(key))
 
     def on_removed(self, key: ResponseKey) -> None:
-        """Mark a stored response as outdated and unused, because the agent cache no longer follows its changes."""
+        """
+        Mark a stored response as outdated and unused, because the agent cache no longer fetches its changes from the
+        servers.
+        """
         name = item_key(key)
         self._for_dns.discard(key)
         self._in_use.pop(name, None)
@@ -302,8 +314,8 @@ class StoredResponses:
 
     def on_servers_tried(self) -> None:
         """
-        Note that no server has resolved a token in time, so that the requests that waited for the token get their
-        stored responses without waiting for the servers again.
+        Record that the agent has just waited in vain for a server to resolve a token. The requests with that token have
+        waited long enough, so L{load} returns their stored responses without another wait for the servers.
         """
         self._tried_at = self._clock.seconds()
 
@@ -311,8 +323,8 @@ class StoredResponses:
         """
         Return a stored response and its age in seconds, or None if no usable response is stored any more.
 
-        The method first waits until the servers have been tried for C{TRY_SECONDS}. This time counts once for all
-        requests.
+        The method first waits until the servers have had C{TRY_SECONDS} to respond. All requests share this period, so
+        later requests do not wait again.
         """
         now, name = self._clock.seconds(), item_key(key)
         first = now if self._items.has_contact else self._items.started_at

@@ -14,7 +14,10 @@ TRY_SECONDS = 2.0
 
 
 class UnconfirmedItems(Service):
-    """Reports the stored items that the agent uses before its first contact with a server."""
+    """
+    Marks stored items as "in use", for the metrics and the doctor, while the agent uses them and no server has
+    responded since its start.
+    """
 
     jobs = NoJob("it only reports")
 
@@ -27,12 +30,15 @@ class UnconfirmedItems(Service):
         self._alarm = Alarm(clock, self._report)
 
     def startService(self) -> None:
-        """Note the time of the start, from which the servers have L{TRY_SECONDS} to respond."""
+        """
+        Record the time of the agent's start. If no server responds within L{TRY_SECONDS}, the stored items that the
+        agent uses are then marked as "in use", for the metrics and the doctor.
+        """
         super().startService()
         self._started_at = self._clock.seconds()
 
     def stopService(self) -> None:
-        """Cancel the timer that reports stored items as in use."""
+        """Cancel the timer that marks stored items as "in use" while no server has responded."""
         super().stopService()
         self._alarm.cancel()
 
@@ -43,8 +49,8 @@ class UnconfirmedItems(Service):
 
     def add(self, kind: str, key: str) -> None:
         """
-        Note that the agent has begun to use a stored item. The item is reported as in use if no server has responded
-        L{TRY_SECONDS} after the agent's start.
+        Record that the agent has begun to use a stored item. If no server responds within L{TRY_SECONDS} of the agent's
+        start, the item is marked as "in use", for the metrics and the doctor.
         """
         self._items.add((kind, key))
         if self.running:

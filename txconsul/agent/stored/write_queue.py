@@ -72,7 +72,8 @@ class StoredFileQueue:
         """
         Write or delete the named files urgently, before the changes that were queued with L{write}.
 
-        @return: a Deferred that fires when their old contents are gone, or after L{DISK_SECONDS}.
+        @return: a Deferred that fires when the files' old contents are gone from the disk. If the disk is slow, the
+            Deferred fires after L{DISK_SECONDS} anyway.
         """
         if self._is_closed:
             return succeed(None)
@@ -91,8 +92,8 @@ class StoredFileQueue:
 
     def close(self, seconds: float) -> Deferred[None]:
         """
-        Write the waiting changes, and then stop writing. Return a Deferred that fires when the changes are written, or
-        after C{seconds}.
+        Write the waiting changes, and then stop writing. Return a Deferred that fires when the changes are written. If
+        the disk is slow, the Deferred fires after C{seconds} anyway.
         """
         done = self._wait(self._flushing, seconds)
         self._repeat_failed()
