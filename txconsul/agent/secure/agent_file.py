@@ -22,13 +22,15 @@ class AgentFile(RecordWithSecrets, frozen=True):
     without a server.
 
     @ivar private_key: the agent's only private key. It is stored before any server learns the public key.
-    @ivar credentials: None until an invitation is redeemed; the name and the ID of the node are empty then.
-    @ivar founding: what the first server of a datacenter has made, until all of it is in the state. Only a server with
-        a founding elects itself.
-    @ivar is_founder: whether this is the server that has made the cluster.
+    @ivar credentials: None until the agent has joined with an invitation. Until then, C{node_name} and C{node_id} are
+        empty.
+    @ivar founding: the certificate authority and the tokens that the first server of a new datacenter has generated,
+        until they are in the Raft state. A server elects itself as the first leader only while this is set.
+    @ivar is_founder: whether this server has created the cluster.
     @ivar invitation_addresses: the addresses in the invitation. They may be names that still lead to the servers after
         the servers have moved.
-    @ivar invitation_root: in the first server of a secondary datacenter, the fingerprint of the root in its invitation.
+    @ivar invitation_root: the fingerprint of the root certificate in the invitation. Only the first server of a
+        secondary datacenter has it.
     """
 
     credentials: Credentials | None = None
@@ -49,7 +51,8 @@ class AgentFile(RecordWithSecrets, frozen=True):
 
 def read_agent_file(files: NamedFiles, data_dir: str) -> AgentFile | None:
     """
-    Return the content of the secured agent's file, or None if the file does not exist.
+    Return the content of C{secure/agent.json}, the file with a secured agent's key and credentials. Return None if the
+    file does not exist.
 
     @raise CannotSetUp: the file is damaged.
     """

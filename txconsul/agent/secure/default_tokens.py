@@ -82,11 +82,11 @@ class DefaultTokenGuard(Service):
 
     def set(self, name: str, token: str) -> Deferred[None] | None:
         """
-        Set the agent's token with a name. A new default token or DNS token is set only if a server confirms that it is
-        not a management token.
+        Set one of the agent's ACL tokens; C{name} says which, such as "default" or "dns". A new default token or DNS
+        token is set only if a server confirms that it is not a management token.
 
-        @return: None if the token needs no check and tokens are not stored. Otherwise a Deferred that fires when the
-            token is set, or fails with the reason for a refusal.
+        @return: a Deferred that fires when the token is set, or fails with the reason for a refusal. None is returned
+            instead if there is nothing to wait for: the token needs no check, and the agent does not store tokens.
         """
         kind = kind_of(name)
         if kind not in DEFAULT_KINDS or not token:

@@ -46,8 +46,9 @@ _log = Logger("txconsul.leader")
 
 class DatacenterExchange(StateWatcher):
     """
-    Exchanges roots and server addresses with the other secured datacenters. Only the leader calls them, but any server
-    responds to their calls with L{serve}.
+    Exchanges root certificates and server addresses with the other datacenters of a secured cluster.
+
+    Only the leader calls the other datacenters. Any server responds to their calls, with L{serve}.
     """
 
     name = "datacenter-exchange"
@@ -68,7 +69,10 @@ class DatacenterExchange(StateWatcher):
 
     @property
     def jobs(self) -> list[Job]:
-        """Return the background jobs of the exchange: one job for each other datacenter."""
+        """
+        Return one background job for each other datacenter. The job exchanges root certificates and server addresses
+        with that datacenter.
+        """
         return [link.job for link in self._links.values()]
 
     def stopService(self) -> None:
@@ -156,8 +160,9 @@ class DatacenterExchange(StateWatcher):
 
     async def serve(self, request: SetupRequest, caller: SetupCaller) -> SetupResponse:
         """
-        Verify a calling server of another datacenter, and respond with this datacenter's report of its roots and
-        servers. A leader also stores the caller's report.
+        Check that the caller is a trusted server of another datacenter, and respond with this datacenter's root
+        certificates and server addresses. If this server is the leader, it also stores the caller's root certificates
+        and server addresses.
 
         @raise SetupRefused: the caller is not a trusted server of another datacenter.
         """

@@ -53,11 +53,11 @@ def read_invitation(
 
 def is_of_own_cluster(invitation: Invitation, file: AgentFile) -> bool:
     """
-    Return whether an invitation is for the datacenter that has already admitted this agent, as far as the agent's file
-    tells.
+    Return whether an invitation is for the datacenter that this agent already belongs to. The check compares the
+    invitation's root certificate with the roots in C{file}, the content of C{secure/agent.json}.
 
-    An invitation for a new datacenter names a root of the primary datacenter, whose earlier roots are unknown here. So
-    the file also has the root of the invitation that was used, unless a release before 0.4.0 has written the file.
+    An invitation for a new datacenter names a root of the primary datacenter, which may have replaced that root since.
+    So the file also keeps the root of the invitation that was used. Files from releases before 0.4.0 lack this root.
     """
     assert file.credentials is not None
     authority = file.credentials.authority

@@ -34,8 +34,8 @@ class SecuredGuards:
 
     def address_for_raft(self, id: str, gossiped: str) -> str:
         """
-        Return the address, confirmed over TLS, at which Raft reaches a server that has moved. An empty string means
-        that Raft uses the address in its configuration.
+        Return the new address of the server C{id}, if the server has moved and a TLS connection has confirmed the
+        address. Otherwise return an empty string, so that Raft uses the address in its configuration.
 
         @param gossiped: the server's address in gossip. A new address is confirmed in the background.
         """

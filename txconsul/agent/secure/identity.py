@@ -21,7 +21,7 @@ def admitted_node_id(configuration: AgentConfiguration) -> str:
     Return the node ID with which the servers have admitted this agent, or an empty string if the agent is not admitted.
     This function changes no file; call it before anything that changes a file.
 
-    @raise CannotSetUp: the agent's file is damaged, or belongs to another agent.
+    @raise CannotSetUp: C{secure/agent.json} is damaged, or belongs to another agent.
     """
     directory, files = configuration.data_dir, FilesInDirectory(configuration.data_dir)
     file = read_agent_file(files, directory)
@@ -46,7 +46,7 @@ def check_identity(file: AgentFile, configuration: AgentConfiguration, node_id: 
     Check that the agent's node name, node ID, role, datacenter and domain are still those with which the servers have
     admitted it.
 
-    @param file: the agent's file, which must have credentials.
+    @param file: the content of C{secure/agent.json}, which must have credentials.
     @raise CannotSetUp: the settings describe another agent.
     """
     credentials, path = file.credentials, os.path.join(configuration.data_dir, SECURED_AGENT_FILE)

@@ -18,11 +18,11 @@ from txconsul.records.secure.cluster import CLOSE_SECONDS
 
 class OpenConnections(Service):
     """
-    Checks all incoming and outgoing connections after each change of the trusted roots or removed keys, and closes the
-    connections that are no longer trusted.
+    Closes the incoming and outgoing connections whose other side is no longer trusted. It checks all connections
+    whenever the trusted root certificates or the keys of removed agents change.
 
-    A handshake has proven the other side's key. So a connection with the key of a recorded agent stays open whichever
-    root has signed its certificate, and its requests do not fail.
+    A connection stays open if the other side's key belongs to an admitted agent that was not removed, whichever root
+    has signed its certificate. The handshake has already proven the key, and the agent's requests should not fail.
     """
 
     jobs = NoJob("closing a connection cannot fail")

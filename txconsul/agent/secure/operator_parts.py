@@ -26,7 +26,10 @@ from txconsul.serf.outputs import Event, EventKind, MemberEvent
 
 
 def add_operator_parts(server: ServerService, guards: SecuredGuards, setup: SetupService, pools: Pools) -> None:
-    """Add the removal of agents and the rotation of roots to a secured server. Call it before the server starts."""
+    """
+    Give a secured server the parts that remove agents and replace the root certificate. Call this before the server
+    starts.
+    """
     writer, remove = guards.writer, server.duties.membership.remove
     force_leave = partial(_force_leave, pools, server.context.status.datacenter)
     writer.removal = removal = AgentRemoval(writer, server.consensus.id, guards.identify, force_leave, remove)
@@ -40,8 +43,10 @@ def add_operator_parts(server: ServerService, guards: SecuredGuards, setup: Setu
 
 class UnadmittedMembers(Service):
     """
-    Marks failed gossip members that were not admitted as left, while this server is the leader. Nobody misses such
-    members, and an operator cannot remove them, since they have no record.
+    Changes the gossip status of members from failed to left, if the secured cluster has never admitted them. It runs
+    only at the leader.
+
+    Nobody misses such members, and an operator cannot remove them, since the servers have no record of them.
     """
 
     jobs = NoJob("it only sends gossip messages, which cannot fail")
@@ -52,7 +57,10 @@ class UnadmittedMembers(Service):
         self._admission = admission
 
     def startService(self) -> None:
-        """Mark as left the members that were not admitted, and that failed before this server became the leader."""
+        """
+        Go through the members that failed before this server became the leader. Mark each as left if the secured
+        cluster has not admitted it.
+        """
         super().startService()
         if self._lan.node is not None:
             members = self._lan.core.members
@@ -61,7 +69,7 @@ class UnadmittedMembers(Service):
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
         """
-        Mark a member of the LAN pool as left, if the event says that it has failed and it was not admitted. Ignore all
+        When a member of the LAN pool fails, mark it as left if the secured cluster has not admitted it. Ignore all
         other events.
         """
         if self.running and pool is self._lan and isinstance(event, MemberEvent) and event.kind is EventKind.FAILED:

@@ -57,9 +57,9 @@ class CredentialsRenewal(Service):
     """
     Renews a secured agent's certificate, gossip keys and tokens.
 
-    It asks the servers at the start, when the certificate is due, when a server's tag has a higher version, and when
-    TLS with a server fails. It also asks while no other server is alive, since the gossip key may have changed. A
-    server signs its own certificate instead, if it can.
+    It asks the servers at the start, when the certificate needs a renewal, when a server announces newer roots or keys
+    in its gossip tags, and when TLS with a server fails. It also asks while no other server is alive, since the gossip
+    key may have changed. A server signs its own certificate instead, if it can.
 
     @ivar is_removed: whether a server has said that this agent was removed.
     """
@@ -118,7 +118,10 @@ class CredentialsRenewal(Service):
             self._check()
 
     def stopService(self) -> None:
-        """Cancel the running renewal and join, and stop checking whether the credentials need a renewal."""
+        """
+        Stop checking whether the credentials need a renewal. Cancel a running renewal, and a running attempt to join
+        the servers.
+        """
         super().stopService()
         self._alarm.close()
         cancel(self._work)
@@ -128,8 +131,8 @@ class CredentialsRenewal(Service):
         """
         Schedule a renewal of the credentials, because TLS with a server of this datacenter has failed.
 
-        This agent may have missed the distrust of a root, or may have been removed. Further errors are ignored for
-        L{TLS_ERROR_SECONDS}.
+        The servers may have stopped trusting this agent's root certificate, or may have removed the agent. Further
+        errors are ignored for L{TLS_ERROR_SECONDS}.
         """
         now = self._clock.seconds()
         is_own = server.datacenter in ("", self._configuration.datacenter)

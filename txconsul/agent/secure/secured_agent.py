@@ -42,16 +42,18 @@ _log = Logger("txconsul.agent")
 
 class SecuredAgent:
     """
-    Holds a secured agent's key, certificate and tokens, and stores their changes in the agent's file.
+    Holds a secured agent's key, certificate and tokens, and stores their changes in the file C{secure/agent.json}.
 
-    Changes are made one at a time. Each change is stored, and then used. If a change cannot be stored, it is used all
-    the same, and its method raises the error of the disk: a full disk must not let the agent's certificate expire.
+    Changes are made one at a time. Each change is stored, and then used. If a change cannot be stored, the agent uses
+    it anyway, so that a full disk cannot make the certificate expire. The method that made the change then raises the
+    disk's error.
 
-    @ivar file: the present content of the agent's file.
+    @ivar file: the present content of C{secure/agent.json}.
     @ivar certificate: the parsed certificate of L{credentials}.
-    @ivar is_stored: whether the disk has that content.
+    @ivar is_stored: whether C{file} has been written to the disk.
     @ivar is_new: whether the credentials were issued during this start.
-    @ivar has_cluster: fires when the founding is complete; at once in all other agents.
+    @ivar has_cluster: a Deferred. In the first server of a new datacenter, it fires when the datacenter's first setup
+        is complete. In all other agents, it fires at once.
     """
 
     certificate: x509.Certificate
@@ -85,31 +87,32 @@ class SecuredAgent:
 
     @property
     def credentials(self) -> Credentials:
-        """Return the agent's newest credentials, which came from a server or from this server's own state."""
+        """Return the agent's newest credentials, which came from a server or from this server's own Raft state."""
         assert self.file.credentials is not None
         return self.file.credentials
 
     @property
     def founding(self) -> Founding | None:
         """
-        Return the authority and the tokens that this server has made as the first server of a datacenter. Return None
-        once they are in the state, and in all other agents.
+        Return the certificate authority and the tokens that this server has generated to set up a new datacenter.
+
+        Return None once they are in the Raft state, or if this agent is not the datacenter's first server.
         """
         return self.file.founding
 
     @property
     def server_copy(self) -> ServerCopy | None:
         """
-        Return the copy of the secured cluster's state that a server keeps in its file; None if the file has no copy, as
-        in a client agent.
+        Return the copy of the certificate authority, the admitted servers and the removed agents' keys that a server
+        keeps in C{secure/agent.json}. Return None if the file has no such copy, as in a client agent.
         """
         return self.file.server_copy
 
     @property
     def can_sign(self) -> bool:
         """
-        Return whether this agent can sign its own certificate: it is a server, and has the private key of the newest
-        authority that it knows.
+        Return whether this agent can sign its own certificate. Only a server can, and only if it has the private key of
+        the newest root certificate that it knows.
         """
         return _can_sign(self.file)
 
@@ -156,8 +159,10 @@ class SecuredAgent:
 
     async def copy_state(self, copy: ServerCopy) -> None:
         """
-        Store a copy of the secured cluster's state in this server's file, and update the server's credentials from the
-        copy unless the copy is older than they are.
+        Save C{copy} in C{secure/agent.json}. It has the certificate authority, the admitted servers and the removed
+        agents' keys from the Raft state.
+
+        Also update this server's credentials from C{copy}, unless the credentials are newer.
         """
 
         def update(file: AgentFile) -> AgentFile:
@@ -183,7 +188,7 @@ class SecuredAgent:
         await self.change(update)
 
     async def remember_servers(self, servers: Iterable[ServerAddresses]) -> None:
-        """Store the addresses of servers in the agent's file. The stored addresses of other servers are kept."""
+        """Store the addresses of servers in C{secure/agent.json}. The stored addresses of other servers are kept."""
         servers = tuple(servers)
         await self.change(
             lambda file: replace(
@@ -193,10 +198,11 @@ class SecuredAgent:
 
     async def founded(self) -> None:
         """
-        Finish the founding of a datacenter, once the state has all of it.
+        Finish the first setup of a new datacenter. Call this when its certificate authority and tokens are in the Raft
+        state.
 
-        Write the management token, if there is one, to its file. Then remove the founding from the agent's file, so
-        that this server never again elects itself as the first leader.
+        If the setup has generated a management token, write it to the file C{management.token}. Then remove the setup's
+        data from C{secure/agent.json}, so that this server never again elects itself as the first leader.
         """
         founding, files = self.file.founding, self._stores.named_files
         if founding is not None and founding.management_token:
@@ -231,8 +237,8 @@ class SecuredAgent:
 
     async def change(self, update: Callable[[AgentFile], AgentFile] = lambda file: file) -> None:
         """
-        Apply C{update} to the content of the agent's file, store the result, and notify the listeners if the
-        credentials have changed. A server also signs itself a new certificate, if it needs one.
+        Apply C{update} to the content of C{secure/agent.json}, store the result, and notify the listeners if the
+        credentials have changed. A server also signs a new certificate for itself, if it needs one.
         """
         async with self._lock:
             old, new = self.file, self._with_own_certificate(update(self.file))
@@ -250,7 +256,7 @@ class SecuredAgent:
                         listener()
 
     def flush(self) -> Deferred[object]:
-        """Return a Deferred that fires when all changes of the agent's file that were begun so far are finished."""
+        """Return a Deferred that fires when all pending changes of C{secure/agent.json} are finished."""
         return self._lock.run(lambda: None)
 
     def _write(self, file: AgentFile) -> None:

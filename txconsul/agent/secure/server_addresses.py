@@ -39,7 +39,7 @@ class ConfirmedAddresses(Service):
     """
     Keeps the addresses at which Raft reaches servers that have moved, after confirming each address over TLS.
 
-    This needs no state and no leader: all servers may have moved at once.
+    This needs no Raft state and no leader: all servers may have moved at once.
     """
 
     jobs = NoJob("a server that cannot be reached is unhealthy, which the doctor reports")
@@ -56,8 +56,8 @@ class ConfirmedAddresses(Service):
 
     def address_for_raft(self, id: str, gossiped: str) -> str:
         """
-        Return the last address, confirmed over TLS, of a server that has moved. An empty string means that Raft uses
-        the address in its configuration.
+        If the server C{id} has moved, return the last new address that a TLS connection has confirmed. Otherwise return
+        an empty string, so that Raft uses the address in its configuration.
 
         @param gossiped: the server's address in gossip. A new address is confirmed in the background.
         """

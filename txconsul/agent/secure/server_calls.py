@@ -31,7 +31,10 @@ _Outcome = tuple[str, SetupResponse | Failure]
 
 
 class SetupCalls:
-    """Sends requests to servers over setup connections, on which the agent proves that it has its private key."""
+    """
+    Sends requests to servers, for example to redeem an invitation or to renew credentials. They use setup connections:
+    TLS connections on which the agent needs no valid certificate, and proves only that it has its private key.
+    """
 
     def __init__(
         self,
@@ -64,13 +67,14 @@ class SetupCalls:
         trusts_refusals: bool = False,
     ) -> SetupResponse:
         """
-        Send a setup request to the servers in the order of their addresses, and return the first successful response.
-        The next server is asked when a call fails, or after L{NEXT_SECONDS}.
+        Send C{request} to the servers at C{addresses}, in that order, and return the first successful response. The
+        next server is asked when a call fails, or after L{NEXT_SECONDS}.
 
-        @param trusts_refusals: whether a final refusal ends the attempts. Otherwise a server with a newer state may
-            still accept.
-        @raise SetupRefused: no server has accepted the request, and one server has refused it finally.
-        @raise Unavailable: no server has accepted or finally refused the request. The text has the servers' errors.
+        @param trusts_refusals: whether to stop at the first final refusal, which is a refusal that a retry would not
+            change. If false, the other servers are still asked, since a server with newer data may accept the request.
+        @raise SetupRefused: no server has accepted the request, and at least one refusal was final.
+        @raise Unavailable: no server has accepted the request, and no refusal was final. The text has the servers'
+            errors.
         """
         waiting, clock = list(dict.fromkeys(addresses)), self._network.clock
         calls: dict[str, Deferred[None]] = {}
@@ -119,10 +123,11 @@ def _is_final(error: BaseException) -> bool:
 
 async def configured_servers(configuration: AgentConfiguration, network: INetwork, known: Iterable[str]) -> list[str]:
     """
-    Return more addresses at which to look for the servers' RPC ports: all IP addresses of the host names in C{known},
-    and the hosts of C{retry_join}.
+    Return further addresses at which the servers' RPC ports may be found. These are all IP addresses of the hosts in
+    C{known}, and the hosts of the setting C{retry_join}.
 
-    @param known: C{host:port} of server ports. Their ports are tried for C{retry_join} too.
+    @param known: the known RPC addresses of servers, as C{host:port}. Their port numbers are also tried with the hosts
+        of C{retry_join}.
     """
     addresses, ports = [], {configuration.ports.server}
     for address in known:

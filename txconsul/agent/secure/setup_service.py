@@ -48,39 +48,45 @@ RELAYS_MAX = 32
 
 
 class OwnSecrets(Protocol):
-    """The parts of a server's file C{secure/agent.json} that the service for setup connections needs."""
+    """The interface through which L{SetupService} uses the keys and tokens in a server's file C{secure/agent.json}."""
 
     @property
     def founding(self) -> Founding | None:
         """
-        Return the authority and the tokens that the first server of a datacenter has made. Return None after L{founded}
-        has succeeded, and in all other servers.
+        Return the certificate authority and the tokens that this server has generated to set up a new datacenter.
+
+        Return None after L{founded} has succeeded, or if this server is not the datacenter's first server.
         """
 
     @property
     def setup_identity(self) -> SetupIdentity:
         """
-        Return the server's private key and its present certificate chain, with the links between all roots, for setup
-        connections.
+        Return the private key and the certificate chain that this server presents to agents that ask for credentials.
+
+        The chain includes each root certificate signed by its predecessor, so an agent that knows only an old root can
+        verify the server.
         """
 
     @property
     def server_copy(self) -> ServerCopy | None:
-        """Return the last copy of the secured cluster's state from the server's file, or None if there is no copy."""
+        """
+        Return the copy of the certificate authority, the admitted servers and the removed agents' keys that this server
+        keeps in C{secure/agent.json}. Return None if the file has no such copy.
+        """
 
     def founded(self) -> Awaitable[object] | None:
         """
-        Finish the founding of the datacenter in the server's file. The leader calls this when the whole founding is in
-        the state.
+        Record in C{secure/agent.json} that the first setup of the new datacenter is complete. The leader calls this
+        when the generated certificate authority and tokens are in the Raft state.
         """
 
 
 class SetupService(Service):
     """
-    Serves the setup connections on which agents redeem invitations and renew their credentials. Make it before the
-    server starts.
+    Serves the setup connections on which agents redeem invitations and renew their credentials. Create this service
+    before the server starts.
 
-    @ivar handlers: by the kind of request; see L{SetupServer}.
+    @ivar handlers: the function that handles each kind of request; see L{SetupServer}.
     @ivar setup: the server's end of the connections.
     """
 

@@ -46,7 +46,7 @@ _log = Logger("txconsul.agent")
 
 class SecuredStart:
     """
-    Gets a secured agent's credentials before the agent's parts are made. It implements
+    Gets a secured agent's credentials before the rest of the agent is created. It implements
     L{Preparation<txconsul.agent.lifecycle.pending_agent.Preparation>}.
     """
 
@@ -70,9 +70,9 @@ class SecuredStart:
     ) -> AgentConfiguration:
         """
         Load the agent's credentials, and return the configuration with the datacenter, primary datacenter and domain
-        that they name.
+        from these credentials.
 
-        At the first start there are no credentials, so the agent redeems its invitation or founds a new cluster.
+        At the first start there are no credentials, so the agent redeems its invitation or creates a new cluster.
 
         @param read: reads the configuration again, with this object's C{settings}.
         @raise TxconsulError: the agent cannot start.
@@ -101,7 +101,9 @@ class SecuredStart:
         return configuration
 
     async def flush(self) -> None:
-        """Wait until all changes of the secured agent's file that were begun so far are finished."""
+        """
+        Wait until all pending changes of C{secure/agent.json}, the file with the agent's credentials, are finished.
+        """
         if self.secured is not None:
             await self.secured.flush()
 
@@ -236,8 +238,10 @@ class SecuredStart:
 
 def with_founding(file: AgentFile, founding: Founding, primary_datacenter: str) -> AgentFile:
     """
-    Return the agent's file completed for the first server of a datacenter: with the founding, and with the credentials
-    and the copy of the state that follow from it. L{SecuredAgent} signs the server's certificate later.
+    Return a copy of C{file}, the content of C{secure/agent.json}, filled in for the first server of a new datacenter.
+
+    C{founding} has the newly generated certificate authority and tokens. The copy gets C{founding} itself, and the
+    C{credentials} and C{server_copy} that are derived from it. L{SecuredAgent} signs the server's certificate later.
     """
     cluster = founding.cluster
     credentials = credentials_for(cluster, SERVER, "", primary_datacenter, founding.agent_token, founding.dns_token, ())

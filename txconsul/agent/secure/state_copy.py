@@ -22,8 +22,8 @@ _CATCH_UP_SECONDS = 0.5
 
 class StateCopy(StateWatcher):
     """
-    Copies the authority, the records of servers and the removed keys from a server's state to its file, whenever they
-    change.
+    Copies the certificate authority, the admitted servers and the removed agents' keys from a server's Raft state to
+    its file C{secure/agent.json}, whenever they change.
     """
 
     jobs = NoJob("the renewal of the credentials repeats a failed write, and reports it")

@@ -162,8 +162,8 @@ class SecuredTLS(InternalTLS):
 
     def peer_of(self, connection: SSL.Connection) -> VerifiedPeer:
         """
-        Verify the other side of a TLS connection against the present roots and removed keys, and return which agent it
-        is.
+        Verify the other side of a TLS connection against the trusted root certificates and the keys of removed agents,
+        and return which agent it is.
 
         @raise NotTrusted: the other side is refused, or the handshake is not done.
         """

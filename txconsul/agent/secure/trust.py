@@ -33,12 +33,12 @@ class VerifiedPeer(NamedTuple):
 
 class Trust:
     """
-    Verifies the certificates of other agents against the present roots and removed keys. Certificates are PEM, and keys
-    are fingerprints.
+    Verifies the certificates of other agents against the trusted root certificates and the keys of removed agents.
+    Certificates are PEM, and keys are fingerprints.
 
     @ivar roots: the root certificates of the agent's datacenter. The last root is active.
     @ivar other_roots: the root certificates of the other datacenters, by name. Only servers have them.
-    @ivar version: the version of the authority of the agent's datacenter.
+    @ivar version: the version number of the certificate authority of the agent's datacenter.
     """
 
     def __init__(self, credentials: Credentials, now_utc: Callable[[], float]) -> None:
@@ -59,7 +59,10 @@ class Trust:
         self.update(credentials)
 
     def listen(self, callback: Callable[[], object]) -> None:
-        """Register a function to be called after each change of the trusted roots or the removed keys."""
+        """
+        Register a function to be called after each change of the trusted root certificates or the keys of removed
+        agents.
+        """
         self._listeners.append(callback)
 
     def update(self, credentials: Credentials) -> None:
@@ -81,10 +84,11 @@ class Trust:
 
     def refuse(self, keys: Collection[str]) -> None:
         """
-        Refuse the certificates of the removed agents with these keys, in place of the keys of the last call.
+        Refuse from now on all certificates with one of C{keys}, the keys of removed agents. These keys replace the keys
+        of the previous call.
 
-        A server calls this with the removed keys of its state. Unlike credentials, the state also has the keys of
-        removed client agents.
+        A server calls this with the keys from its Raft state. That list includes removed client agents, while
+        credentials list only removed servers.
         """
         if self._removed_in_state != (removed := frozenset(keys)):
             self._removed_in_state = removed

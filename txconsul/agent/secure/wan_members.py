@@ -84,8 +84,8 @@ class WANMembers:
 
     def addresses_of(self, known: KnownDatacenter, leader: str) -> list[str]:
         """
-        Return the addresses of another datacenter's server ports, in the order in which to try them: living servers
-        first, and among equals the address C{leader} first.
+        Return the RPC addresses of the servers of the datacenter C{known}, in the order in which to try them. Living
+        servers come before the others. Within each of these two groups, the address C{leader} comes first.
         """
         alive = sorted(server.address for server in self._alive(known.name))
         stored = [server.rpc for server in known.servers if server.rpc]
@@ -93,8 +93,10 @@ class WANMembers:
 
     async def configured_addresses(self, known: KnownDatacenter) -> list[str]:
         """
-        Return more addresses at which to look for another datacenter's servers: each host of C{retry_join_wan}, with
-        the ports that those servers have had and with this server's own port number.
+        Return further addresses at which the servers of the datacenter C{known} may be found.
+
+        Each host of the setting C{retry_join_wan} is combined with the last known RPC ports of those servers, and with
+        this server's own RPC port.
         """
         configuration, network = self._configuration, self._network
         start = program_starter(network.clock)
@@ -106,8 +108,8 @@ class WANMembers:
 
     async def join(self, report: DatacenterReport) -> None:
         """
-        Join the servers of the reporting datacenter in the WAN pool, unless one of these servers is alive in the pool
-        already.
+        Join the WAN pool through the servers that another datacenter lists in C{report}. Do nothing if one of these
+        servers is alive in the pool already.
 
         @raise Unavailable: none of these servers is alive in the pool afterwards.
         """
@@ -136,7 +138,8 @@ class WANMembers:
         datacenter does this before it begins to replicate, which would fail otherwise. The returned Deferred does not
         fail.
 
-        @param founding: the new datacenter's founding; None if it is complete, in which case nothing is joined.
+        @param founding: the data of this datacenter's first setup, with the addresses of the primary's servers. It is
+            None once that setup is complete, and then nothing is joined.
         """
         name = self._configuration.primary_datacenter
         primary = None if founding is None else known_datacenter(founding.cluster, name)
