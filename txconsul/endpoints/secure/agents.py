@@ -37,8 +37,11 @@ async def list_agents(
 @server("Operator.RemoveAgent", RemoveAgentRequest, Rule.WRITE, reply=RemovedAgent)
 async def remove_agent(server: ServerContext, request: RemoveAgentRequest, authorizer: Authorizer) -> RemovedAgent:
     """
-    Begin the removal of an agent from the secured cluster, and return the agent with its open invitations. As for
-    creating an invitation, the caller needs C{acl:write}, which gives every other permission.
+    Begin to remove an agent from the secured cluster. Return the agent, and the invitations with which it could still
+    join again.
+
+    The caller needs C{acl:write}, as for creating an invitation. A token with C{acl:write} can give itself every other
+    permission.
     """
     authorizer.require("write", "acl")
     return await require_secured(server.secure).removal.remove(request.name)
@@ -59,8 +62,8 @@ async def rotate_authority(
     server: ServerContext, request: RotateAuthorityRequest, authorizer: Authorizer
 ) -> AuthorityStatus:
     """
-    Give the agents of one datacenter a new root certificate, and return the new status of their authority. The caller
-    needs C{acl:write}.
+    Give the agents of one datacenter a new root certificate, and return the new status of their certificate authority.
+    The caller needs C{acl:write}.
     """
     authorizer.require("write", "acl")
     return await require_secured(server.secure).rotation.rotate(request.distrust)

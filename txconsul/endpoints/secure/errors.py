@@ -24,15 +24,15 @@ class BadInvitationRequest(BadRequest):
 
 class InvitationNotFound(NotFound):
     """
-    No invitation has the given ID. The message does not quote the ID, since a user may have given the secret line
-    instead.
+    No invitation has the given ID. The message does not quote the ID, since a user may have passed the invitation's
+    secret text by mistake.
     """
 
     text = 'Invitation not found: "txconsul invite list" shows the IDs'
 
 
 class TooManyInvitations(TooManyRequests):
-    """No invitation can be created, because too many are open. The message ends with the limit."""
+    """No invitation can be created, because too many usable invitations exist. The message ends with the limit."""
 
     text = "Too many invitations"
 
@@ -56,14 +56,15 @@ class RemovalRefused(Conflict):
 
 
 class RotationRefused(Conflict):
-    """The agents' authority cannot get a new root now. The message ends with the cause."""
+    """The root certificate of the datacenter's agents cannot be replaced now. The message ends with the cause."""
 
     text = "The authority cannot be rotated"
 
 
 def require_secured(secure: SecureAccess | None) -> SecureAccess:
     """
-    Return a server's access to its secured cluster, or raise an error if the cluster is not secured.
+    Return C{secure}, the object through which a server manages its secured cluster. It is None if the cluster is not
+    secured, and then an error is raised.
 
     @raise NotSecured: C{secure} is None.
     """

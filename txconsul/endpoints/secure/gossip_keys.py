@@ -39,8 +39,8 @@ def _to_primary(request: KeyRotationRequest, server: ServerContext) -> KeyRotati
 @server("Operator.RotateGossipKeys", KeyRotationRequest, Rule.WRITE, redirect=_to_primary, reply=KeyRotation)
 async def rotate_gossip_keys(server: ServerContext, request: KeyRotationRequest, authorizer: Authorizer) -> KeyRotation:
     """
-    Begin to replace the gossip keys with new keys, and return the progress in the datacenter that has begun the
-    rotation. The caller needs C{keyring:write}.
+    Begin to replace the gossip keys with new keys, and return the progress of this rotation in the datacenter that
+    handles the request. The caller needs C{keyring:write}.
     """
     authorizer.require("write", "keyring")
     keys = _stored_keys(server)

@@ -30,8 +30,8 @@ def _datacenters_to_primary(request: InvitationRequest, server: ServerContext) -
 @server("Invitation.Create", InvitationRequest, Rule.WRITE, redirect=_datacenters_to_primary, reply=InvitationInfo)
 async def create(server: ServerContext, request: InvitationRequest, authorizer: Authorizer) -> InvitationInfo:
     """
-    Create an invitation to the secured cluster, and return it with its secret line. The caller needs C{acl:write},
-    because invited agents get tokens.
+    Create an invitation to the secured cluster, and return it with the secret text that a new agent needs to join. The
+    caller needs C{acl:write}, because invited agents get tokens.
     """
     authorizer.require("write", "acl")
     return await require_secured(server.secure).invitations.create(request, authorizer.accessor)

@@ -37,8 +37,10 @@ def agents_being_removed(state: SecureState) -> list[AgentRecord]:
 
 async def address_problem(identify: Identify, id: str, address: str) -> str:
     """
-    Ask the server at an address who it is. Return an empty string if it has the expected ID, and otherwise a text that
-    says what is wrong. A server of Consul cannot tell its ID, and is accepted for its certificate.
+    Check that the server at C{address} has the node ID C{id}, by asking it. Return an empty string if it has, and
+    otherwise a text that says what is wrong.
+
+    A server of Consul does not support the question, so its valid certificate is enough.
     """
     try:
         found = await identify(address)
@@ -62,8 +64,10 @@ class SecuredAdmission:
 
     def is_admitted(self, member: Member) -> bool:
         """
-        Return whether a gossip member belongs to the cluster: an agent's record has the member's name and node ID and
-        allows its role, and the agent is not being removed.
+        Return whether a gossip member belongs to the secured cluster.
+
+        The servers must have admitted an agent with the member's name and node ID, and must not be removing that agent.
+        A member that claims to be a server must have been admitted as a server.
         """
         state = secure_state(self._server.store)
         agent = state.agent(member.name)

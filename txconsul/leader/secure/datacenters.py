@@ -26,8 +26,8 @@ from txconsul.records.secure.setup import SetupRefused, SetupRequest, SetupRespo
 
 class DatacenterAdmission:
     """
-    Admits new datacenters to a secured cluster and forgets datacenters, at the leader of the primary datacenter. All
-    methods but L{forget} are for use inside L{SecureWriter.exclusively}.
+    Admits new datacenters to a secured cluster, and ends the trust in datacenters. It runs at the leader of the primary
+    datacenter. Call all methods except L{forget} inside L{SecureWriter.exclusively}.
 
     @ivar wan_servers: returns the addresses of this datacenter's servers; empty if this server is not in the WAN pool.
     """
@@ -44,8 +44,8 @@ class DatacenterAdmission:
 
     def problem(self, name: str, may_replace: bool) -> str:
         """
-        Return why a new datacenter with a name cannot be admitted, or an empty string if it can. With C{may_replace}, a
-        datacenter with the name may exist already.
+        Return why a new datacenter called C{name} cannot be admitted, or an empty string if it can. An existing
+        datacenter with this name is a reason, unless C{may_replace} is true.
         """
         cluster = self._writer.cluster
         if problem := self._role_problem():
@@ -73,9 +73,10 @@ class DatacenterAdmission:
 
     def admitted(self, request: SetupRequest, key: str) -> KnownDatacenter | None:
         """
-        Return the datacenter that an earlier attempt has already admitted with the request's invitation and the server
-        key C{key}, so that the request can be repeated. Return None if there is none, or if the datacenter has
-        connected since.
+        Recognize a repeated request to join as a new datacenter. If a datacenter was already admitted with the same
+        invitation and the same server key C{key}, return its record.
+
+        Return None if there is no such datacenter, or if it has connected to this datacenter since its admission.
         """
         cluster = self._writer.state.cluster
         for known in () if cluster is None else cluster.datacenters:
@@ -85,18 +86,21 @@ class DatacenterAdmission:
 
     def with_uses(self, invitation: StoredInvitation) -> StoredInvitation:
         """
-        Return an invitation for a datacenter, marked as used if a datacenter was admitted with it. The datacenter's
-        record is written before the invitation's row is updated, so the row alone may be out of date.
+        Return C{invitation}, an invitation for a new datacenter, with a correct number of uses: 1 if a datacenter was
+        admitted with it.
+
+        The stored number may be out of date, because the datacenter's record is written before the invitation is
+        updated.
         """
         hashes = [known.invitation_hash for known in self._writer.cluster.datacenters]
         return replace(invitation, used=1) if invitation.hash in hashes else invitation
 
     async def admit(self, invitation: StoredInvitation, request: SetupRequest, key: str, host: str) -> KnownDatacenter:
         """
-        Store the record of a new datacenter, and return the record. The caller must have checked that the invitation is
-        open.
+        Store the record of a new datacenter, and return the record. The caller must have checked that the invitation
+        has not expired and has a use left.
 
-        @param key, host: the fingerprint of the key, and the address, of the new datacenter's first server.
+        @param key, host: the key's fingerprint and the address of the new datacenter's first server.
         @raise SetupRefused: the datacenter cannot be admitted; the text has the cause.
         """
         writer, name = self._writer, invitation.datacenter
@@ -135,8 +139,8 @@ class DatacenterAdmission:
 
     async def forget(self, name: str) -> None:
         """
-        Stop trusting the datacenter with a name. The other datacenters learn of this by their exchange with the
-        primary.
+        Stop trusting the datacenter C{name}. The other datacenters learn of this when they next exchange root
+        certificates with the primary datacenter.
 
         @raise CannotForgetDatacenter: the name is unknown or is the primary's, or this datacenter is not the primary.
         """

@@ -25,8 +25,9 @@ from txconsul.records.secure.cluster import Founding
 
 class FoundingDuty(StateWatcher):
     """
-    Writes a new datacenter's authority, tokens and first agent to the state, when the server that has made them becomes
-    the leader.
+    Completes the first setup of a secured datacenter, when the datacenter's first server becomes the leader. It writes
+    the certificate authority and the tokens that this server has generated, and the server's own record, to the Raft
+    state.
     """
 
     name = "founding"

@@ -115,8 +115,8 @@ class GossipKeys(StateWatcher):
 
     def startService(self) -> None:
         """
-        Begin to carry on any running rotation of the gossip keys, because this server has become the leader. The time
-        limits of the present phases start again.
+        Resume an unfinished rotation of the gossip keys, because this server has become the leader. The time limit for
+        each pool's present phase (install, use or remove) starts again.
         """
         self._seen.clear()
         super().startService()
@@ -156,8 +156,8 @@ class GossipKeys(StateWatcher):
 
     def listed(self, wan: bool) -> KeyringResponse:
         """
-        Return the gossip keys that this server has in the WAN pool or in the LAN pool, with the number of members that
-        have confirmed the same keys.
+        Return this server's gossip keys for the WAN pool if C{wan} is true, and otherwise for the LAN pool. The
+        response also says how many members have confirmed that they have the same keys.
         """
         pool = self._pools[WAN if wan else LAN]
         keys = [] if pool is None or pool.keyring is None else [b64encode(key).decode() for key in pool.keyring.keys]

@@ -97,8 +97,8 @@ class Invitations:
 
     async def create(self, request: InvitationRequest, creator: str) -> InvitationInfo:
         """
-        Validate a request, store a new invitation, and return the invitation with its secret line. Only a hash of the
-        secret is stored.
+        Validate a request, store a new invitation, and return the invitation with the secret text that a new agent
+        needs to join. Only a hash of the secret is stored.
 
         @param creator: the accessor ID of the caller's token.
         """
@@ -237,8 +237,8 @@ def _with_port(address: str, default_port: int) -> str:
 
 class InvitationExpiry(StateWatcher):
     """
-    Marks invitations as expired and deletes them a day later, while this server is the leader. With the mark, a later
-    leader with a slower clock also refuses them.
+    Marks invitations as expired and deletes them a day later, while this server is the leader. The mark makes a later
+    leader refuse them too, even if that leader's clock is behind.
     """
 
     name = "invitation-expiry"

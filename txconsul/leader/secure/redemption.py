@@ -73,7 +73,8 @@ class Redemption:
     async def redeem(self, request: SetupRequest, caller: SetupCaller) -> SetupResponse:
         """
         Admit the agent or the new datacenter that presents an invitation. Return a response with the agent's
-        credentials, or with the report for the new datacenter. The caller may repeat the request.
+        credentials, or with the primary datacenter's root certificates and server addresses for a new datacenter. It is
+        safe to repeat the request.
 
         @raise SetupRefused: the invitation or the caller is refused; the text has the cause.
         """
@@ -134,8 +135,8 @@ class Redemption:
         self, invitation: StoredInvitation, request: SetupRequest, caller: SetupCaller
     ) -> SetupResponse:
         """
-        Admit a new datacenter whose first server presents an invitation, and return the response with the primary
-        datacenter's report.
+        Admit a new datacenter whose first server presents an invitation, and return a response with the primary
+        datacenter's root certificates, server addresses, WAN gossip keys and replication token.
         """
         self.check_open(self._datacenters.with_uses(invitation))
         _check_role(invitation.role, invitation.datacenter, request)

@@ -65,8 +65,8 @@ def removed_key(agent: AgentRecord, now: float) -> RemovedKey:
 
 class AgentRemoval(StoredPhases):
     """
-    Begins and finishes the removal of agents, while this server is the leader. It forgets a removed key when the key's
-    certificates have expired.
+    Begins and finishes the removal of agents, while this server is the leader. A removed agent's key is refused until
+    its certificates have expired, and is then forgotten.
     """
 
     name = "agent-removal"
@@ -97,8 +97,8 @@ class AgentRemoval(StoredPhases):
 
     def startService(self) -> None:
         """
-        Begin to carry on the unfinished removals of agents. This is called when the server becomes the leader, and
-        after a snapshot was restored.
+        Resume the unfinished removals of agents. This is called when the server becomes the leader, and after a
+        snapshot was restored.
         """
         self._shut_out_at.clear()
         super().startService()
@@ -128,11 +128,11 @@ class AgentRemoval(StoredPhases):
 
     async def remove(self, name: str) -> RemovedAgent:
         """
-        Begin the removal of the agent with a node name, and return the agent with the invitations that it could still
-        use to return.
+        Begin to remove the agent C{name} from the cluster. Return the agent, and the invitations with which it could
+        still join again.
 
-        Only the first phase is stored here, and the leader does the rest in the background. The request can be
-        repeated.
+        This method only records that the removal has begun; the leader finishes it in the background. It is safe to
+        repeat the request.
 
         @raise AgentNotFound: no present or removed agent has the name.
         @raise RemovalRefused: the agent is a server that the quorum needs, or another server is still being removed.

@@ -51,10 +51,10 @@ class CredentialsIssuer:
 
     def newest_cluster(self) -> SecureCluster:
         """
-        Return the secured cluster's record from the replicated state, or from this server's file if the file has a
-        newer version.
+        Return the record with the datacenter's certificate authority and gossip keys. It comes from the Raft state,
+        unless the copy in this server's file C{secure/agent.json} is newer.
 
-        @raise NotYetFounded: neither the state nor the file has the record.
+        @raise NotYetFounded: neither the Raft state nor the file has the record.
         """
         stored, copy = self._writer.state.cluster, self._copy()
         if copy is not None and (stored is None or stored.authority.version < copy.cluster.authority.version):

@@ -16,8 +16,8 @@ from txconsul.state.secure import CLUSTER_WATCH
 
 class ReplicationTokenDuty(StateWatcher):
     """
-    Replaces the replication token, while this server is the leader, if the token was deleted or if a removed server or
-    a forgotten datacenter knows it.
+    Replaces the ACL replication token when it was deleted or is no longer secret. It is no longer secret after a server
+    was removed, or after the cluster has stopped trusting a datacenter. This service runs only at the leader.
     """
 
     name = "replication-token"

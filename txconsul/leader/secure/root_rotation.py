@@ -35,8 +35,8 @@ _NAMES_MAX = 10
 
 async def begin_distrust(writer: SecureWriter, cluster: SecureCluster) -> None:
     """
-    Store a new root certificate for the agents, and mark all earlier roots to leave the trust soon. All invitations are
-    deleted, because they name an earlier root.
+    Store a new root certificate for the agents, and record that all earlier roots will soon stop being trusted. All
+    invitations are deleted, because they name an earlier root.
 
     @param cluster: the cluster's present record, with any other changes for the same write.
     """
@@ -47,7 +47,8 @@ async def begin_distrust(writer: SecureWriter, cluster: SecureCluster) -> None:
 
 def unconfirmed_datacenters(cluster: SecureCluster) -> list[str]:
     """
-    Return the names of the other datacenters that have not confirmed this datacenter's present roots and removed keys.
+    Return the names of the other datacenters that have not yet confirmed that they have stored this datacenter's
+    present root certificates and the keys of its removed servers.
     """
     version = cluster.authority.version
     return sorted(other.name for other in cluster.datacenters if other.confirmed < version)
@@ -55,8 +56,8 @@ def unconfirmed_datacenters(cluster: SecureCluster) -> list[str]:
 
 class RootRotation(StoredPhases):
     """
-    Replaces the agents' root certificate on request or at half of its life, and ends the trust in earlier roots, while
-    this server is the leader.
+    Replaces the agents' root certificate, on request or after half of its lifetime, and later stops trusting the
+    earlier roots. It runs only at the leader.
     """
 
     name = "root-rotation"
@@ -76,8 +77,8 @@ class RootRotation(StoredPhases):
 
     async def rotate(self, distrust: bool) -> AuthorityStatus:
         """
-        Store a new root certificate for this datacenter's agents, and return the status of their authority. With
-        C{distrust}, the earlier roots leave the trust within seconds.
+        Store a new root certificate for this datacenter's agents, and return the status of their certificate authority.
+        With C{distrust}, the earlier roots stop being trusted within seconds.
         """
         await self._writer.exclusively(partial(self._rotate, distrust))
         return self.status()
@@ -100,8 +101,10 @@ class RootRotation(StoredPhases):
 
     def status(self) -> AuthorityStatus:
         """
-        Return the root certificates that this datacenter's agents trust, and the leader's unfinished work: removals of
-        agents, a distrust of earlier roots, and datacenters that have not confirmed the roots.
+        Return the root certificates that this datacenter's agents trust, and the leader's unfinished work.
+
+        The status names the agents that are being removed, and the datacenters that have not confirmed the present
+        roots. It also says whether the earlier roots are about to stop being trusted.
         """
         state, cluster = self._writer.state, self._writer.cluster
         authority = cluster.authority

@@ -21,8 +21,8 @@ CHECK_SECONDS = 60.0
 
 class StoredPhases(StateWatcher):
     """
-    The base of the leader's duties that work in phases and keep their progress in the state. Subclasses implement
-    L{_next_step}.
+    The base class of leader services that work in several phases. They keep their progress in the Raft state, so that a
+    new leader can resume the work. Subclasses implement L{_next_step}.
     """
 
     def __init__(self, writer: SecureWriter, job: Job, problem: str, *keys: Key) -> None:

@@ -37,14 +37,17 @@ T = TypeVar("T")
 
 
 class NotYetFounded(Unavailable):
-    """The first server has not yet written the authority to the state."""
+    """
+    The datacenter is still being set up: its first server has not yet written the certificate authority to the Raft
+    state.
+    """
 
     text = "the cluster is still being set up"
 
 
 class SecureWriter:
     """
-    Reads and writes the state of a secured cluster at one server. All methods that write are for use inside
+    Reads and writes the state of a secured cluster at one server. Call the methods that write only inside
     L{exclusively}.
 
     @ivar now: returns the time of day, in seconds since 1970.
@@ -69,13 +72,16 @@ class SecureWriter:
 
     @property
     def state(self) -> SecureState:
-        """Return the secured cluster's present state: its authority, agents, invitations and removed keys."""
+        """
+        Return the secured cluster's part of the Raft state: its certificate authority, agents, invitations, and the
+        keys of removed agents.
+        """
         return secure_state(self.server.store)
 
     @property
     def cluster(self) -> SecureCluster:
         """
-        Return the secured cluster's record, with its authority and gossip keys, from the present state.
+        Return the secured cluster's record, with its certificate authority and gossip keys, from the Raft state.
 
         @raise NotYetFounded: the first server has not written the record yet.
         """
@@ -86,8 +92,11 @@ class SecureWriter:
 
     def global_token_for(self, local: ACLToken) -> str:
         """
-        Return the secret of the global DNS token, which replaces a local DNS token in requests to other datacenters.
-        Return an empty string unless the local token has the policy for DNS and never expires.
+        Return the secret of the global DNS token, which a server sends to other datacenters in place of the local DNS
+        token C{local}.
+
+        C{local} counts as a DNS token only if it has the policy for DNS and no expiration time. For any other token,
+        return an empty string.
         """
         cluster = self.state.cluster
         is_for_dns = any(link.id == DNS_POLICY_ID for link in local.policies or ()) and local.expiration_time is None
@@ -95,8 +104,8 @@ class SecureWriter:
 
     def exclusively(self, work: Callable[[], Awaitable[T]]) -> Deferred[T]:
         """
-        Run C{work} at the leader, while no other function writes the secured cluster's state. When C{work} starts, the
-        state has all committed writes. C{work} must not call this method again.
+        Run C{work} at the leader, while no other function writes the secured cluster's state. Before C{work} starts,
+        all committed Raft entries have been applied. C{work} must not call this method again.
 
         @return: a Deferred of the work's result. It fails with L{NoLeader} if this server does not lead. Cancelling it
             does not stop work that has begun, since the work's write could still be committed.
@@ -163,8 +172,8 @@ class SecureWriter:
 
     async def change_cluster(self, **fields: object) -> None:
         """
-        Store the secured cluster's record with the given fields replaced. The version of its authority grows by 1, so
-        that the agents fetch the change.
+        Replace the given fields in the L{SecureCluster} record, and store the record through Raft. This also increases
+        the version number of the certificate authority, which tells the agents to fetch the change.
         """
         present = self.cluster
         changed = replace(present, **fields)
