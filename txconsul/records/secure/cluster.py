@@ -37,12 +37,13 @@ class PublicAuthority(Record, frozen=True):
     """
     The public part of the certificate authority for one datacenter's agents.
 
-    @ivar version: grows with each change that agents must fetch.
+    @ivar version: a counter that grows with each change that agents must fetch.
     @ivar roots: the trusted root certificates. The last one is active.
-    @ivar links: the first root, followed by each later root signed by its predecessor.
+    @ivar links: the first root, followed by each later root signed by its predecessor. With them, an agent that knows
+        only an old root can verify the new roots.
     @ivar removed_keys: the keys of removed servers.
-    @ivar server_keys: the keys that the servers had when a root last left the trust. Open connections with these keys
-        stay open.
+    @ivar server_keys: the keys that the servers had when a root last stopped being trusted. Open connections with these
+        keys stay open.
     """
 
     cluster_id: str = ""
@@ -67,11 +68,14 @@ class KnownDatacenter(Record, frozen=True):
     """
     Another datacenter, with the last known addresses of its servers.
 
-    @ivar authority: without its links, which its servers present themselves.
-    @ivar confirmed: the version of this datacenter's authority that the other datacenter has stored.
-    @ivar generation: grows when the primary datacenter admits or forgets a datacenter with this name.
-    @ivar invitation_hash: the hash of its invitation's secret; set only in the datacenter that has admitted it. The
-        server with C{founder_key} may repeat the redemption until the first exchange.
+    @ivar authority: the other datacenter's certificate authority. Its C{links} are left out, since that datacenter's
+        servers present them in each handshake.
+    @ivar confirmed: the newest version of the local certificate authority that the other datacenter has stored.
+    @ivar generation: a counter that grows each time the primary datacenter admits a datacenter with this name, or stops
+        trusting it.
+    @ivar invitation_hash: the hash of the secret in the other datacenter's invitation. Only the datacenter that has
+        admitted it has this hash. The server with the key C{founder_key} may present the invitation again, until the
+        two datacenters have first exchanged their root certificates.
     """
 
     authority: PublicAuthority = PublicAuthority()
@@ -83,7 +87,7 @@ class KnownDatacenter(Record, frozen=True):
 
     @property
     def name(self) -> str:
-        """Return the name of the other datacenter, as its authority states it."""
+        """Return the name of the other datacenter, which is a field of its certificate authority."""
         return self.authority.datacenter
 
 
@@ -96,15 +100,16 @@ class ForgottenDatacenter(Record, frozen=True):
 
 class SecureCluster(RecordWithSecrets, frozen=True):
     """
-    The datacenter-wide state of a secured cluster: its authority, its gossip keys and the other datacenters. It is one
-    row, so that a change and its version are one write.
+    The datacenter-wide state of a secured cluster: its certificate authority, its gossip keys and the other
+    datacenters. All of this is one record, so that a single Raft write stores a change together with its new version
+    number.
 
     @ivar private_key: the private key of the active root.
-    @ivar lan_keys: gossip keys in base64, like C{wan_keys}. The first one encrypts.
+    @ivar lan_keys: gossip keys in base64, like C{wan_keys}. The first key is used for encryption.
     @ivar replication_token: the secret of the replication token. C{replaced_after} lists the removals that had happened
         when the token was last replaced.
-    @ivar leaving: the key of the server that is being removed, until there is a new root.
-    @ivar distrusts: whether the earlier roots leave the trust as soon as the agents have new certificates.
+    @ivar leaving: the key of the server that is being removed, until the root certificate has been replaced.
+    @ivar distrusts: whether the earlier roots stop being trusted as soon as the agents have new certificates.
     """
 
     authority: PublicAuthority = PublicAuthority()
@@ -145,10 +150,11 @@ class AgentRecord(Record, frozen=True):
     """
     An agent that the servers have admitted.
 
-    @ivar use: which use of its invitation it was, from 1.
+    @ivar use: the agent's position among the agents that joined with the same invitation, counted from 1.
     @ivar is_complete: whether its tokens were created. They are never created again.
-    @ivar other_invitations: the IDs of those that it has presented after it got this record.
-    @ivar unseen_since: when the leader began to miss it in the gossip pool; 0 if it has been there since.
+    @ivar other_invitations: the IDs of further invitations that the agent has presented after its admission.
+    @ivar unseen_since: since when the leader has not found the agent in the gossip pool; 0 if the agent has appeared
+        there since.
     """
 
     created: float = 0.0
@@ -175,10 +181,10 @@ class AgentRecord(Record, frozen=True):
 
 class RemovedKey(Record, frozen=True):
     """
-    The key of a removed agent.
+    The key of a removed agent, which the servers refuse.
 
     @ivar invitations: the IDs of the invitations that the agent had.
-    @ivar until: when the last certificate for it has ended.
+    @ivar until: when the last certificate for the key expires.
     """
 
     invitations: tuple[str, ...] = ()
@@ -198,7 +204,8 @@ class StoredInvitation(Record, frozen=True):
     @ivar used: the number of uses, which may lag behind. L{txconsul.state.secure.SecureState.used} is exact.
     @ivar is_expired: whether a leader has seen it expire.
     @ivar creator: the accessor ID of the token that created it.
-    @ivar removed_agent: the name of the last removed agent that had it while it was open.
+    @ivar removed_agent: the name of the last agent that was removed while it knew this invitation and could still use
+        it.
     """
 
     creator: str = ""
@@ -217,9 +224,11 @@ class StoredInvitation(Record, frozen=True):
 
 class Founding(RecordWithSecrets, frozen=True):
     """
-    What the first server of a datacenter makes before its first start, and writes to the state when it leads.
+    The data for the first setup of a secured datacenter: its certificate authority, gossip keys and tokens. The
+    datacenter's first server generates them before its first start, and writes them to the Raft state when it becomes
+    the leader.
 
-    @ivar management_token: empty in all datacenters but the first.
+    @ivar management_token: empty except in the cluster's first datacenter.
     """
 
     agent: AgentRecord = AgentRecord()
@@ -231,8 +240,10 @@ class Founding(RecordWithSecrets, frozen=True):
 
 class ServerCopy(RecordWithSecrets, frozen=True):
     """
-    The copy of the secured cluster's state that a server keeps in its file. After a restart, the server's state may be
-    empty until there is a leader.
+    A copy of the certificate authority, the admitted servers and the removed agents' keys, which a server keeps in its
+    file C{secure/agent.json}.
+
+    The server needs the copy after a restart, since its Raft state may be empty until there is a leader.
     """
 
     cluster: SecureCluster = SecureCluster()

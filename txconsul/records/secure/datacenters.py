@@ -15,7 +15,8 @@ from txconsul.records.secure.gossip import RingRotation
 
 class DatacenterReport(RecordWithSecrets, frozen=True):
     """
-    What a server says about its datacenter, in the request and in the response of an exchange.
+    A datacenter's root certificates and server addresses, as its servers send them to another datacenter. Both the
+    request and the response carry such a report.
 
     @ivar servers: all servers of the datacenter, with their WAN addresses as far as these are known.
     @ivar datacenters: the other datacenters that the sender knows.

@@ -12,9 +12,9 @@ INSTALL, USE, REMOVE, DONE = "install", "use", "remove", "done"
 
 class RingRotation(Record, frozen=True):
     """
-    What is stored about the rotation of one pool's keys.
+    The stored state of the rotation of one pool's gossip keys.
 
-    @ivar number: the number of the last rotation of all datacenters that has begun in this pool.
+    @ivar number: the sequence number of the last cluster-wide rotation that has begun in this pool.
     @ivar target: the new key in base64; empty as soon as it is the pool's only key.
     """
 
@@ -77,6 +77,9 @@ class PoolRotation(Record, frozen=True):
 
 
 class KeyRotation(Record, frozen=True):
-    """The progress of a rotation. The primary datacenter reports the WAN pool."""
+    """
+    The progress of a rotation of the gossip keys, with an entry for each pool. The entry for the WAN pool comes from
+    the primary datacenter.
+    """
 
     pools: tuple[PoolRotation, ...] = ()

@@ -29,12 +29,13 @@ class BadInvitation(ValueError):
 
 class Invitation(RecordWithSecrets, frozen=True):
     """
-    What an invited agent knows at its start.
+    The content of an invitation: what a new agent needs to find the servers of a secured cluster, verify them, and be
+    admitted.
 
     @ivar addresses: C{host:port} of the inviting servers' RPC ports.
     @ivar datacenter: the datacenter of the inviting servers.
-    @ivar fingerprint: the fingerprint of the inviting servers' root.
-    @ivar new_datacenter: the name of the datacenter to found, for the role C{datacenter}.
+    @ivar fingerprint: the fingerprint of the inviting servers' root certificate.
+    @ivar new_datacenter: the name of the datacenter to create, for the role C{datacenter}.
     """
 
     addresses: tuple[str, ...] = ()
@@ -131,10 +132,10 @@ class InvitationRequest(WriteRequest, frozen=True):
     """
     A request to create an invitation.
 
-    @ivar new_datacenter: the name of the datacenter to found, for the role C{datacenter}.
+    @ivar new_datacenter: the name of the datacenter to create, for the role C{datacenter}.
     @ivar replace: whether the new datacenter's name may be in use already.
     @ivar addresses: the addresses to put into the invitation, instead of the servers' own addresses.
-    @ivar ttl: how long the invitation is valid. 0 means the default, as it does for C{uses}.
+    @ivar ttl: how long the invitation is valid. For both C{ttl} and C{uses}, 0 means the default.
     """
 
     addresses: tuple[str, ...] | None = None
@@ -156,8 +157,10 @@ class InvitationInfo(Record, frozen=True):
     """
     An invitation as the API shows it.
 
-    @ivar invitation: the secret line, which is set only in the response to the invitation's creation.
-    @ivar removed_agent: the name of the last removed agent that had it while it was open.
+    @ivar invitation: the secret text that a new agent needs to join. It is set only in the response that creates the
+        invitation.
+    @ivar removed_agent: the name of the last agent that was removed while it knew this invitation and could still use
+        it.
     """
 
     datacenter: str = ""

@@ -12,10 +12,10 @@ class ListedAgent(Record, frozen=True):
     """
     An agent that the servers have admitted.
 
-    @ivar status: C{alive} or C{failed} as in the catalog, C{left} if it is not there, C{unseen} if the leader
-        misses it in the gossip pool, or C{removing}.
+    @ivar status: C{alive} or C{failed} as in the catalog, C{left} if the agent is not in the catalog, C{unseen} if the
+        leader does not find it in the gossip pool, or C{removing}.
     @ivar key: the SHA-256 of its public key.
-    @ivar invitation_id: empty for the server that has founded the cluster.
+    @ivar invitation_id: empty for the server that has created the cluster.
     """
 
     name: str = ""
@@ -35,9 +35,10 @@ class RemoveAgentRequest(WriteRequest, frozen=True):
 
 class RemovedAgent(Record, frozen=True):
     """
-    An agent whose removal is stored. The leaders finish it.
+    The response to a request to remove an agent. The removal has been recorded, and the leader finishes it in the
+    background.
 
-    @ivar open_invitations: the invitations that the agent had, and with which it can still return.
+    @ivar open_invitations: the invitations that the agent had, and with which it can still join again.
     """
 
     name: str = ""
@@ -50,7 +51,7 @@ class RotateAuthorityRequest(WriteRequest, frozen=True):
     """
     A request to give the agents of a datacenter a new root certificate.
 
-    @ivar distrust: whether the earlier roots leave the trust as soon as the agents have new certificates.
+    @ivar distrust: whether the earlier roots stop being trusted as soon as the agents have new certificates.
     """
 
     distrust: bool = False
@@ -70,11 +71,13 @@ class TrustedRoot(Record, frozen=True):
 
 class AuthorityStatus(Record, frozen=True):
     """
-    The roots of a datacenter's agents, and the work that its leader has not finished.
+    The root certificates that a datacenter's agents trust, and the leader's unfinished work on removing agents and
+    replacing roots.
 
     @ivar removing: the names of the agents that are being removed.
-    @ivar distrusting: whether the earlier roots are about to leave the trust.
-    @ivar unconfirmed_datacenters: the datacenters that may not have the present roots and removed keys.
+    @ivar distrusting: whether the earlier roots are about to stop being trusted.
+    @ivar unconfirmed_datacenters: the datacenters that may not have the present roots and the keys of removed servers
+        yet.
     """
 
     datacenter: str = ""

@@ -14,7 +14,8 @@ REDEEM, RENEW, RELAY, EXCHANGE = "redeem", "renew", "relay", "exchange"
 
 class SetupRefused(TxconsulError):
     """
-    A server has refused a request on a setup connection, such as the use of an invitation. The text names the cause.
+    A server has refused to admit an agent, to renew its credentials, or to serve another request on a setup connection.
+    The text names the cause.
 
     @ivar is_final: whether another attempt would fail too.
     @ivar is_removed: whether the cause is that the agent was removed.
@@ -32,15 +33,17 @@ class SetupRefused(TxconsulError):
 
 class SetupRequest(RecordWithSecrets, frozen=True):
     """
-    A request on a setup connection: to redeem an invitation, to renew credentials, to relay a redemption to the leader,
-    or to exchange reports between datacenters.
+    A request on a setup connection, the TLS connection to a server on which an agent gets its credentials. The request
+    redeems an invitation, renews credentials, passes an agent's invitation on to the leader (C{RELAY}), or exchanges
+    root certificates and addresses between datacenters (C{EXCHANGE}).
 
-    @ivar role: what the agent wants to be.
-    @ivar datacenter: the agent's; empty for that of the invitation.
+    @ivar role: the role that the agent asks for, such as client or server.
+    @ivar datacenter: the agent's datacenter; empty means the datacenter in the invitation.
     @ivar secret: the secret of the invitation.
     @ivar token: the secret of the node's token, for C{RENEW}.
-    @ivar public_key: for C{RELAY}: the key that the agent has proven, as PEM. C{source} is its IP address.
-    @ivar authority: the authority of a new datacenter.
+    @ivar public_key: for C{RELAY}: the agent's public key as PEM, which the TLS handshake has proven. C{source} is the
+        agent's IP address.
+    @ivar authority: the certificate authority of a new datacenter.
     @ivar report: the caller's report of its datacenter, for C{EXCHANGE}.
     """
 
@@ -62,8 +65,8 @@ class Credentials(RecordWithSecrets, frozen=True):
     The certificate, roots, gossip keys, tokens and server addresses that a server gives to a secured agent. Only
     servers get C{wan_keys}, C{replication_token} and C{datacenters}.
 
-    @ivar certificate: the agent's own, without a chain.
-    @ivar agent_token: empty if the server has no state yet. The agent then keeps its tokens.
+    @ivar certificate: the agent's own certificate, without a chain.
+    @ivar agent_token: empty if the server has not loaded its Raft state yet. The agent then keeps its present tokens.
     """
 
     agent_token: str = ""
@@ -82,7 +85,8 @@ class Credentials(RecordWithSecrets, frozen=True):
 
 class SetupResponse(RecordWithSecrets, frozen=True):
     """
-    A server's response on a setup connection: an agent's credentials, a report for another datacenter, or a refusal.
+    A server's response to a L{SetupRequest}: an agent's credentials, this datacenter's root certificates and addresses
+    for another datacenter, or a refusal.
 
     @ivar error: the text of a refusal. With C{is_final} and C{is_removed}, it describes a L{SetupRefused}.
     @ivar report: the datacenter's report, which a server of another datacenter gets instead of C{credentials}.
