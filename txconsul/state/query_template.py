@@ -7,7 +7,6 @@ Source: Consul's documentation of prepared query templates.
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import lru_cache
 from typing import TypeVar
 
 from msgspec.structs import replace
@@ -54,7 +53,7 @@ class QueryTemplate:
             except BadRegexp as error:
                 raise InvalidRequest(f"Bad Regexp: {error}") from None
         self._render(query.name, "")
-        self._cache = lru_cache(RENDERED_KEPT)(self._render)
+        self._rendered: dict[tuple[str, str], PreparedQuery] = {}
 
     def _parse(self, path: str, text: str) -> str:
         try:
@@ -70,7 +69,11 @@ class QueryTemplate:
         @param segment: the network segment of the agent that received the request.
         @raise InvalidRequest: a template string cannot be rendered.
         """
-        return self._cache(name, segment)
+        rendered = self._rendered
+        query = rendered[name, segment] = rendered.pop((name, segment), None) or self._render(name, segment)
+        if len(rendered) > RENDERED_KEPT:
+            del rendered[next(iter(rendered))]
+        return query
 
     def _render(self, name: str, segment: str) -> PreparedQuery:
         query = self._query
