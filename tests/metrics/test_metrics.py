@@ -201,7 +201,7 @@ class FamilyTests(SynchronousTestCase):
         self.assertEqual(rest["Count"], 50)
 
     def test_forgotten(self) -> None:
-        """If the family is full, instruments without values for a minute make room for others."""
+        """Instruments without values for a minute are dropped, and make room for others."""
         metrics = Metrics()
         asked = metrics.counters("asked", "service")
         for number in range(LABELS_MAX):
@@ -210,21 +210,23 @@ class FamilyTests(SynchronousTestCase):
             metrics.roll(0.0)
             self.assertEqual(len(metrics.prometheus_metrics()), 1 + LABELS_MAX)
         metrics.roll(0.0)
-        self.assertEqual(len(metrics.prometheus_metrics()), LABELS_MAX)
+        self.assertEqual(len(metrics.prometheus_metrics()), 1)
         asked.add("new")
         self.assertIn((("service", "new"),), [one.labels for one in metrics.prometheus_metrics()])
 
     def test_retention(self) -> None:
-        """Series exist from the start, and do not vanish."""
+        """Series exist from the start. Only those with external values vanish, after the time of retention."""
         metrics = Metrics(retention_seconds=300.0)
         metrics.counter("plain")
         metrics.sample("times", op="set").add(2.0)
         metrics.counters("asked", "service").add("web")
         names = ["consul.plain", "consul.times", "consul.asked", "consul.asked"]
         self.assertEqual([one.name for one in metrics.prometheus_metrics()], names)
-        for _ in range(100):
+        for _ in range(31):
             metrics.roll(0.0)
         self.assertEqual([one.name for one in metrics.prometheus_metrics()], names)
+        metrics.roll(0.0)
+        self.assertEqual([one.name for one in metrics.prometheus_metrics()], names[:3])
 
     def test_levels(self) -> None:
         """A level is a gauge; a gauge without a value is only for Prometheus."""

@@ -12,6 +12,7 @@ import math
 import re
 from array import array
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
@@ -269,11 +270,14 @@ class CombinedSample(Sample):
 
 
 class CounterFamily:
-    """Counters with the same name and different label values, created when they are first used."""
+    """Counters with the same name and different label values, created at their first use and dropped when idle."""
 
     __slots__ = ("_make", "_members", "_names", "name")
 
-    def __init__(self, name: str, names: tuple[str, ...], make: Callable[[InstrumentName], Counter]) -> None:
+    def __init__(
+        self, name: str, names: tuple[str, ...], make: Callable[[InstrumentName, Callable[[], object]], Counter]
+    ) -> None:
+        """@param make: creates a counter. It calls its second argument when the counter has expired."""
         self.name = name
         self._names = names
         self._make = make
@@ -291,14 +295,6 @@ class CounterFamily:
             values = (OTHER,) * len(values)
         member = self._members.get(values)
         if member is None:
-            member = self._members[values] = self._make(
-                InstrumentName(self.name, tuple(zip(self._names, values, strict=True)))
-            )
+            identity = InstrumentName(self.name, tuple(zip(self._names, values, strict=True)))
+            member = self._members[values] = self._make(identity, partial(self._members.pop, values))
         return member
-
-    def forget(self, member: Counter) -> bool:
-        """Remove an idle counter, if others need its place. @return: whether it was removed."""
-        if len(self._members) < LABELS_MAX:
-            return False
-        self._members.pop(tuple(value for _, value in member.identity.labels), None)
-        return True

@@ -42,7 +42,7 @@ from txconsul.metrics.prefix_filter import ALL, PrefixRules
 
 #: Length of an interval, by which rates are calculated.
 INTERVAL_SECONDS = 10
-#: Intervals without an event after which a counter of a full family is removed; Prometheus' retention may ask for more.
+#: Intervals without an event after which a counter with a name that clients choose is removed; Prometheus' retention may ask for more.
 IDLE_INTERVALS_MIN = 6
 
 I = TypeVar("I", Counter, Sample)  # noqa: E741
@@ -103,12 +103,12 @@ class _Registered(msgspec.Struct, frozen=True):
     """
     A registered instrument.
 
-    @ivar forget: called when it is idle; returns whether it can be removed. None for one that is never removed.
+    @ivar forget: called when it is removed because it was idle. None for one that does not expire.
     @ivar label_text: its labels for Prometheus; empty without Prometheus.
     """
 
     instrument: Counter | Sample
-    forget: Callable[[], bool] | None
+    forget: Callable[[], object] | None
     label_text: str
 
 
@@ -170,15 +170,8 @@ class Metrics:
 
     def counters(self, name: str, *labels: str) -> CounterFamily:
         """See L{IMetricSink}."""
-
-        def make(identity: InstrumentName) -> Counter:
-            counter = Counter(identity)
-            self._register(counter, lambda: family.forget(counter))
-            return counter
-
-        family = CounterFamily(name, labels, make)
         self.counter(name)  # as in Consul, there is a series without labels from the start
-        return family
+        return CounterFamily(name, labels, self.expiring_counter)
 
     def level(self, name: str, **labels: str) -> Level:
         """See L{IMetricSink}."""
@@ -199,6 +192,23 @@ class Metrics:
         """See L{IMetricSink}."""
         self._gauges.append(read)
 
+    def expiring_counter(self, identity: InstrumentName, forget: Callable[[], object]) -> Counter:
+        """
+        Create a counter that is removed when it has had no event for the time of retention.
+
+        @param forget: called at its removal.
+        """
+        counter = Counter(identity)
+        self._register(counter, forget)
+        return counter
+
+    def remove(self, identity: InstrumentName) -> None:
+        """Remove a counter or a sample."""
+        named = self._by_name[identity.name]
+        del self._instruments[identity], named[identity.labels]
+        if not named:
+            del self._by_name[identity.name]
+
     def count_of(self, name: str) -> int:
         """The number of events or values in the current interval, of all instruments with a name."""
         return sum([entry.instrument.count for entry in self._by_name.get(name, {}).values()])
@@ -211,7 +221,7 @@ class Metrics:
         registered = self._instruments.get(identity) or self._register(make(identity))
         return registered.instrument  # type: ignore[return-value]  # one identity is always of one kind
 
-    def _register(self, instrument: Counter | Sample, forget: Callable[[], bool] | None = None) -> _Registered:
+    def _register(self, instrument: Counter | Sample, forget: Callable[[], object] | None = None) -> _Registered:
         name, labels = instrument.identity
         label_text = format_labels(labels) if self._is_scraped else ""
         registered = self._instruments[instrument.identity] = _Registered(instrument, forget, label_text)
@@ -239,8 +249,10 @@ class Metrics:
                 continue
             identity = instrument.identity
             idle[identity] = before.get(identity, 0) + 1
-            if idle[identity] >= self._idle_max and forget():
-                del self._instruments[identity], self._by_name[identity.name][identity.labels], idle[identity]
+            if idle[identity] >= self._idle_max:
+                del idle[identity]
+                self.remove(identity)
+                forget()
         self._idle_intervals = idle
         return finished
 

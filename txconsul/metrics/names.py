@@ -296,7 +296,7 @@ _TABLE = """
     runtime.total_gc_runs | gauge | | Runs of the cycle collector
     server.isLeader | gauge | | 1 while this server leads
     serf.events | counter | network | User events received
-    serf.events.* | counter | network | User events by name, for the first 100 names
+    serf.events.* | counter | network | User events by name, for up to 100 names
     serf.member.failed | counter | network | Members that failed
     serf.member.flap | counter | network | Members that failed and came back within a minute
     serf.member.join | counter | network | Members that joined

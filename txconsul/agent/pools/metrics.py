@@ -17,7 +17,7 @@ from twisted.internet.interfaces import IReactorTime
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.timers import PeriodicService
 from txconsul.gossip.pool import GossipPool
-from txconsul.metrics.instruments import Counter, Sample
+from txconsul.metrics.instruments import Counter, InstrumentName, Sample
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.serf.messages import MemberStatus
@@ -121,7 +121,9 @@ class PoolMetrics(PeriodicService):
             if len(self._named_events) >= EVENT_NAMES_MAX:
                 return
             network = "lan" if pool is self._pools.lan else "wan"
-            counter = self._named_events[pool, name] = self._metrics.counter(f"serf.events.{name}", network=network)
+            identity = InstrumentName(f"serf.events.{name}", (("network", network),))
+            forget = partial(self._named_events.pop, (pool, name))
+            counter = self._named_events[pool, name] = self._metrics.expiring_counter(identity, forget)
         counter.add()
 
     def _act(self) -> None:
