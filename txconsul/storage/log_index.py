@@ -17,6 +17,8 @@ from txconsul.storage.log_segment_format import BATCHES_FROM, Cut
 #: The memory of an entry in addition to its data: the record (80), its ints (64), the header of its data (33), its time
 #: (48), a place in a list (8), and rounding by the allocator.
 ENTRY_OVERHEAD_BYTES = 256
+#: Entries that the cache has dropped are freed together, when they take this part of its limit.
+DROPPED_SHARE = 1 / 8
 
 
 class Segment(msgspec.Struct, eq=False):
@@ -141,7 +143,7 @@ class Tail:
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
         self._entries: list[Entry] = []
-        self._gone = 0  # dropped entries at the front, deleted when there are many
+        self._gone = 0  # dropped entries at the front, deleted when they take some memory
         #: The estimated memory of all entries ever cached, before each of C{_entries} and after the last.
         self._totals = array("Q", [0])
         self.first = 1
@@ -185,7 +187,7 @@ class Tail:
         if count > 0:
             self._gone += count
             self.first += count
-            if self._gone > 256 and self._gone * 2 > len(self._entries):
+            if self._totals[self._gone] - self._totals[0] > self._bytes_max * DROPPED_SHARE:
                 self._delete_dropped()
 
     def _delete_dropped(self) -> None:

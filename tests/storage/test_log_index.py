@@ -1,0 +1,22 @@
+"""The cache of the newest entries of the log."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.records.raft.log import Entry
+from txconsul.storage.log_index import DROPPED_SHARE, Tail
+
+LIMIT = 1 << 20
+
+
+class TailTests(SynchronousTestCase):
+    def test_memory(self) -> None:
+        """The entries that it has dropped are freed soon, however large they are."""
+        for size in (1_000, 100_000, 2 * LIMIT):
+            tail = Tail(LIMIT)
+            for index in range(1, 2_000):
+                tail.append([Entry(index=index)], [size])
+                tail.trim(index)
+                self.assertLessEqual(len(tail._entries) * size, LIMIT * (1 + DROPPED_SHARE))
+            self.assertEqual([entry.index for entry in tail.slice(tail.first, 2_000)], [*range(tail.first, 2_000)])
