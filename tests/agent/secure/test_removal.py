@@ -5,6 +5,7 @@ import json
 from tests import long_search, slow
 from tests.agent.secure.operated import DAY, OperatedTestCase, SteadyLoad, secured
 from txconsul.agent.secure.renewal import CredentialsRenewal
+from txconsul.leader.secure import removal
 
 NEW_ID = "11111111-1111-4111-8111-111111111111"
 
@@ -72,6 +73,36 @@ class ClientRemovalTests(OperatedTestCase):
         lost.invitation = cluster.invite()
         lost.start("10.0.1.9")
         self.wait(lambda: b'"passing"' in self.ask(other, "GET", "/v1/health/node/client1").body, 2)
+
+    @slow
+    def test_long_gone(self):
+        """A client agent is removed a year after it has gone. One that has run meanwhile gets a new year."""
+        self.patch(removal, "SEARCH_SECONDS", 10.0)
+        cluster = self.start(1, 3)
+        gone, returning = cluster.clients[:2]
+
+        def leave(agent):
+            self.ask(agent, "PUT", "/v1/agent/leave")
+            self.wait(lambda: not agent.is_up, 60)
+
+        def agents_after(days):
+            cluster.advance(20)
+            self.step_clocks(days * DAY)
+            cluster.advance(20)
+            return sorted(self.state().agents)
+
+        leave(gone)
+        leave(returning)
+        self.assertEqual(len(agents_after(364)), 4)
+        self.patch(removal, "SEARCH_SECONDS", 100.0)  # no search sees it run
+        cluster.advance(10)
+        returning.start()
+        self.wait(lambda: returning.node_name in self.nodes(cluster["server1"]), 60)
+        leave(returning)
+        self.patch(removal, "SEARCH_SECONDS", 10.0)
+        cluster.advance(100)
+        self.assertEqual(agents_after(2), ["client2", "client3", "server1"])
+        self.assertEqual(agents_after(364), ["client3", "server1"])
 
     @slow
     def test_stays_in_gossip(self):

@@ -17,6 +17,7 @@ from twisted.internet.defer import Deferred
 from txconsul.door.server_context import SecureAccess
 from txconsul.errors import TxconsulError
 from txconsul.records.catalog.services import SERVERS_SERVICE
+from txconsul.records.secure.cluster import AgentRecord
 from txconsul.state.secure import secure_state
 from txconsul.state.store import Store
 
@@ -81,11 +82,16 @@ class UnseenAgents:
     def _record(self, name: str, since: float) -> Deferred[None] | None:
         writer = self._writer()
         agent = None if writer is None else secure_state(self._store).agent(name)
-        if writer is None or agent is None or agent.unseen_since == since:
+        if writer is None or agent is None or self._noted(agent, since) == agent:
             return None
         return writer.exclusively(partial(self._write, writer, agent.key, since))
 
     async def _write(self, writer: SecureAccess, key: str, since: float) -> None:
         agent = secure_state(self._store).agent_with_key(key)
-        if agent is not None and agent.unseen_since != since:
-            await writer.put(replace(agent, unseen_since=since))
+        if agent is not None and (noted := self._noted(agent, since)) != agent:
+            await writer.put(noted)
+
+    def _noted(self, agent: AgentRecord, since: float) -> AgentRecord:
+        """Return the record of an agent that is missed since this time. One that has a node is no longer gone."""
+        has_node = agent.name.lower() in self._store.tables.nodes.rows
+        return replace(agent, unseen_since=since, gone_since=0.0 if has_node else agent.gone_since)

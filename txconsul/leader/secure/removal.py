@@ -7,6 +7,8 @@ A request stores the first phase, and is answered while its own connection is st
   2. The agent's key is refused, and its tokens are deleted. Each server closes its connections.
   3. It leaves gossip and the catalog. Its record is deleted, so that its name is free.
   4. For a server, which knew the root's key, L{txconsul.leader.secure.root_rotation} replaces all roots.
+
+The leader itself begins the removal of a client agent that has been gone for a year.
 """
 
 from __future__ import annotations
@@ -45,6 +47,12 @@ from txconsul.steps import Steps
 
 #: Seconds between the refusal of a key and the deregistration: with an open connection, the agent could register again.
 DEREGISTER_SECONDS = CLOSE_SECONDS + 0.3
+#: Seconds without a node in the catalog after which a client agent is removed.
+GONE_SECONDS_MAX = 365 * 24 * 3600.0
+#: Seconds between two searches for such agents. A new leader waits so long too, so that agents can return first.
+SEARCH_SECONDS = 3600.0
+#: The most agents that one search handles, since other requests wait meanwhile.
+FOUND_MAX = 32
 
 
 def removed_key(agent: AgentRecord, now: float) -> RemovedKey:
@@ -94,6 +102,7 @@ class AgentRemoval(StoredPhases):
         self._leave_raft = leave_raft
         #: By key: when this leader has deleted the tokens of an agent that still has a record.
         self._shut_out_at: dict[str, float] = {}
+        self._search_at = 0.0
 
     def startService(self) -> None:
         """
@@ -101,6 +110,7 @@ class AgentRemoval(StoredPhases):
         snapshot was restored.
         """
         self._shut_out_at.clear()
+        self._search_at = self._clock.seconds() + SEARCH_SECONDS
         super().startService()
 
     # ---- requests ----
@@ -244,7 +254,37 @@ class AgentRemoval(StoredPhases):
                 return partial(self._deregister, row.name)  # a snapshot has brought it back
             if row.until <= time_of_day and state.agent_with_key(row.key) is None:
                 return partial(self._forget_key, row)
-        return pause
+        return self._remove_gone_agents if now >= self._search_at else min(pause, self._search_at - now)
+
+    async def _remove_gone_agents(self) -> None:
+        """Note which client agents are gone, and remove those that have been for too long."""
+        writer, now = self._writer, self._writer.now()
+        found = await writer.server.slices.run(self._find_gone_agents(now))
+        for agent in found:
+            if not self._is_gone(agent):
+                await writer.put(replace(agent, gone_since=0.0))
+            elif not agent.gone_since:
+                await writer.put(replace(agent, gone_since=now))
+            else:
+                self._log.info("Removing an agent that has been gone for a year: node={node}", node=agent.name)
+                await self._shut_out(agent)
+        self._search_at = self._clock.seconds() + (SEARCH_SECONDS if len(found) < FOUND_MAX else 1.0)
+
+    def _is_gone(self, agent: AgentRecord) -> bool:
+        """Return whether an agent is a client agent that has no node in the catalog."""
+        return agent.role != SERVER and agent.name.lower() not in self._store.tables.nodes.rows
+
+    def _find_gone_agents(self, now: float) -> Steps[list[AgentRecord]]:
+        """Return agents that have gone or returned since the last search, or that have been gone for too long."""
+        state, found = self._writer.state, []
+        for agent in [*state.agents.values()]:
+            is_due = self._is_gone(agent) != bool(agent.gone_since) or 0 < agent.gone_since <= now - GONE_SECONDS_MAX
+            if is_due and not is_being_removed(state, agent):
+                found.append(agent)
+            if len(found) == FOUND_MAX:
+                break
+            yield
+        return found
 
     def _raft_step(self, agent: AgentRecord) -> PhaseStep | None:
         if agent.node_id.lower() == self._own_id.lower():

@@ -151,6 +151,7 @@ class AgentRecord(Record, frozen=True):
     An agent that the servers have admitted.
 
     @ivar use: the agent's position among the agents that joined with the same invitation, counted from 1.
+    @ivar gone_since: when a leader found that the catalog has no node for this client agent; 0 if it has returned.
     @ivar is_complete: whether its tokens were created. They are never created again.
     @ivar other_invitations: the IDs of further invitations that the agent has presented after its admission.
     @ivar unseen_since: since when the leader has not found the agent in the gossip pool; 0 if the agent has appeared
@@ -159,6 +160,7 @@ class AgentRecord(Record, frozen=True):
 
     created: float = 0.0
     dns_accessor: str = ""
+    gone_since: float = 0.0
     invitation_hash: str = ""
     invitation_id: str = ""
     is_complete: bool = False
