@@ -30,6 +30,7 @@ from txconsul.records.peering import (
     SecretsWriteRequest,
 )
 from txconsul.state.db.watches import peer_key, service, table
+from txconsul.state.store import DELETED_PEERS_KEPT
 
 ONE, TWO = "11111111-aaaa-4aaa-8aaa-000000000001", "11111111-aaaa-4aaa-8aaa-000000000002"
 THEN = pack_time(1_700_000_000_000_000_000)
@@ -178,6 +179,23 @@ class ImportedTests(SynchronousTestCase):
         self.assertEqual(len(it.store.catalog.check_service_nodes("web")[1]), 1)
         self.assertEqual(it.store.virtual_ips.of_service("web", "east"), "")
         self.assertEqual(it.store.index, it.index)
+
+    def test_deletedPeers(self) -> None:
+        """The last deleted peerings keep the indexes of their catalogs. A catalog with nodes is never dropped."""
+        it = Peered()
+        it.switch_virtual_ips_on()
+        names = [f"peer{number}" for number in range(DELETED_PEERS_KEPT + 3)]
+        for name in names:
+            it.peering(name)
+            it.register("n1", peer_name=name)
+            if name != names[0]:
+                it.deregister("n1", peer_name=name)
+            it.peering(name, state=DELETING, deleted_at=THEN)
+            it.apply(Command.PEERING_DELETE, PeeringDeleteRequest(name=name))
+        self.assertEqual([*it.store.tables.imported], [names[0], *names[3:]])
+        self.assertEqual(it.store.of_peer_for_reading(names[-1]).catalog.nodes(), (it.index - 2, []))
+        it.register("n1", service=NodeService(id="web", service="web", connect=ServiceConnect(native=True)))
+        self.assertNotEqual(it.store.virtual_ips.of_service("web"), "")
 
     def test_refused(self) -> None:
         """A refused command also changes nothing there."""

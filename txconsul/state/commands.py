@@ -287,7 +287,7 @@ COMMANDS: dict[int, LogCommand] = {
     Command.PEERING_WRITE: _peering_command(
         PeeringWriteRequest, lambda s, i, r: s.peerings.write(i, r.peering or Peering(), r.secrets_request)
     ),
-    Command.PEERING_DELETE: _peering_command(PeeringDeleteRequest, lambda s, i, r: s.peerings.delete(i, r.name)),
+    Command.PEERING_DELETE: _peering_command(PeeringDeleteRequest, lambda s, i, r: s.delete_peering(i, r.name)),
     Command.PEERING_TERMINATE_BY_ID: _peering_command(
         PeeringTerminateByIDRequest, lambda s, i, r: s.peerings.terminate(i, r.id)
     ),

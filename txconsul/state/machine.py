@@ -13,6 +13,7 @@ from txconsul.errors import InvalidRequest
 from txconsul.interfaces import IStateMachine
 from txconsul.records.command import IGNORABLE
 from txconsul.state.commands import apply, decode_command
+from txconsul.state.db.memory_release import clear_in_steps
 from txconsul.state.db.table import Change
 from txconsul.state.schema.chunked_commands import is_checkpoint
 from txconsul.state.snapshot import freeze
@@ -124,9 +125,13 @@ class StateMachine:
         @raise Corrupt: (from a step) the stream is damaged; the old state remains.
         """
         fresh = Store()
-        for share in load(fresh, stream):
-            self.wrote(STEP_RECORDS)
-            yield share
+        try:
+            for share in load(fresh, stream):
+                self.wrote(STEP_RECORDS)
+                yield share
+        except Exception:
+            self.later(clear_in_steps([fresh]), 0.0)
+            raise
         yield 1.0
         for steps, seconds in self.store.adopt(fresh):
             self.later(steps, seconds)

@@ -70,7 +70,8 @@ class QueryTemplate:
         @raise InvalidRequest: a template string cannot be rendered.
         """
         rendered = self._rendered
-        query = rendered[name, segment] = rendered.pop((name, segment), None) or self._render(name, segment)
+        cached = rendered.pop((name, segment), None)
+        query = rendered[name, segment] = self._render(name, segment) if cached is None else cached
         if len(rendered) > RENDERED_KEPT:
             del rendered[next(iter(rendered))]
         return query

@@ -35,6 +35,8 @@ from txconsul.state.txn import transact
 
 #: After a restore, unfinished responses from the old state fail after this many seconds.
 FREED_AFTER_SECONDS = 30.0
+#: So many deleted peerings keep their empty catalogs. Without its indexes, a blocking query could miss the deletion.
+DELETED_PEERS_KEPT = 4
 
 
 class DerivedCache(Protocol):
@@ -105,6 +107,19 @@ class Store:
         if self._unknown_peer is None:
             self._unknown_peer = self.with_tables(Tables(self.tables, key))
         return self._unknown_peer
+
+    def delete_peering(self, index: int, name: str) -> None:
+        """Delete a peering, and drop the empty catalogs of earlier ones except for L{DELETED_PEERS_KEPT}."""
+        self.peerings.delete(index, name)
+        imported = self.tables.imported
+        unused = [
+            (max(tables.indexes.rows.values(), default=0), key)
+            for key, tables in imported.items()
+            if not tables.nodes.rows and self.peerings.by_name(key) is None
+        ]
+        for _, key in sorted(unused)[:-DELETED_PEERS_KEPT]:
+            parts: list[object] = [imported.pop(key), self._peers.pop(key, None)]
+            self._leftovers.append(clear_in_steps(parts, shared=[self.virtual_ips]))
 
     def with_tables(self, tables: Tables) -> Store:
         """A store with the same watches and other tables, such as those of imported data."""
@@ -202,6 +217,8 @@ class Store:
         """
         old, recent = [*vars(self).values()], self.check_history.recent
         self._use_tables(other.tables)
+        for unused in (other.sessions, other.listings):  # they are in reference cycles
+            vars(unused).clear()
         self.check_history.recent += recent  # the timeline keeps what happened before
         freeing = [(steps, 0.0) for cache in self.caches if cache for steps in cache.invalidate(None)]
         self.derived.wake_all()

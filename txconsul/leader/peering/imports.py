@@ -26,12 +26,12 @@ def unknown_services(store: Store, peer: str, names: Iterable[str]) -> list[str]
     """The imported services of a peer that are not in C{names}, the list of all that it exports."""
     shared = {name.lower() for name in names}
     shared |= {f"{name}-sidecar-proxy" for name in shared}
-    return [name for name in store.of_peer(peer).catalog.services()[1] if name.lower() not in shared]
+    return [name for name in store.of_peer_for_reading(peer).catalog.services()[1] if name.lower() not in shared]
 
 
 def of_list(store: Store, peer: str, names: Iterable[str]) -> list[Change]:
     """The changes after which a peer's catalog has only these services."""
-    catalog = store.of_peer(peer).catalog
+    catalog = store.of_peer_for_reading(peer).catalog
     gone = [
         _key(instance)
         for name in unknown_services(store, peer, names)
@@ -42,7 +42,7 @@ def of_list(store: Store, peer: str, names: Iterable[str]) -> list[Change]:
 
 def of_service(store: Store, peer: str, name: str, instances: Iterable[CheckServiceNode]) -> list[Change]:
     """The changes after which a peer's service has only these instances."""
-    catalog = store.of_peer(peer).catalog
+    catalog = store.of_peer_for_reading(peer).catalog
     existing = {_key(instance): instance for instance in catalog.check_service_nodes(name)[1]}
     received = {
         _key(instance): instance for instance in instances if instance.node is not None and instance.service is not None

@@ -8,6 +8,7 @@ garbage collector finds them.
 from __future__ import annotations
 
 from collections import OrderedDict
+from collections.abc import Iterable
 
 from txconsul.state.db.ordered_table import PartedDict
 from txconsul.state.db.sorted_rows import OrderedRows
@@ -19,14 +20,15 @@ STEP_ROWS = 200
 _PACKAGE = "txconsul.state."
 
 
-def clear_in_steps(parts: list[object]) -> Steps[None]:
+def clear_in_steps(parts: list[object], shared: Iterable[object] = ()) -> Steps[None]:
     """
     Clear the parts of a store recursively: their dicts, and the blocks of their ordered rows. Rows, ranges and lists
     that are still in use are not changed.
 
     @param parts: they must not be used any more.
+    @param shared: parts of theirs that are still in use.
     """
-    todo, seen = [*parts], set[int]()
+    todo, seen = [*parts], {*map(id, shared)}
     while todo:
         part = todo.pop()
         if id(part) in seen or isinstance(part, Watches):  # watches survive the replacement of the state

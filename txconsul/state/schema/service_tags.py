@@ -22,7 +22,7 @@ STEP_ROWS = 1000
 class ServiceTags:
     """Follows the table of services."""
 
-    __slots__ = ("_changed", "_names", "_services", "_spellings", "_tags_by_name")
+    __slots__ = ("_changed", "_instances", "_names", "_services", "_spellings", "_tags_by_name")
 
     def __init__(self, services: ServicesFollower) -> None:
         self._services = services
@@ -33,14 +33,21 @@ class ServiceTags:
         self._spellings: dict[str, list[str]] = {}
         #: The names whose tags are outdated, each with a mark that is replaced at each change.
         self._changed: dict[str, object] = {}
+        #: The number of instances, by the name in lower case.
+        self._instances: dict[str, int] = {}
 
     def move(self, key: Pair, before: NodeService | None, after: NodeService | None) -> None:
         """A service changed."""
         if before is not None and after is not None and (before.service, before.tags) == (after.service, after.tags):
             return
-        for service in (before, after):
+        for service, step in ((after, 1), (before, -1)):
             if service is not None:
-                self._changed[service.service.lower()] = object()
+                name = service.service.lower()
+                count = self._instances[name] = self._instances.get(name, 0) + step
+                self._changed[name] = object()
+                if not count:  # there may never be a read that would drop the name
+                    del self._instances[name]
+                    self._set(name, {})
 
     def build_in_steps(self) -> Steps[None]:
         """Prepare L{all} in small steps, so that it returns at once unless the services change again."""
@@ -76,6 +83,10 @@ class ServiceTags:
                 yield
                 if self._changed.get(name) is not mark:
                     return
+        self._set(name, tags)
+
+    def _set(self, name: str, tags: dict[str, dict[str, None]]) -> None:
+        """Store the tags of each spelling of a name that has changed."""
         del self._changed[name]
         before, tags_by_name = self._spellings.pop(name, []), self._tags_by_name
         for spelling in before:
