@@ -415,6 +415,24 @@ def invalid_as(prefix: str) -> Iterator[None]:
         raise kind(f"{prefix}: {error}") from None
 
 
+def drop_frames(reason: BaseException) -> None:
+    """
+    Remove the traceback of an error or a C{Failure} that has been handled, and those of its causes.
+
+    An error that has passed a coroutine is in a reference cycle, since Twisted's frames in its traceback refer to it.
+    The garbage collector cannot free that cycle if a part of it is frozen.
+    """
+    errors: list[BaseException | None] = [reason]
+    if hasattr(reason, "tb"):  # a Failure, which is not imported so that commands start quickly
+        errors, reason.tb = [reason.value], None  # type: ignore[attr-defined]
+    for error in errors:
+        if error is not None:
+            error.__traceback__ = None
+            errors += [cause for cause in (error.__cause__, error.__context__) if cause not in errors]
+            if error.__suppress_context__:  # it is never shown, and may refer to this error
+                error.__context__ = None
+
+
 def is_outage(error: object) -> bool:
     """Whether a request failed by no fault of its client. Errors that another server has returned count there."""
     return not isinstance(error, RequestRefused | Cancelled | RemoteError)

@@ -27,7 +27,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.backoff import Backoff
-from txconsul.errors import TxconsulError
+from txconsul.errors import TxconsulError, drop_frames
 from txconsul.metrics.jobs import Job
 
 #: The pauses after consecutive early responses without a change. A server that stops ends each query at once.
@@ -133,9 +133,12 @@ def follow(
                 result = await update(index)
             except Exception as error:
                 if is_cancelled:
+                    drop_frames(error)
                     return
                 index, failures = 0, failures + 1
                 last_error, pause = report(error, last_error), backoff.pause(failures)
+                if isinstance(error, TxconsulError):
+                    drop_frames(error)
             else:
                 if is_cancelled:
                     return
@@ -164,7 +167,9 @@ def follow(
         return str(error)
 
     def on_end(reason: Failure) -> None:
-        if not is_cancelled:  # a function other than update has raised
+        if is_cancelled:
+            drop_frames(reason)
+        else:  # a function other than update has raised
             _log.failure("A blocking query is no longer repeated", reason)
             if job is not None:
                 job.failed(f"it has ended: {reason.value!r}", lasting=True)

@@ -1,8 +1,8 @@
 """
 Settings of Python's garbage collector that avoid long pauses.
 
-Nearly all our garbage has no reference cycles and is freed at once; a test counts what requests leave. But a full
-collection visits every live object, and so the whole state: 0.2 s with a million keys.
+Nearly all our garbage has no reference cycles and is freed at once. But a full collection visits every live object, and
+so the whole state: 0.2 s with a million keys.
 """
 
 from __future__ import annotations
@@ -16,8 +16,10 @@ from contextlib import contextmanager
 
 from twisted.application.service import Service
 from twisted.internet.interfaces import IReactorTime
+from twisted.python.failure import Failure
 
 from txconsul.driver import Alarm
+from txconsul.errors import drop_frames
 from txconsul.metrics.jobs import NoJob
 
 #: The thresholds of C{gc.set_threshold}. With Python's default of 700, a server with 256 clients spends a quarter of
@@ -41,16 +43,35 @@ COUNTED_MAX = 10 * UNFROZEN_MAX
 RELEASE_CPU_SECONDS = 0.25
 
 
+def freeze() -> None:
+    """
+    Exclude all live objects from collections.
+
+    Failures lose their tracebacks first. Nearly each one that has passed a coroutine is in a reference cycle, often
+    with a Deferred that was frozen while it waited.
+    """
+    release_failures()
+    gc.freeze()
+
+
+def release_failures() -> None:
+    """Replace the tracebacks of all failures that are not frozen by their text, which ends their reference cycles."""
+    for failure in gc.get_referrers(Failure):
+        if type(failure) is Failure and hasattr(failure, "tb"):  # another thread may be creating it
+            failure.frames = failure.frames
+            drop_frames(failure)
+
+
 class GarbageCollector:
     """
     Freezes all live objects when the process has grown, so that the collector skips them. A frozen object is still
     freed when its last reference goes.
 
-    A reference cycle that is frozen is never freed. So connections and errors, which end often, break their cycles.
+    A reference cycle that is frozen is never freed. So whatever ends breaks its cycles; C{tests.memory} checks that.
     """
 
     def __init__(
-        self, allocated: Callable[[], int] = sys.getallocatedblocks, freeze: Callable[[], object] = gc.freeze
+        self, allocated: Callable[[], int] = sys.getallocatedblocks, freeze: Callable[[], object] = freeze
     ) -> None:
         """
         @param allocated: returns the number of memory blocks of the process.
@@ -131,7 +152,7 @@ class PeriodicFreezer(Service):
         if count > UNFROZEN_MAX or self._counted > COUNTED_MAX:
             self._counted = 0
             gc.collect()
-            gc.freeze()
+            freeze()
         self._counted_at = self._cpu_seconds()
         if self._counted_at - self._released_at >= RELEASE_CPU_SECONDS:
             self._released_at = self._counted_at

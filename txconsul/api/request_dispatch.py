@@ -25,7 +25,7 @@ from txconsul.api.route_definition import Route
 from txconsul.api.service_instance_cache import RenderedInstances
 from txconsul.api.settings import HTTPSettings
 from txconsul.door.agent_context import Parser
-from txconsul.errors import ForbiddenAddress, TxconsulError, is_outage
+from txconsul.errors import ForbiddenAddress, TxconsulError, drop_frames, is_outage
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.interfaces import ICaller
@@ -188,7 +188,7 @@ class APIDispatcher(API):
             source=request.client,
             error=without_tokens(text.encode("utf-8", "backslashreplace")).decode(),  # it may quote a path
         )
-        error.__traceback__ = None  # its frames refer to the error, and only the garbage collector would free both
+        drop_frames(error)
         if isinstance(error, Misdirected):
             head = self.settings.index_head if error.with_headers else b""
             return responses.no_route_response(error, head, request.method)
@@ -204,8 +204,10 @@ class APIDispatcher(API):
     def _on_failure(self, reason: Failure, call: RouteCall, request: Request, started: float) -> HTTPResponse | Failure:
         call.timer.add((self._seconds() - started) * 1000)
         if isinstance(reason.value, CancelledError):
+            drop_frames(reason)
             return reason  # the client has disconnected, which its connection handles
         if isinstance(reason.value, TxconsulError):
+            drop_frames(reason)
             response = self._refuse(reason.value, call, request)
             return self._compress(response) if call.accepts_gzip else response
         return self._internal_error(reason, call, request)

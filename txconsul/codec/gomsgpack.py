@@ -115,6 +115,19 @@ def unpack_first(data: bytes, make_map: Callable[[Pairs], dict[object, object]] 
     return value, data[unpacker.tell() :]
 
 
+class _Source:
+    """A file object for C{Unpacker} that counts the bytes."""
+
+    def __init__(self, read: Callable[[int], bytes]) -> None:
+        self._read = read
+        self.bytes_read = 0
+
+    def read(self, size: int) -> bytes:
+        data = self._read(size)
+        self.bytes_read += len(data)
+        return data
+
+
 def stream(read: Callable[[int], bytes]) -> Iterator[Any]:
     """
     Decode the messages of an unframed stream; text and bytes are both returned as bytes.
@@ -122,18 +135,7 @@ def stream(read: Callable[[int], bytes]) -> Iterator[Any]:
     @param read: returns up to this many bytes, and none at the end.
     @raise BadMessage: the stream is malformed or truncated.
     """
-
-    class _Source:
-        """A file object for C{Unpacker} that counts the bytes."""
-
-        bytes_read = 0
-
-        def read(self, size: int) -> bytes:
-            data = read(size)
-            self.bytes_read += len(data)
-            return data
-
-    source = _Source()
+    source = _Source(read)
     unpacker = msgpack.Unpacker(
         source,
         raw=True,

@@ -33,7 +33,7 @@ from txconsul.dns.message import (
 from txconsul.dns.query_names import ParsedName, Zone, address_of, parse, parse_parent
 from txconsul.dns.settings import DNSSettings, ServiceTTLs
 from txconsul.dns.truncation import Room
-from txconsul.errors import InvalidRequest, NoPathToDatacenter, NotFound, TxconsulError
+from txconsul.errors import InvalidRequest, NoPathToDatacenter, NotFound, TxconsulError, drop_frames
 from txconsul.language.duration import SECOND, BadDuration, parse_duration
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
@@ -116,13 +116,15 @@ class AnswerRecords(msgspec.Struct):
             exists = (lookup is not None and await self._look_up(lookup)) or await self._exists_without_records(
                 name, lookup
             )
-        except NoPathToDatacenter:
+        except NoPathToDatacenter as error:
+            drop_frames(error)
             return NXDOMAIN
         except TxconsulError as error:
             self.context.log.warn(
                 type(error), "DNS lookup of {name} failed: {error}", name=format_name(self.question.name), error=error
             )
             self.lookups.count_failure(error)
+            drop_frames(error)
             return SERVFAIL
         return NOERROR if exists else NXDOMAIN
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from copy import copy
 from functools import lru_cache
 from random import Random
 from struct import pack
@@ -137,7 +138,7 @@ class Responder:
         self._zone = settings.zone()
         self._context = AnswerContext(settings, self._zone, ServiceTTLs(settings.service_ttl), rng, resolve, log)
         self._random = rng.random
-        self._cached_layout = lru_cache(LAYOUTS_MAX)(self._layout)
+        self._cached_layout = lru_cache(LAYOUTS_MAX)(copy(self)._layout)  # a copy makes no reference cycle
 
     def subject(self, question: Question) -> DNSSubject:
         """What a question is about."""

@@ -19,7 +19,7 @@ from txconsul.door.method_registry import Method
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog import dns_lookups, query_execution, reads
 from txconsul.endpoints.mesh import gateways
-from txconsul.errors import TxconsulError, UnknownMethod
+from txconsul.errors import TxconsulError, UnknownMethod, drop_frames
 from txconsul.language.duration import SECOND
 from txconsul.language.ip_addresses import canonical_address
 from txconsul.records.base import Record
@@ -225,6 +225,7 @@ class Lookups:
         result = self._known[1]
         if isinstance(result, Failure):
             self.is_cacheable = False
+            drop_frames(result)
             result.raiseException()
         return result
 

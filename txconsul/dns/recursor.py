@@ -32,6 +32,7 @@ from txconsul.dns.message import (
     lower_name,
 )
 from txconsul.dns.settings import DNSSettings
+from txconsul.errors import drop_frames
 from txconsul.interfaces import INetwork
 from txconsul.metrics.entrances import Entrance
 from txconsul.net.throttled_log import ThrottledLog
@@ -243,6 +244,7 @@ class Recursor:
             self._log.info(
                 server, "recursor {host}:{port} failed: {error!r}", host=server[0], port=server[1], error=error
             )
+            drop_frames(error)
             return f"no response from {server[0]} port {server[1]} ({type(error).__name__})"
         self._responded_at = self._network.clock.seconds()
         return response

@@ -304,7 +304,7 @@ class AgentQuery(Generic[R]):
         self._is_new = is_new
         self.done: Deferred[R] = Deferred(lambda _: self._stop_waiting())
         self._stop = watch(self._check_for_change)
-        self._timer = server.clock.callLater(seconds, self._check_for_change, True)
+        self._timer: IDelayedCall | None = server.clock.callLater(seconds, self._check_for_change, True)
 
     def _check_for_change(self, force: bool = False) -> None:
         if self.done.called:
@@ -320,6 +320,8 @@ class AgentQuery(Generic[R]):
                 self.done.callback(response)
 
     def _stop_waiting(self) -> None:
-        self._stop()
-        if self._timer.active():
-            self._timer.cancel()
+        stop, self._stop = self._stop, lambda: None  # it refers to this query, as the timer does
+        stop()
+        timer, self._timer = self._timer, None
+        if timer is not None and timer.active():
+            timer.cancel()

@@ -56,7 +56,11 @@ class Forwarding:
         try:
             response = forwarder.send(where, endpoint.name, request, context)
         except TxconsulError as error:
-            return self._on_forward_failed(Failure(error), endpoint, request, context, retry, where, started)
+            held = self._on_forward_failed(Failure(error), endpoint, request, context, retry, where, started)
+            if not isinstance(held, Failure):
+                return held
+            del held  # the traceback refers to this frame
+            raise
         if after is not None:
             response.addCallback(after, request, context.token)
         return response.addErrback(self._on_forward_failed, endpoint, request, context, retry, where, started)
@@ -101,7 +105,7 @@ class Forwarding:
         if not isinstance(failure.value, TxconsulError) or not may_repeat(
             failure.value, where, is_read(endpoint, request)
         ):
-            failure.raiseException()
+            return failure
         if retry is None:
             longest = blocking_seconds(options, server.default_query_time, server.max_query_time)
             # It takes seconds to notice a silent server, and an election may only begin then.

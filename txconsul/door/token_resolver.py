@@ -18,7 +18,7 @@ from txconsul.acl.authorizer_cache import TOKEN_BYTES, AuthorizerCache
 from txconsul.acl.token_policies import policies_of
 from txconsul.door.authorizer import Authorizer, TokenAuthorizer, TokenUnresolved, recovery_authorizer
 from txconsul.door.door_context import NextHop
-from txconsul.errors import InvalidRequest, NotCaughtUp, NotYetWritten, PermissionDenied
+from txconsul.errors import InvalidRequest, NotCaughtUp, NotYetWritten, PermissionDenied, drop_frames
 from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET, MANAGEMENT
@@ -198,11 +198,11 @@ class StateTokenResolver:
             if secret in ROOT_SECRETS:
                 raise RootDenied()
             needs_bootstrap = self._is_primary and not self._store.acl_tokens.bootstrap_index
-            refusal = ACLNotFound(_NOT_BOOTSTRAPPED if needs_bootstrap else None)
+            text = _NOT_BOOTSTRAPPED if needs_bootstrap else None
             arrival = self._arrival(secret)
             if arrival is None:
-                raise refusal
-            raise TokenUnresolved(arrival.addErrback(lambda _: Failure(refusal)))
+                raise ACLNotFound(text)
+            raise TokenUnresolved(arrival.addErrback(lambda _: Failure(ACLNotFound(text))))
         effective = token or _SYNTHESIZED
         policies = tuple(policies_of(effective, self._role_by_id, self._policy_by_id, self._datacenter))
         decision = self._decisions.of(policies, default=self._default)
@@ -289,3 +289,5 @@ class NewTokens:
     def _notify_waiters(self, result: object, secret: str) -> None:
         for waiter in self._waiting.pop(secret):
             waiter.callback(result)  # type: ignore[arg-type]
+        if isinstance(result, Failure):
+            drop_frames(result)

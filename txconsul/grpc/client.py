@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Callable, Iterable
 
 from twisted.internet.defer import Deferred
@@ -30,7 +31,13 @@ class _SingleUse(ClientConnection):
 
     def __init__(self) -> None:
         super().__init__()
-        self.ended: Deferred[None] = Deferred(lambda _: self._disconnect())
+        reference = weakref.ref(self)  # if the dial fails, the Deferred never fires, and keeps its canceller
+
+        def cancel(_: Deferred[None]) -> None:
+            if (connection := reference()) is not None:
+                connection._disconnect()
+
+        self.ended: Deferred[None] = Deferred(cancel)
 
     def abort(self, error: BaseException | None) -> None:
         """Close the connection, and report an error, or with None a success."""

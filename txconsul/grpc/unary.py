@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from txconsul.errors import Unavailable
+from txconsul.errors import Unavailable, drop_frames
 from txconsul.grpc.server import ServerCall
 
 
@@ -28,6 +28,7 @@ class UnaryResponse:
     def _on_failure(self, reason: Failure) -> None:
         if not self._is_stopped:
             self._stream.fail(reason.value or Unavailable())
+        drop_frames(reason)
 
     def next(self) -> bytes | None:
         if self._is_sent:

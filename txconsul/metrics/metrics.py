@@ -42,7 +42,7 @@ from txconsul.metrics.prefix_filter import ALL, PrefixRules
 
 #: Length of an interval, by which rates are calculated.
 INTERVAL_SECONDS = 10
-#: Intervals without an event after which a counter with a name that clients choose is removed; Prometheus' retention may ask for more.
+#: Intervals without an event after which an expiring counter is removed; Prometheus' retention may ask for more.
 IDLE_INTERVALS_MIN = 6
 
 I = TypeVar("I", Counter, Sample)  # noqa: E741

@@ -166,6 +166,12 @@ class TLSHandshake(Protocol):
         self._factory = factory
         self.completed: Deferred[IProtocol] = Deferred(lambda _: self._abort())
 
+    def await_completion(self, connected: IProtocol | Failure) -> Deferred[IProtocol]:
+        """Return L{completed}, which fails if there is no connection."""
+        if isinstance(connected, Failure) and not self.completed.called:
+            self.completed.errback(connected)
+        return self.completed
+
     def _abort(self) -> None:
         if self.transport is not None:
             self.transport.abortConnection()
@@ -226,7 +232,7 @@ def _connect(
         factory = TLSFactory(creator, factory_for(lambda: handshake), is_client=True)
     connected: Deferred[IProtocol]
     connected = network.connect(target.description(), factory) if connect is None else connect(target, factory)
-    return connected if handshake is None else connected.addCallback(lambda _: handshake.completed)
+    return connected if handshake is None else connected.addBoth(handshake.await_completion)
 
 
 def _end_dial(result: IProtocol | Failure, timer: IDelayedCall, target: DialTarget) -> IProtocol | Failure:

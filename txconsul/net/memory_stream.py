@@ -375,6 +375,7 @@ class MemoryStream:
             return
         self._release()
         self._producer = self._protocol = None
+        self.ended = lambda: None
         if silent:
             self._transit.clear()
         else:

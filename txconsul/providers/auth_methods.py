@@ -10,9 +10,10 @@ from collections.abc import Callable, Iterable, Mapping
 from copy import deepcopy
 
 from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
 
 from txconsul.door.acl_context import BrowserLogin, LoginIdentity
-from txconsul.errors import InvalidRequest, RequestRefused
+from txconsul.errors import InvalidRequest, RequestRefused, TxconsulError, drop_frames
 from txconsul.interfaces import IAuthMethod, IAuthMethodFactory, INetwork
 from txconsul.language.go.quote import quote
 from txconsul.plugins import AUTH_METHODS
@@ -70,6 +71,12 @@ class VerifiedMethod:
             raise InvalidRequest(f"{self._caller.label} returned an invalid identity: {error}") from None
 
 
+def _without_frames(reason: Failure) -> Failure:
+    if reason.check(TxconsulError):
+        drop_frames(reason)
+    return reason
+
+
 class AuthMethods:
     """See L{txconsul.door.acl_context.AuthMethodTypes}."""
 
@@ -80,15 +87,18 @@ class AuthMethods:
         worker: Worker,
         environment: Mapping[str, str] | None = None,
         plugins: Iterable[object] = (),
+        stored: Callable[[], Iterable[ACLAuthMethod]] = tuple,
     ) -> None:
         """
         @param now: seconds since 1970.
         @param worker: searches for plugins.
         @param environment: may name proxies for outgoing requests.
         @param plugins: those that the program gave to the agent.
+        @param stored: returns the methods in the state. The others are dropped whenever a method is cached.
         """
         self._network = network
         self._now = now
+        self._stored = stored
         self._environment = environment or {}
         self._factories = PluginLookup(AUTH_METHODS.including(plugins), worker, network.clock)
         self._methods: dict[str, tuple[ACLAuthMethod, VerifiedMethod]] = {}
@@ -109,6 +119,7 @@ class AuthMethods:
         factory = await self._find_factory(method)
         cached = self._methods.get(method.name)
         if cached is None or cached[0] != method:
+            self._methods = {one.name: self._methods[one.name] for one in self._stored() if one.name in self._methods}
             cached = self._methods[method.name] = (method, self._create_method(factory, method))
         return cached[1]
 
@@ -126,7 +137,7 @@ class AuthMethods:
         return (await self._cached_method(method)).empty_identity()
 
     def identify(self, method: ACLAuthMethod, bearer_token: str) -> Deferred[LoginIdentity]:
-        return Deferred.fromCoroutine(self._identify(method, bearer_token))
+        return Deferred.fromCoroutine(self._identify(method, bearer_token)).addErrback(_without_frames)
 
     async def _identify(self, method: ACLAuthMethod, bearer_token: str) -> LoginIdentity:
         return await (await self._cached_method(method)).identify(bearer_token)

@@ -13,7 +13,7 @@ from twisted.python.failure import Failure
 from zope.interface import Invalid
 from zope.interface.verify import verifyObject
 
-from txconsul.errors import InvalidRequest, TxconsulError, Unavailable
+from txconsul.errors import InvalidRequest, TxconsulError, Unavailable, drop_frames
 
 T = TypeVar("T")
 
@@ -65,12 +65,15 @@ class PluginCaller:
         """
 
         def finish(outcome: object) -> None:
-            if not timer.active():
-                return
-            timer.cancel()
+            is_in_time = timer.active()
+            if is_in_time:
+                timer.cancel()
             if isinstance(outcome, Failure):
-                result.errback(self._convert(outcome.value or TxconsulError()))
-            else:
+                error = self._convert(outcome.value or TxconsulError()) if is_in_time else None
+                drop_frames(outcome)
+                if error is not None:
+                    result.errback(error)
+            elif is_in_time:
                 result.callback(outcome)
 
         def expire() -> None:

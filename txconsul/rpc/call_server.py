@@ -9,6 +9,7 @@ Source: docs/internals/wire/rpc.md, section 3 and 4; Go's net/rpc for the handli
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Callable, Iterator
 from typing import Protocol
 
@@ -23,7 +24,16 @@ from zope.interface import implementer
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.driver import FairQueue
-from txconsul.errors import Cancelled, NoLeader, RequestRefused, TakesTooLong, TxconsulError, UnknownMethod, is_outage
+from txconsul.errors import (
+    Cancelled,
+    NoLeader,
+    RequestRefused,
+    TakesTooLong,
+    TxconsulError,
+    UnknownMethod,
+    drop_frames,
+    is_outage,
+)
 from txconsul.metrics.entrances import cause_of
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.fair_quota import FairQuota
@@ -151,6 +161,7 @@ class CallServer:
         if not isinstance(error, TxconsulError):
             self.warnings.failure("call of {method} failed", failure, method=method)
             return TxconsulError.text
+        drop_frames(failure)
         if isinstance(error, UnknownMethod | BadMessage):
             self.errors.add()
             self.log_protocol_error(peer, "call", str(error))
@@ -414,6 +425,7 @@ class _StreamHandler:
 
     def _on_failure(self, failure: Failure, request: call.RPCRequest) -> None:
         if self._over:
+            drop_frames(failure)
             return
         text = self._server.report_failure(failure, request.method, self._origin.peer)
         self._write(call.reply(request.sequence, request.method, call.EMPTY, text))
@@ -512,7 +524,7 @@ class _Single(BaseProtocol):
     def __init__(self, server: CallServer, peer: IAddress) -> None:
         self.is_congested = False
         self._server = server
-        self._handler = _StreamHandler(server, self, _Origin(peer))
+        self._handler = _StreamHandler(server, weakref.proxy(self), _Origin(peer))  # without a reference cycle
         self._unconsumed = 0
         self._reading = True
 

@@ -14,8 +14,8 @@ from twisted.internet.interfaces import IAddress
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from txconsul.driver import TimeSlicer
-from txconsul.errors import TakesTooLong
+from txconsul.driver import Alarm, TimeSlicer
+from txconsul.errors import TakesTooLong, drop_frames
 from txconsul.net.remote_address import format_address, host_of
 from txconsul.rpc import frames
 from txconsul.rpc.call import METHOD_BYTES_MAX, Body
@@ -93,7 +93,8 @@ class _ServerConnection(FrameConnection):
         super().connectionMade()
         self.received_at = self._seconds()
         self._server.active.add(self)
-        self._silence = self._clock.callLater(SILENT_SECONDS_MAX, self._check_silence)
+        self._silence = Alarm(self._clock, self._check_silence)
+        self._silence.start(SILENT_SECONDS_MAX)
         self.send(frames.READY, 0)
 
     def on_frame(self, kind: int, number: int, payload: bytes) -> None:
@@ -124,8 +125,7 @@ class _ServerConnection(FrameConnection):
     def on_closed(self, why: str) -> None:
         server = self._server
         server.active.discard(self)
-        if self._silence.active():
-            self._silence.cancel()
+        self._silence.close()
         self._release_sent()
         if self._counted_calls:
             server.streams.give(self._host, self._counted_calls)
@@ -139,7 +139,7 @@ class _ServerConnection(FrameConnection):
         if left <= 0:
             self.close("the other side sends no keepalive pings")
         else:
-            self._silence = self._clock.callLater(left, self._check_silence)
+            self._silence.start(left)
 
     # ---- calls ----
 
@@ -183,6 +183,8 @@ class _ServerConnection(FrameConnection):
     def _on_result(self, result: Body | Failure, number: int, method: str, response: Deferred[Body]) -> None:
         self._server.remove_pending()
         if self._calls.get(number) is not response:  # it was cancelled
+            if isinstance(result, Failure):
+                drop_frames(result)
             return
         if isinstance(result, Failure):
             self._fail(result, number, method)

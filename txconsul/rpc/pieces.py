@@ -72,7 +72,8 @@ class PieceWriter:
         if self._soon is not None:
             self._soon.cancel()
             self._soon = None
-        self._stuck.cancel()
+        self._stuck.close()
+        self._ended = lambda failure: None  # it refers to the owner
         awaited, self._awaited = self._awaited, None
         if awaited is not None:
             awaited.cancel()
@@ -140,6 +141,7 @@ class PieceWriter:
             self._end(failure)
 
     def _end(self, failure: Failure | None) -> None:
+        ended = self._ended
         self._transport.unregisterProducer()
         self.stop()
-        self._ended(failure)
+        ended(failure)

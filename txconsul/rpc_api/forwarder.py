@@ -345,20 +345,20 @@ class Forwarder:
         return longest + self._hold_timeout if longest else self.call_timeout
 
     def _on_failure(self, failure: Failure, server: RoutableServer) -> Failure:
-        """Raise a call's error with Consul's prefix. A server that does not respond moves to the end of the list."""
+        """Return a call's error with Consul's prefix. A server that does not respond moves to the end of the list."""
         error = failure.value
         self._failures.add()
         if isinstance(error, errors.RemoteError):
             translated = error_from_message(HOP + str(error))
             if isinstance(translated, errors.NoLeader | errors.RetryElsewhere | errors.CallLost):
                 self._router.failed(server)
-            raise translated from None
+            return Failure(translated)
         if isinstance(error, errors.ServerUnreachable | errors.CallLost | errors.CallTimedOut):
             self._router.failed(server)
             message = str(error)
             prefix = NO_CONNECTION if isinstance(error, errors.ServerUnreachable) else HOP
-            raise type(error)(message if message.startswith(prefix) else prefix + message) from None
-        return failure  # raising it again would make a reference cycle
+            return Failure(type(error)(message if message.startswith(prefix) else prefix + message))
+        return failure
 
 
 def _keep_waiting(failure: Failure) -> Any:

@@ -9,10 +9,11 @@ Source: Consul's documentation of alias checks.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar, cast
 
 from twisted.internet.defer import Deferred, DeferredList, FirstError
 from twisted.internet.interfaces import IReactorTime
+from twisted.python.failure import Failure
 
 from txconsul.agent.timers import cancel
 from txconsul.backoff import Backoff
@@ -218,10 +219,13 @@ class NodeAlias:
 
 async def _wait_for_first(*queries: Deferred[Any]) -> None:
     """Wait until one of the queries has a response or fails, and cancel the others."""
+
+    def first_error(reason: Failure) -> Failure:
+        return cast(FirstError, reason.value).subFailure
+
+    first = DeferredList(queries, fireOnOneCallback=True, fireOnOneErrback=True, consumeErrors=True)
     try:
-        await DeferredList(queries, fireOnOneCallback=True, fireOnOneErrback=True, consumeErrors=True)
-    except FirstError as error:
-        error.subFailure.raiseException()
+        await first.addErrback(first_error)
     finally:
         for query in queries:
             query.cancel()

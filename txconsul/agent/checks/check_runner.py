@@ -17,6 +17,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.agent.timers import cancel
+from txconsul.errors import drop_frames
 from txconsul.interfaces import ICheck
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult
@@ -125,6 +126,8 @@ class CheckRunner:
             self._report_and_schedule(
                 _error_result(result) if isinstance(result, Failure) else _validate_result(result)
             )
+        if isinstance(result, Failure):
+            drop_frames(result)
 
     def _time_out(self) -> None:
         self._cancel_run()

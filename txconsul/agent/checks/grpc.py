@@ -16,7 +16,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.codec.protobuf import build_message, declare_messages
-from txconsul.errors import CallLost, PeerMisbehaved, TxconsulError
+from txconsul.errors import CallLost, PeerMisbehaved, TxconsulError, drop_frames
 from txconsul.grpc.client import SingleCall, UnaryConversation
 from txconsul.grpc.framing import CallFailed, status_and_message
 from txconsul.interfaces import ICheck, INetwork
@@ -98,6 +98,7 @@ class GRPCCheck:
         else:
             reason.trap(RPCFailed)
             text = reason.getErrorMessage()
+        drop_frames(reason)
         return CheckResult(status=CRITICAL, output=text)
 
     async def _run(self) -> CheckResult:

@@ -16,7 +16,7 @@ from twisted.internet.interfaces import IDelayedCall
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.errors import PeerMisbehaved
+from txconsul.errors import PeerMisbehaved, drop_frames
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
 from txconsul.net.http.client import HTTPClient, OutgoingRequest, same_host
@@ -88,6 +88,7 @@ class HTTPCheck:
             message = result.getErrorMessage()
         else:
             return result
+        drop_frames(result)
         verb = self._method[:1] + self._method[1:].lower()
         return CheckResult(status=CRITICAL, output=f'{verb} "{self._url}": {message}')
 

@@ -16,10 +16,10 @@ from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.errors import CallLost, PeerMisbehaved
+from txconsul.errors import CallLost, PeerMisbehaved, drop_frames
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.language.host_port import join_address, split_address
-from txconsul.net.dialing import LOOPBACK, CannotDial, DialTarget, TLSOptions, dial
+from txconsul.net.dialing import LOOPBACK, CannotDial, DialTarget, TLSOptions, dial, factory_for
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 
 
@@ -38,7 +38,11 @@ class _PortCheck(ABC):
         self._tls = tls
 
     def run(self) -> Deferred[CheckResult]:
-        return Deferred.fromCoroutine(self._run()).addErrback(self._error_result)
+        return Deferred.fromCoroutine(self._run()).addErrback(self._on_error)
+
+    def _on_error(self, reason: Failure) -> CheckResult:
+        drop_frames(reason)
+        return self._error_result(reason)
 
     @abstractmethod
     async def _run(self) -> CheckResult:
@@ -74,15 +78,17 @@ class H2PingCheck(_PortCheck):
     async def _run(self) -> CheckResult:
         from txconsul.grpc.client import SinglePing  # most agents do not need HTTP/2
 
-        factory = Factory.forProtocol(SinglePing)
+        factory = factory_for(SinglePing)
         try:
             host, port = split_address(self._address)
             client = await dial(self._network, DialTarget(host or LOOPBACK, port, self._tls), factory, self._timeout)
         except (CannotDial, PeerMisbehaved, ValueError) as error:
+            drop_frames(error)
             return CheckResult(status=CRITICAL, output=f"Failed to dial to {self._address}: {error}")
         try:
             await client.ended.addTimeout(self._timeout, self._network.clock)
         except (CallLost, DeferredTimeout) as error:
+            drop_frames(error)
             message = "context deadline exceeded" if isinstance(error, DeferredTimeout) else str(error)
             return CheckResult(status=CRITICAL, output=f"HTTP2 ping failed: {message}")
         return CheckResult(status=PASSING, output="HTTP2 ping was successful")

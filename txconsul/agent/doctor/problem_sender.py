@@ -24,7 +24,15 @@ from txconsul.agent.requests.routing import Routing
 from txconsul.agent.timers import cancel, in_background
 from txconsul.endpoints.operator.cluster import report_problems
 from txconsul.endpoints.operator.doctor.agents import CLOCK_MAX
-from txconsul.errors import CallLost, CallTimedOut, PermissionDenied, ServerUnreachable, TxconsulError, Unavailable
+from txconsul.errors import (
+    CallLost,
+    CallTimedOut,
+    PermissionDenied,
+    ServerUnreachable,
+    TxconsulError,
+    Unavailable,
+    drop_frames,
+)
 from txconsul.language.duration import SECOND
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.client_problems import (
@@ -195,6 +203,7 @@ class ProblemSender(Service):
             try:
                 differences.append(await self._send_to(server, request, token))
             except TxconsulError as error:
+                drop_frames(error)
                 refusal = self._routing.refusal(server.address)
                 errors.append(ServerUnreachable(refusal) if refusal and isinstance(error, Unavailable) else error)
             if not self.running:

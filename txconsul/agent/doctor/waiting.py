@@ -48,13 +48,12 @@ def error_message(reason: Failure, address: str = "") -> str:
     return plain_error(text.rpartition(f"dial tcp {address}: ")[2])
 
 
-def raise_own_class(reason: Failure) -> NoReturn:
+def raise_own_class(reason: Failure) -> Failure:
     """
-    Raise the local exception that matches another server's C{RemoteError}, so that callers can catch it by its class.
-    Other failures are raised unchanged.
+    Fail with the local exception that matches another server's C{RemoteError}, so that callers can catch it by its
+    class. Other failures are returned unchanged.
     """
-    reason.trap(RemoteError)
-    raise error_from_message(plain_error(str(reason.value)))
+    return Failure(error_from_message(plain_error(str(reason.value)))) if reason.check(RemoteError) else reason
 
 
 class AllFailed(Unavailable):
@@ -67,7 +66,7 @@ class AllFailed(Unavailable):
     def __init__(self, errors: Sequence[BaseException]) -> None:
         """Keep the errors of the failed attempts."""
         super().__init__("no server responds")
-        self.errors = errors
+        self.errors = tuple(errors)
 
 
 def first_result(

@@ -15,7 +15,7 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 
 from txconsul.agent.pools.dns_over_tcp import Nameserver, resolve_over_tcp
-from txconsul.errors import TxconsulError, Unavailable, several
+from txconsul.errors import TxconsulError, Unavailable, drop_frames, several
 from txconsul.gossip.addresses import BadAddress, address_of, parse
 from txconsul.gossip.pool import REJOIN_OVERLAP_SECONDS
 from txconsul.interfaces import INetwork
@@ -54,7 +54,8 @@ async def resolve(
     if not ips:
         try:
             ips = await network.resolve_all(host)
-        except DNSLookupError:
+        except DNSLookupError as error:
+            drop_frames(error)
             raise CannotResolve(f"lookup {host}: no such host") from None
     return [(ip, port) for ip in ips]
 

@@ -334,6 +334,7 @@ class AgentCache:
         cancel(waiter.client[1])
 
     def _on_timeout(self, waiter: WaitingRequest) -> None:
+        waiter.client = (waiter.client[0], None)  # the timer refers to the waiter
         cached = self._core.on_timeout(waiter, self._clock.seconds())
         if cached is None:
             waiter.client[0].errback(NoCachedResponse())

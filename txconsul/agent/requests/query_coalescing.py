@@ -32,7 +32,7 @@ from txconsul.door.read_responses import ReadResponse, View
 from txconsul.door.retries import blocking_seconds
 from txconsul.driver import Driver, TimeSlicer
 from txconsul.endpoints.methods import METHODS
-from txconsul.errors import TxconsulError
+from txconsul.errors import TxconsulError, drop_frames
 from txconsul.language.duration import SECOND
 from txconsul.records.query import Context, Relayed
 from txconsul.rpc.deadlines import CallDeadlines
@@ -152,10 +152,11 @@ class QueryCoalescer:
         self._slices.result(steps())
 
     def _deliver_error(self, output: DeliverSharedError) -> None:
-        error = output.failure.value
+        error, waiters = output.failure.value, output.waiters
+        drop_frames(output.failure)
 
         def steps() -> Steps[None]:
-            for waiting in _take_deferreds(output.waiters):
+            for waiting in _take_deferreds(waiters):
                 waiting.errback(error.with_traceback(None))  # a shared traceback would grow each time
                 yield
 

@@ -65,9 +65,16 @@ class ConfirmedAddresses(Service):
         if not gossiped or any(server.id == id and server.address == gossiped for server in servers):
             self._confirmed.pop(id, None)
         elif self._confirmed.get(id) != gossiped and self._clock.seconds() >= self._next_at.get(id, 0.0):
+            self._forget_others({server.id for server in servers})
             self._next_at[id] = self._clock.seconds() + RESPONSE_SECONDS + RETRY_SECONDS
             Deferred.fromCoroutine(self._confirm(id, gossiped))
         return self._confirmed.get(id, "")
+
+    def _forget_others(self, members: set[str]) -> None:
+        """Forget the servers that have left Raft, unless they were asked just now."""
+        for id in [id for id, due in self._next_at.items() if due <= self._clock.seconds() and id not in members]:
+            del self._next_at[id]
+            self._confirmed.pop(id, None)
 
     async def _confirm(self, id: str, address: str) -> None:
         problem = await address_problem(self._identify, id, address)

@@ -13,7 +13,6 @@ from collections.abc import Callable
 from functools import partial
 
 from twisted.internet.defer import Deferred, DeferredLock
-from twisted.internet.protocol import Factory
 from twisted.internet.ssl import CertificateOptions
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -38,7 +37,7 @@ from txconsul.leader.peering.connections import STREAM, Peers
 from txconsul.leader.peering.tokens import EXCHANGE
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
-from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial
+from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial, factory_for
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates
 from txconsul.net.tls.contexts import RenewableOptions, TLSLimits, server_options
@@ -197,7 +196,7 @@ def call_peer(
         raise Unavailable(str(error)) from None
     tls = OutgoingTLS(Identity(trusted=trusted), limits=TLSLimits(curves=curves()), now=now())
     secure = TLSOptions(tls, peering.peer_server_name, protocols=_HTTP2)
-    factory = Factory.forProtocol(lambda: call)  # type: ignore[arg-type]
+    factory = factory_for(lambda: call)
     return dial(network, DialTarget(host, port, secure), factory, DIAL_SECONDS).addCallback(
         lambda _: metrics.connected(call.ended)
     )

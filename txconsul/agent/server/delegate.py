@@ -4,7 +4,7 @@ A server agent: its port, its server, and C{bootstrap_expect}.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
 from msgspec.structs import replace
@@ -50,6 +50,7 @@ from txconsul.leader.guards import ServerGuards
 from txconsul.metrics.metrics import Gauge, Metrics
 from txconsul.providers.auth_methods import AuthMethods
 from txconsul.providers.ca_providers import CAPlugins
+from txconsul.records.acl.objects import ACLAuthMethod
 from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.raft.status import ServerIdentity
@@ -143,7 +144,13 @@ class ServerDelegate(ReportingMultiService):
             lan_servers=group.parts,
             wan_servers=partial(servers_in, pools.wan),
             acl=_acl_context(
-                configuration, tokens, network, environment, stores, lambda: self.server.duties.acl_replication_status()
+                configuration,
+                tokens,
+                network,
+                environment,
+                stores,
+                lambda: self.server.duties.acl_replication_status(),
+                lambda: self.server.store.acl_logins.methods()[1],
             ),
             acl_default_allow=configuration.acl.default_policy == "allow",
             remote_tokens=_remote_tokens(configuration, routing, network, environment, metrics, budget),
@@ -307,6 +314,7 @@ def _acl_context(
     environment: Environment,
     stores: Stores,
     replication: Callable[[], ACLReplicationStatus],
+    auth_methods: Callable[[], Iterable[ACLAuthMethod]],
 ) -> ACLContext:
     reset = BootstrapReset(configuration.data_dir, stores.files)
     return ACLContext(
@@ -318,7 +326,7 @@ def _acl_context(
         reset_index=reset.index,
         forget_reset=reset.forget,
         methods=AuthMethods(
-            network, environment.now_utc, stores.plugins, environment.environment, configuration.plugins
+            network, environment.now_utc, stores.plugins, environment.environment, configuration.plugins, auth_methods
         ),
         replication=replication,
     )

@@ -72,8 +72,11 @@ class SeparateClusters(Service):
             return True
         if self.running and name not in self._asking:
             self._asking[name] = in_background(self._ask(name), self._log.logger, "A new server cannot be asked")
-            self._asking[name].addBoth(lambda _: self._asking.pop(name))
+            self._asking[name].addBoth(self._on_asked, name)
         return False
+
+    def _on_asked(self, result: object, name: str) -> None:
+        del self._asking[name]
 
     async def _ask(self, name: str) -> None:
         failures = 0

@@ -18,7 +18,7 @@ from twisted.python.failure import Failure
 from txconsul.consensus import Consensus
 from txconsul.door.server_context import SnapshotDownload
 from txconsul.driver import TimeSlicer
-from txconsul.errors import Corrupt, InvalidRequest
+from txconsul.errors import Corrupt, InvalidRequest, drop_frames
 from txconsul.leader.guards import Rewriter
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.steps import Steps
@@ -87,6 +87,7 @@ class SnapshotArchives:
             else:
                 await self._with_state_file(partial(self._rewrite, rewriter, meta, state))
         except Corrupt as error:
+            drop_frames(error)
             raise InvalidRequest(str(error)) from None
 
     async def _rewrite(self, rewriter: Rewriter, meta: SnapshotMeta, source: BinaryIO, target: BinaryIO) -> None:

@@ -19,7 +19,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server, call_method
 from txconsul.endpoints.operator.timeline import datacenter_timeline, server_timeline
-from txconsul.errors import NoPathToDatacenter, NotFound, PermissionDenied, Unavailable
+from txconsul.errors import NoPathToDatacenter, NotFound, PermissionDenied, Unavailable, drop_frames
 from txconsul.records.operator.timeline import ServerTimeline, Timeline, TimelineRequest
 from txconsul.records.query import Context
 from txconsul.serf.messages import MemberStatus
@@ -104,6 +104,9 @@ class TimelineCollector:
         results = await DeferredList([within(RECORD_SECONDS, context.clock, one) for one in calls], consumeErrors=True)
         records = [result for succeeded, result in results if succeeded]
         errors = [result.value for succeeded, result in results if not succeeded]
+        for succeeded, result in results:
+            if not succeeded:
+                drop_frames(result)
         if not results[0][0] and isinstance(errors[0], PermissionDenied):
             raise errors[0]
         if not records:

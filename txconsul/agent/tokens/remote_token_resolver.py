@@ -44,6 +44,7 @@ from txconsul.errors import (
     TooManyRequests,
     TxconsulError,
     Unavailable,
+    drop_frames,
 )
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
@@ -542,6 +543,7 @@ class RemoteTokenResolver:
     def _on_resolve_failed(self, reason: Failure, token: str) -> Failure | None:
         """Pass on the refusal of a token. If no server could be reached, apply C{down_policy} instead."""
         reason.trap(TxconsulError)
+        drop_frames(reason)
         message = str(reason.value)
         if _is_refusal(reason.value):
             self._cache.pop(token)

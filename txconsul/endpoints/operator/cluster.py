@@ -18,7 +18,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Rule, call_method, read, server, write
 from txconsul.door.read_responses import ReadResponse
-from txconsul.errors import InvalidRequest, NotYetUpgraded, NotYetWritten, RequestRefused
+from txconsul.errors import InvalidRequest, NotYetUpgraded, NotYetWritten, RequestRefused, drop_frames
 from txconsul.language.go.quote import quote
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.catalog.usage import OperatorUsageRequest, ServiceUsage
@@ -204,6 +204,8 @@ async def usage(
         for succeeded, response in await DeferredList(calls, consumeErrors=True):
             if succeeded:
                 by_datacenter |= response.value
+            elif isinstance(response, BaseException):
+                drop_frames(response)
     here = await call_method(server.ask, usage_here, request, context)
     by_datacenter[server.status.datacenter] = here.value
     return here.with_value(by_datacenter)

@@ -10,7 +10,7 @@ Source: Consul's documentation of the keyring HTTP API.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 import msgspec
 from twisted.internet.defer import Deferred, FirstError, gatherResults, succeed
@@ -61,10 +61,10 @@ def keyring_operation(
 
 
 async def _gather_responses(calls: list[Deferred[list[KeyringResponse]]]) -> ReadResponse[KeyringResponses]:
-    try:
-        results = await gatherResults(calls, consumeErrors=True)
-    except FirstError as error:
-        error.subFailure.raiseException()
+    def first_error(reason: Failure) -> Failure:
+        return cast(FirstError, reason.value).subFailure
+
+    results = await gatherResults(calls, consumeErrors=True).addErrback(first_error)
     wan_first = sorted([response for result in results for response in result], key=lambda one: not one.wan)
     responses = KeyringResponses(responses=tuple(wan_first))
     return ReadResponse(0, responses, 0.0, False)  # it is not from the state, so there is no index
@@ -120,9 +120,8 @@ def _query_pool(
             )
         ]
 
-    def on_refusal(failure: Failure) -> list[KeyringResponse]:
-        failure.trap(RequestRefused)
-        return [_error_response(template, str(failure.value))]
+    def on_refusal(failure: Failure) -> list[KeyringResponse] | Failure:
+        return [_error_response(template, str(failure.value))] if failure.check(RequestRefused) else failure
 
     try:
         key = b"" if request.operation == "list" else decode_base64(request.key)

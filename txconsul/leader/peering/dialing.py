@@ -17,7 +17,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.backoff import Backoff
-from txconsul.errors import TxconsulError
+from txconsul.errors import TxconsulError, drop_frames
 from txconsul.grpc.client import CallFailed
 from txconsul.grpc.server import StatusCode
 from txconsul.leader.peering.addresses import DialAddresses
@@ -105,7 +105,9 @@ class PeerDialer:
         return Deferred.fromCoroutine(task).addErrback(self._log_failure)
 
     def _log_failure(self, reason: Failure) -> None:
-        if not reason.check(CancelledError):
+        if reason.check(CancelledError):
+            drop_frames(reason)
+        else:
             self._log.failure("Stopped calling peer {name} after an error", reason, name=self._name)
             self._link.job.failed(f"calling has stopped: {reason.value!r}", lasting=True)
 

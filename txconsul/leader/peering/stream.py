@@ -18,11 +18,11 @@ from typing import Protocol
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
-from twisted.internet.task import LoopingCall
 from twisted.logger import Logger
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import ADDRESSES, BUNDLE, KINDS, SERVICE, SERVICES, decode, encode
+from txconsul.driver import Alarm
 from txconsul.errors import BadRequest, CallTimedOut, InvalidRequest, TxconsulError
 from txconsul.leader.peering import exports as peer_exports
 from txconsul.leader.peering import imports as peer_imports
@@ -141,9 +141,8 @@ class PeerStream:
         self._close_timer: IDelayedCall | None = None
         self._opened_at = self._received_at = clock.seconds()
         self._has_received = False
-        self._heartbeat_loop = LoopingCall(self._heartbeat)
-        self._heartbeat_loop.clock = clock
-        self._heartbeat_loop.start(HEARTBEAT_SECONDS, now=False)
+        self._heartbeat_alarm = Alarm(clock, self._heartbeat)
+        self._heartbeat_alarm.start(HEARTBEAT_SECONDS)
         link.exchange = self
         kinds = [SERVICE, SERVICES, BUNDLE, *([ADDRESSES] if peering.dials else ())]
         for kind in kinds:
@@ -192,8 +191,7 @@ class PeerStream:
 
     def stop(self) -> None:
         """The stream is closed."""
-        if self._heartbeat_loop.running:
-            self._heartbeat_loop.stop()
+        self._heartbeat_alarm.close()
         if self._close_timer is not None and self._close_timer.active():
             self._close_timer.cancel()
         for wait in self._waits.values():
@@ -207,6 +205,7 @@ class PeerStream:
         self._is_over = True
 
     def _heartbeat(self) -> None:
+        self._heartbeat_alarm.start(HEARTBEAT_SECONDS)
         if self._clock.seconds() - self._received_at > SILENCE_SECONDS:
             self._link.error = "heartbeat timeout"
             self._transport.fail(CallTimedOut("heartbeat timeout"))

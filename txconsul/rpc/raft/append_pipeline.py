@@ -99,6 +99,11 @@ class AppendPipeline:
             else:
                 self._connect()
 
+    def end(self) -> None:
+        """Close the connection for good."""
+        self.close()
+        self._alarm.close()
+
     def close(self) -> None:
         """Close the connection, and drop its pending requests."""
         idle = not self._in_flight

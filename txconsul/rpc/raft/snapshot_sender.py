@@ -140,7 +140,7 @@ class SnapshotSender(Protocol):
         if self._over:
             return
         self._over = True
-        self._alarm.cancel()
+        self._alarm.close()
         self._stream.close()
         dialling, self._dialling = self._dialling, None
         if dialling is not None:

@@ -48,6 +48,8 @@ HELD_BYTES_MAX = 2 * REQUEST_BYTES_MAX
 #: occasional probes. This limit matters only for servers that do not respond.
 _IN_FLIGHT_MAX = 32
 _WAITING_MAX = 8
+#: Seconds without a message after which a server's connections and metrics may be dropped.
+_UNUSED_SECONDS = 600.0
 #: The error of a server that does not support pre-votes. It counts as a granted one.
 _UNEXPECTED_COMMAND = "unexpected command"
 #: Metrics by server.
@@ -85,6 +87,7 @@ class _Peer:
         self.heartbeats: AppendPipeline = create("heartbeats", transport.heartbeat_timeout, 1, 1)
         self.appends: AppendPipeline = create("entries", transport.timeout, _IN_FLIGHT_MAX, _WAITING_MAX)
         self.calls: AppendPipeline = create("votes", transport.timeout, _IN_FLIGHT_MAX, _WAITING_MAX)
+        self.used_at = 0.0
         self._heartbeats = transport.metrics.sample(_HEARTBEAT, peer_id=id)
         self._appends = transport.metrics.sample(_APPEND, peer_id=id)
         self._entries = transport.metrics.counter(_APPENDED, peer_id=id)
@@ -100,7 +103,12 @@ class _Peer:
     def close(self) -> None:
         """Close all connections to this peer."""
         for pipeline in (self.heartbeats, self.appends, self.calls):
-            pipeline.close()
+            pipeline.end()
+
+    def remove_metrics(self, metrics: Metrics) -> None:
+        """Remove the series of this peer."""
+        for instrument in (self._heartbeats, self._appends, self._entries):
+            metrics.remove(instrument.identity)
 
 
 @implementer(IRaftTransport)
@@ -193,7 +201,9 @@ class RaftTransport:
             return
         peer = self._peers.get(to)
         if peer is None:
+            self._forget_unused_peers()
             peer = self._peers[to] = _Peer(self, to)
+        peer.used_at = self.clock.seconds()
         if not isinstance(message, AppendEntries):
             pipeline = peer.calls
         elif message.is_heartbeat:
@@ -201,6 +211,14 @@ class RaftTransport:
         else:
             pipeline = peer.appends
         pipeline.send(self._locate(to) or address, message)
+
+    def _forget_unused_peers(self) -> None:
+        """Drop the connections and the metrics of the servers that get no messages, such as those that were removed."""
+        before = self.clock.seconds() - _UNUSED_SECONDS
+        for id in [id for id, peer in self._peers.items() if peer.used_at < before]:
+            peer = self._peers.pop(id)
+            peer.close()
+            peer.remove_metrics(self.metrics)
 
     def new_pipeline(self, id: str, kind: str, timeout: float, in_flight_max: int, waiting_max: int) -> AppendPipeline:
         """Create a connection to a server, for one kind of request."""

@@ -165,6 +165,7 @@ class _Operation(TimeoutMixin, Protocol):
             self._incoming = incoming
             incoming.received(rest)
         else:
+            incoming.ended()
             self._abort()
         if not self.response.called:
             self.response.callback(

@@ -55,6 +55,7 @@ class IncomingArchive:
     def ended(self) -> None:
         """No more data will be received."""
         self._over = True
+        self._silence.close()
         self._wake()
 
     def _wake(self) -> None:
