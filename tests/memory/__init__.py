@@ -1,0 +1,1 @@
+"""Nothing in an agent grows with what has been deleted."""

@@ -1,0 +1,68 @@
+"""
+The containers that may keep something of deleted objects, each with the most items that it can have.
+
+The census does not count them or their content, and fails if one exceeds its limit. It prints their names.
+"""
+
+from txconsul.acl import token_uses
+from txconsul.agent.doctor import member_history
+from txconsul.agent.mesh import leaf_certificates
+from txconsul.agent.secure import secured_agent
+from txconsul.agent.timeline import findings, load, recorder
+from txconsul.agent.tokens.remote_token_resolver import TOKENS_BYTES_MIN
+from txconsul.connect import agents_authority, known_datacenters
+from txconsul.metrics.instruments import LABELS_MAX
+from txconsul.net import throttled_log
+from txconsul.records import filter
+from txconsul.serf import dedup_buffer
+from txconsul.sized_cache import ENTRY_BYTES
+from txconsul.state import store
+from txconsul.state.catalog import check_history
+
+#: Histories drop their oldest items.
+_HISTORIES = {
+    "CheckHistory.recent": check_history.RECENT_MAX,
+    "FindingHistory.ended": findings.ENDED_MAX,
+    "LoadHistory.points": load.POINTS,
+    "MemberHistory._lost": member_history.SERVERS_MAX,
+    "TimelineRecorder._leaders": recorder.RARE_MAX,
+    "TimelineRecorder._restores": recorder.RARE_MAX,
+    "TimelineRecorder._members": recorder.MEMBERS_MAX,
+    "TimelineRecorder._servers": recorder.RARE_MAX,
+    "TokenUses._newer": token_uses.GENERATION_MAX,
+    "SerfQueries.seen._slots": dedup_buffer.RING_SLOTS,
+    "UserEventQueue.seen._slots": dedup_buffer.RING_SLOTS,
+    "_Kind.subjects": throttled_log.LINES_MAX,
+}
+#: The caches that keep something when the budget is 0.
+_CACHES = {
+    "LeafCertificates._cached": leaf_certificates.CACHED_MAX,
+    **{f"cache acl_tokens.{part}": TOKENS_BYTES_MIN // ENTRY_BYTES for part in ("_values", "_slots")},
+    **{f"cache filters.{part}": filter._filters.budget.bytes_max // ENTRY_BYTES for part in ("_values", "_slots")},
+}
+#: These are cleaned when they have grown. Their numbers hold for the clusters of the tests.
+_CLEANED_LATER = {
+    "Broadcasts._tiers[]": 4096,  # Serf's queue_min, for a member that has nobody to gossip with
+    "CallDeadlines._heap": 1000,  # twice the calls that were pending, and 64
+    "LockDelays._until": 64,
+    "Metrics._finished[]": 5 * LABELS_MAX,  # the series that were used in the last ten seconds
+    "PingedMembers._pings._results": 100,  # those that had not expired at the last use
+    "PortProbes._probes._results": 100,
+    "ServerService._postponed": 1000,  # those that were not yet due at the last one
+    "SessionTTL._heap": 65,  # or four for each session
+    "Rounds._numbers": 1000,  # 256 old ones, and those of one lease
+    "Rounds._times": 1000,
+    "Membership._history": 16384,  # the changes since the last snapshot: raft_snapshot_threshold
+}
+#: The replicated state, and an agent's copy of it.
+_STATE = {
+    "Tables.imported": store.DELETED_PEERS_KEPT + 1,
+    "Store._peers": store.DELETED_PEERS_KEPT + 1,
+    "SecureCluster.forgotten": known_datacenters.DATACENTERS_MAX,
+    "SecureCluster.replaced_after": 2 * known_datacenters.DATACENTERS_MAX,
+    "PublicAuthority.links": agents_authority.LINKS_MAX,
+    "SetupIdentity.chain": 2 * agents_authority.LINKS_MAX,
+    "Credentials.servers": secured_agent.SERVERS_MAX,
+}
+
+LIMITS = _HISTORIES | _CACHES | _CLEANED_LATER | _STATE

@@ -1,0 +1,70 @@
+"""
+An agent keeps nothing of what has been deleted: no reference cycle, and no item in a container without a limit.
+
+C{tox -e search} compares 50 rounds with 500. docs/contributing.md says what to do when a test fails.
+"""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import slow, tries
+from tests.api.asking import settings
+from tests.memory import scenarios
+from tests.memory.leak_search import find_leaks, running
+from tests.memory.mesh_workloads import ENTRIES
+from txconsul.api.request_dispatch import APIDispatcher
+from txconsul.api.route_table import ROUTES_WITH_ACL
+from txconsul.records.config_entry.kinds import KINDS
+
+#: The routes that no workload can use again and again. Their refusals are checked all the same.
+WITHOUT_WORKLOAD = {
+    "PUT /v1/acl/bootstrap": "it works once",
+    "PUT /v1/txconsul/datacenter/confirm-primary": "it needs a primary datacenter that was built anew",
+    "* /v1/query/": "it always fails",
+    "GET /v1/agent/host": "it reads the real host",
+}
+
+
+@slow
+class LeakTests(SynchronousTestCase):
+    def check(self, scenario: scenarios.Scenario, first: int, last: int) -> None:
+        """Assert that there is no leak between these numbers of rounds, or in a long search between 50 and 500."""
+        leaks = find_leaks(scenario, *((50, 500) if tries(1) >= 10 else (first, last)))
+        self.assertEqual(len(leaks), 0, "\n".join(["", *leaks]))
+
+    def test_routes(self) -> None:
+        """Objects of each kind are created, used and deleted, at a follower and through a client agent."""
+        self.check(scenarios.ROUTES, 2, 6)
+
+    def test_agents(self) -> None:
+        """Client agents, servers and datacenters come and go."""
+        self.check(scenarios.AGENTS, 1, 3)
+
+    def test_secured(self) -> None:
+        """The same happens in a secured cluster."""
+        self.check(scenarios.SECURED, 1, 3)
+
+    def test_leaders(self) -> None:
+        """Snapshots are restored, and the leader changes."""
+        self.check(scenarios.LEADERS, 1, 3)
+
+
+class WorkloadTests(SynchronousTestCase):
+    @slow
+    def test_everyRoute(self) -> None:
+        """A new write needs a workload in which it succeeds. A new read needs a workload or a route sample."""
+        api = APIDispatcher(None, settings(), ROUTES_WITH_ACL)
+        routes = {route.path.decode(): route.methods for route in ROUTES_WITH_ACL}
+        missing = {f"{method} {path}" for path, methods in routes.items() for method in methods}
+        for scenario in scenarios.SCENARIOS:
+            with running(scenario) as churn:
+                churn.run_round(scenario.workloads)
+            for method, target in churn.used:
+                route = api.path_of(target.encode())
+                missing.discard(f"{method if method in routes[route] else '*'} {route}")
+        self.assertEqual(missing, set(WITHOUT_WORKLOAD))
+
+    def test_everyKind(self) -> None:
+        """Each kind of config entry that users can write has an entry in the workload for the mesh."""
+        self.assertEqual(set(KINDS) - set(ENTRIES), {"bound-api-gateway", "sameness-group"})
