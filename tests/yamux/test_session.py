@@ -291,6 +291,16 @@ class StreamTests(SynchronousTestCase):
         server.session.end(server.streams[0], 0.0)
         self.assertEqual(server.drain(), b"")
 
+    def test_resetWithLastWindow(self) -> None:
+        """A reset has no effect if the window in the same frame lets the stream send its last data and close."""
+        server = Side(False)
+        server.feed(frame(WINDOW, SYN | FIN, 1))
+        (stream,) = server.streams
+        server.session.write(stream, bytes(INITIAL_WINDOW + 1))
+        server.session.end(stream, 0.0)
+        server.feed(frame(WINDOW, RST, 1, 1))
+        self.assertEqual((stream.state, server.closed), (StreamState.CLOSED, None))
+
     def test_backlogWaits(self) -> None:
         """This side announces at most the backlog of unacknowledged streams; the rest follows in order."""
         client, server = pair()

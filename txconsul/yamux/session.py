@@ -375,9 +375,11 @@ class YamuxSession:
                 raise _Misbehaved("a window of more than 32 bits")
             if stream.unsent and stream.announced:
                 self._send_unsent(stream)
+                if stream.over:  # that was its last data
+                    return
         if flags & _RST:
             self._on_rst(stream, now)
-        elif flags & _FIN and not stream.over:
+        elif flags & _FIN:
             self._on_fin(stream)
 
     def _apply_syn_or_ack(self, flags: int, id: int, now: float) -> YamuxStream | None:
