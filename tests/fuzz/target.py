@@ -33,7 +33,7 @@ _JSON_VALUES = tuple(json.dumps(value).encode() for value in (*_NUMBERS, 2**64, 
 _VALUES = (
     *map(pack, (*_NUMBERS, *_TEXTS, *_OTHERS)),
     msgpack.packb(msgpack.Timestamp(1)),
-    *(level * depth + b"\xc0" for level in (b"\x91", b"\x81\xa1a") for depth in (100, 490, 1100)),
+    *(level * depth + b"\xc0" for level in (b"\x91", b"\x81\xa1a") for depth in (100, 300, 490, 900, 1010, 1100)),
     *(bytes([kind]) + b"\xff" * 4 for kind in (0xC6, 0xDB, 0xDD, 0xDF)),
 )
 

@@ -211,6 +211,7 @@ class RestoringTests(SynchronousTestCase):
             b"\xc0",
             pack({"Index": 1}),
             header + b"\x02",
+            header + b"\x91" * 1020 + b"\xc0",
             header + b"\x02\xc0",
             header + pack(64) + pack({}),
             header + pack(34) + pack({}),

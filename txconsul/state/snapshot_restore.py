@@ -61,9 +61,11 @@ def load(store: Store, source: BinaryIO) -> Iterator[float]:
     readers = _readers(store, header[b"LastIndex"])
     count, journal = 0, store.tables.journal
     for type_ in values:
-        read = readers.get(type_) if type(type_) is int else None
+        if type(type_) is not int:
+            raise Corrupt("the type of a snapshot record is not a number")
+        read = readers.get(type_)
         if read is None:
-            raise Corrupt(f"a snapshot record of the unknown type {type_!r:.40}")
+            raise Corrupt(f"a snapshot record of the unknown type {type_}")
         value = next(values, _NOTHING)
         if value is _NOTHING:
             raise BadMessage("the stream ends after a record's type")
