@@ -19,8 +19,10 @@ class ServersWithACLs:
 
     def on_event(self, pool: object, event: Event) -> None:
         """
-        Update the set of servers with ACLs from a gossip event, and start or end the warning that this agent has no
-        ACLs. The events of the WAN pool cover the servers of all datacenters.
+        Track which servers have ACLs enabled, as gossip events show. While any such server is known, warn that this
+        agent has ACLs disabled.
+
+        Events of the WAN pool add the servers of other datacenters.
         """
         if not isinstance(event, MemberEvent):
             return

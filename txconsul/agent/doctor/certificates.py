@@ -39,13 +39,15 @@ def file_certificates(
     chain: Sequence[Certificate], trusted: Sequence[Certificate], listeners: Iterable[ListenerCertificates]
 ) -> Iterator[CertificateLife]:
     """
-    Yield the lifetimes of the certificates that the agent has read from files, since an operator must replace them
-    before they expire.
+    Yield the validity period of each TLS certificate that this agent has read from a file, so that the doctor can warn
+    before it expires.
 
-    These are the agent's certificate, the certificates of its listeners, and the certificate authorities on which they
-    depend. An authority is yielded only once, even if several listeners depend on it.
+    This covers the agent's certificate for RPC, the certificate of each listener, and each certificate authority that
+    they depend on.
 
-    @param chain, trusted: the agent's certificates and the trusted authorities of C{tls.internal_rpc}.
+    @param chain: the agent's certificate for RPC (C{tls.internal_rpc}), followed by its intermediate certificates.
+    @param trusted: the certificate authorities that the agent trusts for RPC.
+    @param listeners: the certificates of the agent's other TLS ports, such as its HTTPS port.
     """
     if chain:
         yield lifetime(AGENT_CERTIFICATE, chain[0])
@@ -57,19 +59,23 @@ def file_certificates(
         if listener.verifies_clients and not any(issuer in listener.trusted for issuer in needed):
             needed += authorities_in_use([], listener.trusted)
         for authority in needed:
+            # An authority is yielded only once, even if several listeners depend on it.
             authorities.setdefault(authority, LISTENER_AUTHORITY.format(listener.protocol))
     yield from [lifetime(name, authority) for authority, name in authorities.items()]
 
 
 def authorities_in_use(chain: Sequence[Certificate], trusted: Sequence[Certificate]) -> list[Certificate]:
     """
-    Return the certificate authorities on which an agent depends.
+    Return the certificate authorities whose expiry would break an agent's TLS: those that issued the agent's
+    certificate.
 
-    These are the issuers of the agent's certificate or, if no issuer is found, the trusted authority that expires last.
-    Other authorities in C{ca_file} may expire without harm, such as an old authority that has been replaced.
+    If no issuer is found, return the trusted authority that expires last.
 
-    @param chain: the agent's certificate and the intermediate certificates; empty if no file gives a certificate.
+    @param chain: the agent's certificate, followed by its intermediate certificates; empty if it has no certificate
+        file.
+    @param trusted: the authorities in the agent's C{ca_file}.
     """
+    # Other authorities may expire without harm, such as an old authority that has been replaced.
     return _issuers(chain, trusted) or _by_end(trusted)[-1:]
 
 
@@ -89,10 +95,11 @@ def _issuers(chain: Sequence[Certificate], trusted: Sequence[Certificate]) -> li
 
 def secured_certificates(issued: Identity, now: float) -> Iterator[CertificateLife]:
     """
-    Yield the lifetimes of a secured agent's own certificate and of the active root certificate. A lifetime is yielded
-    only if it begins in the future.
+    Yield the validity periods of a secured agent's certificate and of its active root certificate, but only of those
+    that are not valid yet.
 
-    @param now: in seconds since 1970.
+    @param issued: the agent's certificate chain and its trusted root certificates.
+    @param now: the present time, in seconds since 1970.
     """
     for name, entries in ((SECURED_ROOT, issued.trusted[-1:]), (ISSUED_CERTIFICATE, issued.chain[:1])):
         lives = [lifetime(name, entry.to_cryptography()) for entry in entries]

@@ -87,10 +87,11 @@ class ClientReports:
 
     def take(self, request: ReportProblemsRequest, token: str) -> ReportProblemsReply:
         """
-        Store a client agent's report of its problems, and relay the report to the other servers. Return this server's
-        time, with which the agent compares its clock.
+        Store the list of problems that a client agent has reported about itself, and relay the list to the other
+        servers.
 
-        @raise InvalidRequest: the report has problems, but no living client agent has its node name.
+        @return: a reply with this server's time, so that the client agent can check its own clock.
+        @raise InvalidRequest: the request lists problems, but does not name a living client agent.
         """
         member = self._lan.core.members.get(request.node)
         if member is None or not _is_living_client(member):
@@ -140,16 +141,20 @@ class ClientReports:
 
     def troubled(self, count: int) -> list[str]:
         """
-        Return the names of client agents with recent trouble: at most C{count} agents that have reported a problem, and
-        at most C{count} agents that have become unable to report. In both groups, the most recent come first.
+        Return the names of the client agents that have most recently had trouble.
+
+        The list begins with up to C{count} agents that have reported a problem to this server. Then follow up to
+        C{count} agents that say in a gossip tag that their reports to the servers fail. Each part has the most recent
+        agent first.
         """
         return [name for names in (self._reports, self._unreported_since) for name in islice(reversed(names), count)]
 
     async def summarize(self, authorizer: Authorizer, missed: Iterable[str]) -> MemberProblems:
         """
-        Return the problems of all gossip members, grouped by kind, with only the names that C{authorizer} may read.
+        Return the problems that this server knows of in gossip members, grouped by kind of problem.
 
-        @param missed: the names of the failed servers that the doctor still reports as missing.
+        @param authorizer: the caller's permissions. Names of nodes and services that it may not read are left out.
+        @param missed: the names of failed servers. The leader pings them to find out why they have failed.
         """
         groups = ProblemGroups(authorizer)
         pinging = self._pinged.add_to(groups, missed) if self._context.status.is_leader else succeed([])
@@ -171,7 +176,7 @@ class ClientReports:
         """
         Add the problems of all living client agents to C{groups}, in steps.
 
-        @return: the number of these agents that support reports of problems, and the number that do not.
+        @return: two counts of living client agents: those whose release can report problems to servers, and all others.
         """
         counts, now = [0, 0], self._context.clock.seconds()
         for number, member in enumerate(self._lan.core.members, 1):

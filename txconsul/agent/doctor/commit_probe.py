@@ -33,11 +33,11 @@ class CommitProbe:
 
     def commit(self) -> Deferred[CommittedEntry]:
         """
-        Return a Deferred that fires when the leader has committed a Raft entry, however long that takes.
+        Check that this server, as the leader, can commit Raft entries. Return a Deferred that fires when an entry is
+        known to be committed.
 
-        If no entry was committed recently, the leader proposes a barrier, an entry that changes no state. It proposes
-        none while an earlier barrier still waits. The Deferred fails if this server is not the leader, or while a
-        snapshot is being restored.
+        A recently committed entry is enough; otherwise an entry that changes no state is proposed. The Deferred has no
+        time limit. It fails if this server is not the leader, or while a snapshot is being restored.
         """
         consensus = self._consensus
         if not consensus.is_leader:
@@ -46,4 +46,5 @@ class CommitProbe:
             return fail(Unavailable("writes wait while a snapshot is being restored"))
         if consensus.has_committed_within(EVIDENCE_SECONDS):
             return succeed(CommittedEntry(index=consensus.commit_index, from_traffic=True))
+        # Callers share a barrier, so no new barrier is proposed while an earlier one still waits.
         return self._barriers.get(consensus.term, consensus.barrier).addCallback(lambda at: CommittedEntry(index=at))

@@ -80,8 +80,9 @@ class CopyFinder:
 
     def on_member(self, member: Member, is_present: bool) -> None:
         """
-        Track the node ID of a member that has joined, changed or gone. If another member already has the ID, remember
-        that this member may be a duplicate of that agent.
+        Track which gossip member has which node ID, to notice when two members have the same ID.
+
+        Call this whenever a member has joined, changed or gone. L{add_to} later checks whether both members really run.
         """
         if not (id := member.tags.get("id")):
             return
@@ -104,8 +105,8 @@ class CopyFinder:
 
     def add_to(self, groups: ProblemGroups) -> Deferred[list[None]]:
         """
-        Add a problem to C{groups} for each agent that runs twice. To find these agents, ping the addresses that have
-        used another member's name or node ID. An agent runs twice if several agents respond under its name or ID.
+        Add a problem to C{groups} for each duplicated agent, which means that several running agents have the same node
+        name or node ID.
         """
 
         def add(addresses: list[str], name: str) -> None:
@@ -114,6 +115,7 @@ class CopyFinder:
                 is_server = member is not None and server_of(member) is not None
                 groups.add(name, ClientProblem(code=DUPLICATE_AGENT), is_server=is_server, addresses=addresses)
 
+        # Ping the addresses that have used another member's name or node ID, and see whether several respond.
         found = [self._results.get(name, partial(self._ask, name)).addCallback(add, name) for name in [*self._claims]]
         return gatherResults(found)
 

@@ -119,29 +119,32 @@ class Examiner:
 
     def signs(self) -> list[tuple[str, ...]]:
         """
-        Return the signs of trouble that this server sees, such as a missing leader. If a sign lasts, the server
-        diagnoses its datacenter by itself, and records the findings for C{/v1/txconsul/timeline}.
+        Return the signs of trouble that this server sees, each as a tuple such as C{("no leader",)}.
 
-        A recent request for a diagnosis counts as a sign, because some faults show no other sign.
+        If a sign lasts, the server runs the doctor by itself and records the findings for C{/v1/txconsul/timeline}.
         """
+        # A recent request for a diagnosis counts as a sign, because some faults show no other sign.
         was_asked = self._clock.seconds() - self._asked_at < _ASKED_SECONDS
         return self._reporter.signs_of_trouble() + ([("asked",)] if was_asked else [])
 
     async def examine_alone(self) -> Diagnosis:
         """
-        Diagnose this datacenter on the server's own initiative, without a user's request or token.
+        Return a diagnosis of this datacenter that this server makes by itself, without a user's request or token.
 
-        The diagnosis uses everything that this server knows. From the other servers, it gets only the facts that need
-        no permission.
+        The diagnosis uses everything that this server knows. Other servers contribute only facts that need no ACL
+        permission.
         """
         return await self._examine(None, ALLOW_ALL)
 
     async def diagnose(self, datacenter: str, token: str) -> Diagnosis:
         """
-        Return the doctor's diagnosis of a datacenter; an empty name means this agent's datacenter.
+        Examine a datacenter, and return the doctor's diagnosis of its problems.
 
-        The token needs C{operator:read}. If no server can check the token, the diagnosis has only a few basic facts,
-        and is marked as limited. An agent that was removed from a secured cluster reports only its removal.
+        If no server can check the token, the diagnosis has only a few basic facts, and is marked as limited. If this
+        agent was removed from a secured cluster, the diagnosis says only that.
+
+        @param datacenter: the datacenter's name; empty for this agent's own datacenter.
+        @param token: the caller's ACL token, which needs C{operator:read}.
         """
         if not self._reporter.is_removed:
             diagnosis = await self._diagnose(datacenter, token)
@@ -173,7 +176,10 @@ class Examiner:
         return self._reporter.outcomes.commit()
 
     def on_coordinate(self, node: str) -> None:
-        """Note that this server has accepted a node's network coordinate, which shows that the node's writes arrive."""
+        """
+        Record that this server has just accepted a network coordinate from the agent C{node}. The doctor takes this as
+        evidence that the agent's writes reach the servers.
+        """
         if self._reporter.clients is not None:
             self._reporter.clients.last_writes.add(node)
 
@@ -183,19 +189,21 @@ class Examiner:
 
     def dismiss(self, node: str) -> str:
         """
-        Make the doctor stop reporting the node C{node} as missing, at this agent only.
+        Make this agent's doctor stop reporting the node C{node} as missing. Other agents are not told.
 
-        If the node is a failed server, return its ID. If it is an agent that the leader expects but has not seen in
-        gossip, return its name. If it was not missing, return an empty string.
+        @return: the node's ID if it is a failed server, or its name if it is another missing agent. An empty string if
+            the node was not missing.
         """
         return self._reporter.dismiss(node)
 
     async def dismiss_everywhere(self, node: str, token: str) -> bool:
         """
-        Make the doctor stop reporting the node C{node} as missing, at this agent and at all living txconsul servers.
-        Return whether any of them had listed the node as missing.
+        Make the doctor stop reporting the node C{node} as missing, both at this agent and at all living txconsul
+        servers.
 
-        If the node is a client agent in the LAN gossip pool, do nothing and return False.
+        Nothing is done if the node is a client agent that is still listed in the LAN gossip pool.
+
+        @return: whether the node was dismissed anywhere.
         """
         member = self._pools.lan.core.members.get(node)
         if member is not None and server_of(member) is None:

@@ -93,8 +93,11 @@ class KeyComparison:
 
     def add_to(self, groups: ProblemGroups) -> Deferred[bool]:
         """
-        Add a problem to C{groups} for each member that lacks a gossip key. Return whether the keys could be compared,
-        which needs an encrypted pool and this server as the leader.
+        Compare the gossip keys of a pool's members, and add a problem to C{groups} for each member that lacks one of
+        the keys.
+
+        @return: a Deferred of whether the keys were compared. It is False if gossip is not encrypted, or this server is
+            not the leader.
         """
         if self._pool.node is None or self._pool.keyring is None or not self._context.status.is_leader:
             return succeed(False)
@@ -165,10 +168,10 @@ class PingedMembers:
 
     def add_to(self, groups: ProblemGroups, servers: Iterable[str]) -> Deferred[list[None]]:
         """
-        Ping failed members, and add a problem to C{groups} for each member whose response shows a wrong gossip key or a
-        refused certificate.
+        Ping failed gossip members, and add a problem to C{groups} for each member whose ping fails because of a wrong
+        gossip key or a refused certificate.
 
-        @param servers: the names of the failed servers. Gossip shows them as left when autopilot has removed them.
+        @param servers: the names of failed servers, which are pinged too.
         """
         members = self._pool.core.members
 
@@ -180,6 +183,7 @@ class PingedMembers:
             send = partial(self._pool.ping, member.address, member.name, PING_SECONDS)
             return self._pings.get(member.name, send).addCallback(add, member)
 
+        # Gossip shows a failed server as left once autopilot has removed it, so members.failed may lack it.
         names = dict.fromkeys([*servers, *islice(reversed(members.failed), PINGED_MAX)])
         failed = map(members.get, islice(names, PINGED_MAX))
         return gatherResults([ping(member) for member in failed if member is not None])

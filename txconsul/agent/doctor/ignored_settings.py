@@ -65,12 +65,13 @@ class IgnoredSettings:
 
     async def ignoring_agents(self, token: str, members: Iterable[Member]) -> Ignoring:
         """
-        Return, for each mesh setting in use, the names of the agents that do not support the setting although their
-        proxies need it.
+        Find the agents whose release is too old for a service mesh setting that is in use. Return their names, grouped
+        by setting.
 
-        A server that lacks the support counts even without proxies, since any dataplane may use the server.
+        An old client agent is listed only if one of its proxies needs the setting. An old server is always listed.
 
-        @param token: the caller's token. Only the entries and services that it may read are found.
+        @param token: the caller's ACL token. Only config entries and services that it may read are searched.
+        @param members: the gossip members to check.
         """
         older = [
             member for member in members if member.status is MemberStatus.ALIVE and _lacking(member.tags.get("build"))
@@ -101,6 +102,7 @@ class IgnoredSettings:
         """
         lacking = {member.name: _lacking(member.tags.get("build")) for member in older}
         servers = [member.name for member in older if member.tags.get("role") == "consul"]
+        # A server counts even without proxies, since any dataplane may use the server.
         found = {setting: {name for name in servers if setting in lacking[name]} for setting in users}
         for kind in (_SIDECAR, *_GATEWAY_KINDS):
             dump = ServiceDumpBody(

@@ -48,8 +48,9 @@ class LastWrites:
 
     def is_overdue(self, name: str) -> bool:
         """
-        Return whether a watched member has sent no network coordinate for too long. Only the leader can know this, so
-        other servers return False.
+        Return whether this server has waited too long for a network coordinate from the gossip member C{name}.
+
+        The result is always False if this server is not the leader, or if L{watch} was not called for the member.
         """
         if name not in self._times or not self._context.status.is_leader:
             return False

@@ -98,7 +98,8 @@ class MemberHistory:
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
         """
-        Update the history when a member of the LAN pool joins, fails, leaves or is reaped. Ignore all other events.
+        Update this agent's history of failed members when a member of the LAN pool joins, fails, leaves or is reaped.
+        Ignore all other events.
         """
         if pool is not self._pool or not isinstance(event, MemberEvent) or event.kind is EventKind.UPDATE:
             return
@@ -127,14 +128,14 @@ class MemberHistory:
 
     def dismiss(self, name: str) -> str:
         """
-        Make the doctor stop reporting the failed server C{name} as missing, by marking the server as dismissed. The
-        server stays in this agent's reports with the mark, since other servers may not have learned of the dismissal.
+        Mark the failed server C{name} as dismissed, so that the doctor stops reporting it as missing.
 
         @return: the server's ID; empty if the server was not missing.
         """
         lost = self._lost.get(name)
         if lost is None or lost.server.dismissed:
             return ""
+        # The server stays in this agent's reports with the mark, since other servers may not know of the dismissal.
         self._lost[name] = lost._replace(server=replace(lost.server, dismissed=True))
         self._store()
         return lost.server.id

@@ -58,10 +58,11 @@ class OtherDatacenters:
 
     def links(self) -> Deferred[list[DatacenterLink]]:
         """
-        Ask the other datacenters for their state, and return a record for each, sorted by name. A record has the
-        datacenter's server counts, its primary datacenter, and whether its replication works.
+        Ask every other datacenter for its state, and return one record per datacenter, sorted by name. A client agent
+        returns an empty list.
 
-        The results of the doctor's probes are not filled in here. At a client agent, the list is empty.
+        Each record has the datacenter's numbers of servers, the name of its primary datacenter, and whether its
+        replication works. Its fields for probe results are left empty.
         """
         return self._rounds.get(None, self._ask_all)
 

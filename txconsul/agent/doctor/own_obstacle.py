@@ -26,8 +26,10 @@ _SERVERS_MAX = 5
 
 def obstacle_in(errors: Iterable[str]) -> str:
     """
-    Return the problem code for a wrong gossip key or a refused certificate, if errors of connections to other agents
-    show such a cause. Otherwise return an empty string.
+    Search the texts of connection errors for a wrong gossip key or a refused certificate, and return the doctor's code
+    for that problem.
+
+    Return an empty string if the texts show neither problem.
     """
     found = {
         WRONG_GOSSIP_KEY if is_key_error(error) else REFUSED_CERTIFICATE if "tls: " in error else "" for error in errors
@@ -37,14 +39,16 @@ def obstacle_in(errors: Iterable[str]) -> str:
 
 async def find_obstacle(pools: Pools) -> str:
     """
-    Return the code of the problem that keeps this agent out of the cluster, or an empty string if none is found.
+    Find out what keeps this agent out of the cluster: a wrong gossip key, a refused certificate or a wrong advertised
+    address.
 
-    If gossip has no living server, ping the failed servers and the addresses that have refused a join: their errors may
-    show a wrong gossip key or a refused certificate. Otherwise check whether this agent advertises a wrong address.
+    @return: the doctor's code for that problem, or an empty string if none is found.
     """
     pool = pools.lan
     if not pools.is_lost():
         return WRONG_ADDRESS if await _has_wrong_address(pool) else ""
+    # Gossip has no living server. Ping the failed servers and the addresses that have refused a join: their errors may
+    # show a wrong gossip key or a refused certificate.
     members = {member.address: member for member in pool.core.members}
     failed = [member for member in members.values() if member.status is MemberStatus.FAILED and server_of(member)]
     targets = [(member.address, member.name) for member in failed]

@@ -71,15 +71,15 @@ class OwnProblems:
 
     def find(self, ahead: float) -> tuple[list[ClientProblem], int]:
         """
-        Return this agent's own problems: its warnings, and faults of its disk, certificates, tokens, jobs and requests.
+        Collect the problems that this client agent reports to the servers: its warnings, and any faults of its disk,
+        certificates, tokens, jobs or requests.
 
-        Failures for lack of a leader are left out, because the servers know of that, and all agents would report it.
-
-        @param ahead: the seconds by which this agent's clock is wrong.
-        @return: the problems, and the time of the last failed write to the catalog (0 if the last writes succeeded).
-            Such a failure may mean that the agent cannot report.
+        @param ahead: how many seconds this agent's clock is ahead of the servers' clocks; negative if it is behind.
+        @return: the problems, and the time at which this agent last failed to write to the catalog. The time is 0 if
+            its latest writes have succeeded.
         """
         now = self._now_utc()
+        # Failures for lack of a leader are left out: the servers know of that, and all agents would report it.
         jobs = [job for job in self._jobs() if job.state in (RETRYING, FAILING) and NoLeader.text not in job.last_error]
         problems = [ClientProblem(code=code) for code in self.warnings.codes]
         problems += [*self._of_disk(), *self._of_certificates(now - ahead), *self._of_tokens()]
@@ -89,6 +89,7 @@ class OwnProblems:
             for failure in self._entrances.failures()
         ]
         first = {(problem.code, problem.name): problem for problem in reversed(problems)}
+        # If writes to the catalog fail, this agent's reports to the servers may fail too.
         failed_at = max([job.last_error_time for job in jobs if job.area == CATALOG], default=0)
         return [*reversed(first.values())], failed_at
 

@@ -51,10 +51,10 @@ class PortProbes:
 
     async def closed_ports(self, servers: Iterable[ServerParts], leader: str) -> list[ClosedPort]:
         """
-        Try the RPC port and the gossip port of each server, and return the ports that refuse or do not respond.
+        Try to connect to the RPC port and the gossip port of each server, and return the ports that refuse or do not
+        respond.
 
-        @param leader: the present leader, as this server knows it. Earlier results are reused only for the same leader,
-            so after a change of the leader the open ports are tried again.
+        @param leader: the present leader. Results of earlier calls are reused only while this value stays the same.
         """
         probes = []
         for server in servers:
@@ -70,8 +70,9 @@ class PortProbes:
 
     def explain(self, silent: SilentServer) -> SilentServer:
         """
-        Return the record of a server that did not respond, with the TLS error as its reason if the server has refused
-        this agent's certificate.
+        Return C{silent}, the record of a server that did not respond, with a more exact error text if possible.
+
+        If that server has refused this agent's certificate, the TLS error replaces the record's error.
         """
         return replace(silent, error=self._dialer.refusal(silent.address) or silent.error)
 

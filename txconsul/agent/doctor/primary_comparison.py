@@ -66,15 +66,18 @@ class PrimaryComparison(PeriodicService):
         self._logged_cause, self._repeat_at = "", inf
 
     def stopService(self) -> object:
-        """Stop comparing, and cancel the running calls that ask other datacenters for their primary."""
+        """
+        Stop checking that all servers agree on the primary datacenter, and cancel any running calls to other
+        datacenters.
+        """
         for asking in self._asking.values():
             cancel(asking)
         return super().stopService()
 
     def choices(self) -> tuple[PrimaryChoice, ...]:
         """
-        If the living servers of the WAN pool disagree about which datacenter is the primary, return the servers grouped
-        by their own datacenter and by the primary that they name. If they agree, return an empty tuple.
+        Return the result of L{all_choices} if the living servers of the WAN pool disagree about which datacenter is the
+        primary. Otherwise return an empty tuple.
         """
         choices = self.all_choices()
         return choices if len({choice.primary for choice in choices}) > 1 else ()

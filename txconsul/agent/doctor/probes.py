@@ -166,8 +166,11 @@ class Probes:
 
     def refresh_gauges(self) -> Deferred[object]:
         """
-        Run all probes to update their metrics for a scrape of Prometheus. The returned Deferred fires after at most
-        L{SCRAPE_SECONDS}; the next scrape has the results of slower probes.
+        Run all of the doctor's probes, such as a test write, so that their metrics are fresh when Prometheus scrapes
+        them.
+
+        The returned Deferred fires after at most L{SCRAPE_SECONDS}. A slower probe updates its metric for the next
+        scrape.
         """
         return self.run().addTimeout(SCRAPE_SECONDS, self._clock, lambda *_: None)  # type: ignore[return-value]
 
@@ -185,8 +188,10 @@ class Probes:
 
     def unfinished(self) -> tuple[UnfinishedWork, ...]:
         """
-        Return the writes to this server's disk that have not finished after L{HANGING_SECONDS}. If a sync has just hung
-        for that long, the lower limit C{SLOW_SYNC} applies instead.
+        Return the writes to this server's disk that seem to hang, each with how long it has been running.
+
+        A write counts after L{HANGING_SECONDS}, or already after the shorter time C{SLOW_SYNC} if the disk has hung
+        recently.
         """
         if self._consensus is None:
             return ()

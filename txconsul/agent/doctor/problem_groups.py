@@ -48,11 +48,13 @@ class ProblemGroups:
         addresses: Iterable[str] = (),
     ) -> None:
         """
-        Count a member's problem in the group for its kind. If a member has several problems of one kind, add them one
-        after the other, so that the member is counted once.
+        Record that the gossip member C{node} has C{problem}, in the group for that kind of problem.
+
+        Add all problems of one member before those of the next member. Otherwise a member may be counted twice in a
+        group.
 
         @param since: when the problem began, in seconds since 1970; 0 if that is not known.
-        @param is_server: whether the member is a server, whose name is shown without a permission for the node.
+        @param is_server: whether the member is a server. A server's name is shown even without C{node:read}.
         @param addresses: the member's addresses. They are shown only if its name is shown.
         """
         may, of_service = self._authorizer.may, problem.code in OF_SERVICES

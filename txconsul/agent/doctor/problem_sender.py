@@ -66,18 +66,22 @@ _JUMP = SECOND // 2
 
 def repeat_seconds(members: int) -> float:
     """
-    Return the seconds after which a client agent repeats its report of problems, in a pool with a number of members.
+    Return how many seconds a client agent waits before it reports its problems to the servers again.
 
     >>> repeat_seconds(10), repeat_seconds(5000)
     (15.0, 50.0)
+
+    @param members: the number of members in the gossip pool.
     """
     return max(REPEAT_SECONDS, members / REPEAT_RATE)
 
 
 def obstacle_of(errors: Sequence[BaseException]) -> str:
     """
-    Return the problem code that explains why this agent's calls to all servers fail: a refused token, a refused
-    certificate or unreachable servers. Return an empty string if the servers are at fault.
+    Return the doctor's code for why this agent's calls to all servers have failed: a refused token, a refused
+    certificate or unreachable servers.
+
+    Return an empty string if the errors show none of these causes, as when a server responds with an error of its own.
 
     @param errors: the error from each server.
     """

@@ -89,14 +89,14 @@ class PromotionChecker:
 
     async def check(self, request: PromotionCheckRequest) -> PromotionCheck:
         """
-        Return an assessment of whether this datacenter can become the primary. A client agent asks its servers, and a
-        follower first asks the leader.
+        Check whether this secondary datacenter can become the primary datacenter, and return the assessment.
 
         @raise PermissionDenied: the token lacks C{operator:read} or C{acl:read}.
         @raise InvalidRequest: the request is for another datacenter, or this datacenter is the primary already.
         """
         if request.datacenter not in ("", self._datacenter):
             raise InvalidRequest("Only an agent of the datacenter that should become the primary can check that")
+        # A client agent asks its servers, and a follower first asks the leader.
         server = as_server(self._context)
         if server is None:
             return await self._ask_servers(request)

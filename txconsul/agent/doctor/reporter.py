@@ -251,10 +251,11 @@ class Reporter:
 
     async def report_alone(self) -> AgentReport:
         """
-        Return a short report for the case that this agent cannot reach the servers. It has the possible causes: the
-        agent's certificates, its warnings, and a wrong gossip key or advertised address.
+        Return a short report about this agent for the doctor, without the help of any server. Use this when the agent
+        cannot reach the servers.
 
-        The report needs no response from a server.
+        The report has the agent's warnings and the validity periods of its certificates. It also says whether the agent
+        has a wrong gossip key or advertises a wrong address.
         """
         certificates, issued = [*self.certificates()], self._tls.certificate
         if self._configuration.tls.automatic and issued is not None:
@@ -271,8 +272,10 @@ class Reporter:
 
     def with_public_facts(self, report: AgentReport) -> AgentReport:
         """
-        Return a copy of C{report} with two facts that need no permission: whether this agent belongs to a secured
-        cluster, and whether it uses data from its disk that no server has confirmed.
+        Return a copy of C{report}, with two facts about this agent added that any caller may see.
+
+        One fact is whether the agent belongs to a secured cluster. The other is whether it uses cached data from its
+        disk that no server has confirmed.
         """
         stored, report = self._stored, replace(report, is_secured=self._configuration.is_secured)
         if not stored.in_use:
@@ -286,10 +289,10 @@ class Reporter:
 
     def dismiss(self, node: str) -> str:
         """
-        Make the doctor stop reporting the node C{node} as missing.
+        Make this agent's doctor stop reporting the node C{node} as missing.
 
-        If the node is a failed server, return its ID. If it is an agent that the leader expects but has not seen in
-        gossip, return its name. If it was not missing, return an empty string.
+        @return: the node's ID if it is a failed server, or its name if it is another missing agent. An empty string if
+            the node was not missing.
         """
         server, id = self._server, self.history.dismiss(node)
         if server is None or not server.status.is_leader or not server.unseen.since(node):
@@ -335,11 +338,10 @@ class Reporter:
 
     def signs_of_trouble(self) -> list[tuple[str, ...]]:
         """
-        Return the signs of trouble that this server sees in its own state, such as a missing leader or a failing job.
-        No other agent is asked. A healthy server returns an empty list.
+        Return the signs of trouble that this server sees without asking other agents, each as a tuple such as
+        C{("no leader",)}. A healthy server has none.
 
-        If a sign lasts, the server diagnoses its datacenter by itself, and records the findings for
-        C{/v1/txconsul/timeline}.
+        If a sign lasts, the server runs the doctor by itself and records the findings for C{/v1/txconsul/timeline}.
         """
         server = self._server
         assert server is not None
@@ -435,16 +437,16 @@ class Reporter:
 
     def certificates(self) -> Iterator[CertificateLife]:
         """
-        Yield the lifetimes of the certificates that the doctor checks: the certificates from files, which an operator
-        must replace, and the signing certificates of the service mesh.
+        Yield the validity period of each certificate that the doctor checks at this agent.
 
-        A secured agent renews its certificates by itself, so these are included only if their validity has not begun
-        yet.
+        These are the agent's TLS certificates from files and, at a server, the signing certificates of the service
+        mesh. In a secured cluster, a certificate that the cluster has issued is included if it is not valid yet.
         """
         identity = self._tls.configured_identity
         chain = [] if self._configuration.tls.automatic else [entry.to_cryptography() for entry in identity.chain]
         trusted = [entry.to_cryptography() for entry in identity.trusted]
         yield from file_certificates(chain, trusted, self._listener_certificates())
+        # A secured agent renews its certificates by itself, so their expiry needs no operator.
         if self._configuration.is_secured:
             yield from secured_certificates(self._tls.issued_identity, self._wall_ns() / SECOND)
         if self._server is not None and self._server.status.caught_up:

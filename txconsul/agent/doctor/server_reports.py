@@ -30,9 +30,10 @@ _PARTIAL_AFTER_SECONDS = 0.5
 
 def runs_txconsul(server: ServerParts) -> bool:
     """
-    Return whether a server has txconsul's own RPC methods, as the release in its gossip tags shows. The tags of Consul,
-    and of txconsul 0.1.0, name no release.
+    Return whether a server runs txconsul 0.2.0 or later, and therefore supports the RPC methods that txconsul adds to
+    Consul's.
     """
+    # The gossip tags of Consul, and of txconsul 0.1.0, name no release.
     return any(server.release)
 
 

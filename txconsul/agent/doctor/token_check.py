@@ -29,17 +29,17 @@ ServerCalls = Callable[[str, Record, str], Sequence[Callable[[], Deferred[Any]]]
 
 async def permissions_of(token: str, context: DoorContext, server_calls: ServerCalls) -> Authorizer | None:
     """
-    Return the authorizer for a token, without waiting long for any one server.
+    Resolve an ACL token to its authorizer, without waiting long for a server that is slow or down.
 
-    If the usual server is slow, all servers are asked. If no server responds, C{acl.down_policy} decides, as for other
-    requests.
+    If no server responds, the setting C{acl.down_policy} decides, as for other requests.
 
-    @return: None if no server can check the token, and the agent is not allowed to decide without a server.
+    @return: the authorizer, or None if neither a server nor this agent can decide what the token may do.
     @raise PermissionDenied: there is no such token.
     """
     try:
         authorizer = context.authorizer(token)
     except TokenUnresolved as unresolved:
+        # If the usual server is slow, all servers are asked.
         return await _wait_for_permissions(token, unresolved.known, context, server_calls)
     except Unavailable:  # this server has had no leader since its start
         return None

@@ -43,15 +43,16 @@ def after(seconds: float, clock: IReactorTime, call: Callable[[], Deferred[T]]) 
 
 
 def error_message(reason: Failure, address: str = "") -> str:
-    """Return the text of a failure for a report, without the prefix that names the dialed address."""
+    """Return the error text of a failed call to C{address}, without prefixes such as "dial tcp ADDRESS: "."""
     text = dial_error(reason, f"tcp {address}") or reason.getErrorMessage()
     return plain_error(text.rpartition(f"dial tcp {address}: ")[2])
 
 
 def raise_own_class(reason: Failure) -> Failure:
     """
-    Fail with the local exception that matches another server's C{RemoteError}, so that callers can catch it by its
-    class. Other failures are returned unchanged.
+    Turn a C{RemoteError}, which carries another server's error text, into a failure with the matching local exception.
+
+    Callers can then catch the error by its class. Any other failure is returned unchanged.
     """
     return Failure(error_from_message(plain_error(str(reason.value)))) if reason.check(RemoteError) else reason
 
@@ -73,12 +74,14 @@ def first_result(
     attempts: Sequence[Callable[[], Deferred[T]]], seconds: float, clock: IReactorTime, head_start: float = 0.0
 ) -> Deferred[T]:
     """
-    Run several attempts at the same time, and return the first successful result. The other attempts are then
-    cancelled. If an attempt fails with L{PermissionDenied}, the others are cancelled too.
+    Run several attempts at the same time, and return a Deferred of the first successful result. The remaining attempts
+    are then cancelled.
 
-    @param seconds: the time limit of all attempts together.
-    @param head_start: seconds for which the first attempt runs alone.
-    @return: the result; it fails with L{PermissionDenied} or L{AllFailed}.
+    The Deferred fails with L{PermissionDenied} as soon as any attempt does. It fails with L{AllFailed} if no attempt
+    succeeds in time.
+
+    @param seconds: the time limit for all attempts together.
+    @param head_start: how many seconds the first attempt runs before the others start.
     """
     running: list[Deferred[T]] = []
     errors: list[BaseException] = []

@@ -59,10 +59,10 @@ class EntranceProbes:
 
     async def failures(self, authorizer: Authorizer) -> tuple[EntranceFailure, ...]:
         """
-        Return the ways in which requests to this agent fail. The result combines the failures of real requests, which
-        the agent counts, with a test of its default token, DNS token and DNS recursors.
+        Return the causes for which requests to this agent fail, such as HTTP or DNS requests.
 
-        An error's text is hidden if it may contain names that C{authorizer} may not read.
+        The causes come from real requests that have failed, and from a test of the agent's default token, DNS token and
+        DNS recursors. Error texts are hidden if they may contain names that C{authorizer} may not read.
         """
         dns, tokens = self._dns() if self._has_dns else None, self._tokens
         probes = [self._try_token(HTTP, tokens.default)]
@@ -101,8 +101,10 @@ class EntranceProbes:
 
 def hides_all_from_dns(context: DoorContext, tokens: AgentTokens) -> bool | None:
     """
-    Return whether ACLs hide all service instances from DNS, because DNS uses the anonymous token and that token may
-    read no instance. Return None while the token's permissions are not known.
+    Return whether this agent's DNS can find no service at all, because it has no token and the anonymous token may read
+    no service instance.
+
+    Return None while the anonymous token's permissions are not known.
     """
     if context.token_resolver is None or tokens.dns:
         return False
@@ -134,7 +136,10 @@ def _readable(failure: EntranceFailure, authorizer: Authorizer) -> EntranceFailu
 
 
 def too_low_limits(configuration: AgentConfiguration) -> Iterator[EntranceFailure]:
-    """Yield a failure for each configured limit of size or time that even a small and quick request would exceed."""
+    """
+    Yield a failure for each setting in C{limits} that is so low that no ordinary request can succeed, such as a tiny
+    C{kv_max_value_size}.
+    """
     limits, has_https = configuration.limits, bool(configuration.https_addresses)
     body_bytes = limits.http_max_request_body_size
     for entrance, key, is_too_low in (

@@ -21,17 +21,19 @@ AWAITED_SECONDS = 60.0
 
 def unseen_agents(server: ServerContext, authorizer: Authorizer, now: float) -> Steps[tuple[ProblemGroup, ...]]:
     """
-    Return the agents that the leader expects in the gossip pool but has not seen there, in two groups. An agent is
-    "awaited" for the first L{AWAITED_SECONDS}, and "missing" afterwards.
+    Return the agents that should be in the gossip pool, but that the leader has not seen there. Servers of the Raft
+    group are not included.
 
-    Servers of the Raft group are left out, because other rules of the doctor report them.
+    The agents form up to two groups: "awaited" if they have been expected for less than L{AWAITED_SECONDS}, and
+    otherwise "missing".
 
-    @param now: in seconds since 1970.
+    @param now: the present time, in seconds since 1970.
     """
     groups, group = ProblemGroups(authorizer), {one.id.lower() for one in server.consensus.configuration.servers}
     for name in server.unseen.candidates():
         state = secure_state(server.store)
         agent, since = state.agent(name), server.unseen.since(name)
+        # Other rules of the doctor report the servers of the Raft group.
         if since and (agent is None or not (agent.node_id.lower() in group or agent.key in state.removed)):
             code = AWAITED_AGENT if abs(now - since) < AWAITED_SECONDS else MISSING_AGENT
             groups.add(name, ClientProblem(code=code), int(min(since, now)))
@@ -41,8 +43,10 @@ def unseen_agents(server: ServerContext, authorizer: Authorizer, now: float) -> 
 
 def lost_servers(history: MemberHistory, server: ServerContext | None) -> tuple[LostServer, ...]:
     """
-    Return the servers that have failed and not come back. A server that an operator has removed from a secured cluster
-    is first marked as dismissed, so that the doctor does not report it as missing.
+    Return the servers that have failed and not come back, according to C{history}.
+
+    If an operator has removed such a server from a secured cluster, this function also marks the server as dismissed in
+    C{history}. The doctor does not report dismissed servers as missing.
     """
     if server is not None and server.secure is not None:
         state = secure_state(server.store)

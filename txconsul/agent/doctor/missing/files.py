@@ -59,8 +59,10 @@ class DataFiles:
 
     def compare(self) -> None:
         """
-        Start a check in the worker thread for needed files that were deleted or replaced, and update the warning with
-        the result. Do nothing if a check is running already.
+        Start a background check of whether the agent's data directory, or an essential file in it, was deleted or
+        replaced.
+
+        The agent has a warning for as long as the checks find such a loss. Do nothing if a check is running already.
         """
         directory = self._directory
         if directory is None or self._is_busy:
