@@ -46,8 +46,10 @@ _WITH_AGENT_TOKEN = ("anti_entropy", "coordinates_send")
 
 def check_agents(examination: Examination, datacenter: str) -> Iterator[Finding]:
     """
-    Yield the findings about single agents: wrong clocks, failed reports, full or slow disks, the use of stored data,
-    refused tokens, and mesh settings that older agents ignore.
+    Yield the doctor's findings about individual agents.
+
+    The rules look for a wrong clock, an incomplete report to the doctor, a full or slow disk, and a refused token. They
+    also find agents that run on unconfirmed data from their disks, and agents that are too old for a mesh setting.
     """
     yield from _check_clocks(examination)
     for rule in (_check_report, _check_disk_space, _check_disk_speed, check_stored_data):

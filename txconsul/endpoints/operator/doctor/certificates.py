@@ -66,10 +66,12 @@ _DEFAULT_ACTION = ("Replace the certificate, and run at each such agent", _RELOA
 def expires_soon(not_before: float, not_after: float, now: float, purpose: str = "") -> bool:
     """
     Return whether a certificate has expired, or is so near its expiry that it should be replaced. All times are in
-    seconds.
+    seconds since 1970.
 
     >>> expires_soon(0, 365 * 86400, 300 * 86400), expires_soon(0, 365 * 86400, 340 * 86400)
     (False, True)
+
+    @param purpose: the doctor's name for the kind of certificate. Certificate authorities have a margin of their own.
     """
     seconds = AUTHORITY_RENEW_SECONDS if purpose in _AUTHORITIES else RENEW_SECONDS
     return not_after - now < min(seconds, RENEW_SHARE * (not_after - not_before))
@@ -79,11 +81,11 @@ def agreed_time(examination: Examination) -> int:
     """
     Return the time at which the doctor examined the datacenter, in nanoseconds since 1970.
 
-    Normally this is the time of the agent that was asked for the diagnosis, but that agent's clock may be wrong. If at
-    least three clocks are known, and their median differs from that clock by more than C{CLOCK_MAX}, the median is used
-    instead.
+    The time is from the clock of the agent that ran the doctor, corrected if the other agents' clocks show that clock
+    to be wrong.
     """
     ahead = sorted(examination.clocks.values())
+    # If at least three clocks are known, and their median is far from this agent's clock, the median is used.
     middle = ahead[(len(ahead) - 1) // 2] if len(ahead) > 2 else 0
     return examination.reports[0].time + (middle if abs(middle) > CLOCK_MAX else 0)
 

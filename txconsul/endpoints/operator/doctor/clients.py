@@ -107,10 +107,10 @@ _BROKEN = {
 
 def is_known_problem(problem: ClientProblem) -> bool:
     """
-    Return whether a problem that a client agent reports is valid: its fields C{code}, C{name} and C{figure} have values
-    that this release can send.
+    Return whether a problem that a client agent has reported is valid, which means that an agent of this release could
+    have sent it.
 
-    Servers accept only such problems, which limits the number of findings.
+    Servers accept only valid problems, so that a client agent cannot cause an unlimited number of findings.
     """
     if problem.code in _OF_CERTIFICATES:
         return problem.name in CERTIFICATE_NAMES and 0 <= problem.figure <= FIGURE_MAX
@@ -125,10 +125,10 @@ def is_known_problem(problem: ClientProblem) -> bool:
 
 def worst_figure(code: str, one: int, other: int) -> int:
     """
-    Return the worse of two measured values for the problem C{code}.
+    Return the worse of two measurements, C{one} and C{other}, of the problem C{code}.
 
-    For a wrong clock, the larger deviation is worse. For all other problems, the smaller value is worse, such as an
-    earlier expiry of a certificate or less free disk space.
+    For a wrong clock, the value that is further from zero is worse. For any other problem the smaller value is worse,
+    such as less free disk space.
     """
     return max(one, other, key=abs) if code == codes.CLOCK_SKEW else min(one, other)
 
@@ -137,9 +137,7 @@ def with_member_findings(findings: Sequence[Finding], examination: Examination, 
     """
     Return C{findings}, plus one new finding for each kind of problem that gossip members have.
 
-    C{findings} may already have a finding of the same kind. If that finding is only about the client agent that was
-    asked for the diagnosis, it becomes a part of the new finding. If it is about a job or a certificate of servers, the
-    new finding is listed as its consequence.
+    If C{findings} already covers the same kind of problem, the two findings may be linked as cause and consequence.
     """
     own, result, added = examination.reports[0], list(findings), list[Finding]()
     for group in merge_groups(examination):
@@ -155,12 +153,14 @@ def with_member_findings(findings: Sequence[Finding], examination: Examination, 
             if not _is_same_kind(old, new):
                 continue
             if old.nodes != (own.node,) or own.address:
+                # The new finding is a consequence of a finding about a job or a certificate of servers.
                 if old.job or old.area == CERTIFICATES:
                     result[index] = replace(result[index], breaks=(*result[index].breaks, kind))
                     new = replace(new, needs=(*new.needs, kind))
             elif group.count == 1 and group.nodes in ((), (own.node,)):
                 break
             else:
+                # The old finding is only about the client agent that was asked. It becomes a part of the new one.
                 result[index] = replace(result[index], needs=(*result[index].needs, kind))
                 new = replace(new, breaks=(*new.breaks, kind))
         else:
@@ -204,10 +204,10 @@ def check_cut_off_agent(report: AgentReport) -> Iterator[Finding]:
 
 def merge_groups(examination: Examination) -> list[ProblemGroup]:
     """
-    Merge the servers' lists of member problems, and return one group of members for each kind of problem.
+    Combine what all servers have reported about gossip members' problems, and return one group of affected members for
+    each kind of problem.
 
-    The lists overlap, since client agents' reports reach every server; only a server that has just started lacks some.
-    A group is left out if each of its agents has already told the doctor of the problem directly.
+    A group is left out if all its members have already reported that problem to the doctor themselves.
     """
     merged: dict[tuple[str, str], ProblemGroup] = {}
     named = {(report.obstacle, report.node) for report in examination.reports}
@@ -215,6 +215,8 @@ def merge_groups(examination: Examination) -> list[ProblemGroup]:
         for group in report.members.groups if report.members else ():
             if group.count == len(group.nodes) and all((group.code, node) in named for node in group.nodes):
                 continue
+            # The lists overlap, since client agents report to every server. Only a server that has just started lacks
+            # some reports.
             other = merged.get((group.code, group.name), group)
             nodes = sorted({*group.nodes, *other.nodes})
             merged[group.code, group.name] = replace(

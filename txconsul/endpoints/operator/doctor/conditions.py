@@ -23,93 +23,92 @@ PRIMARY = "primary"
 
 def reachable(node: str) -> str:
     """
-    Return a label that stands for "the agent C{node} runs and can talk to other agents". This needs a valid certificate
-    and the gossip key, for example.
+    Return the label for the condition "the agent C{node} runs and can talk to other agents".
 
-    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
-    what it depends on in C{needs}.
+    The doctor uses such labels to link its findings: a finding that C{needs} a condition is shown as a consequence of a
+    finding that C{breaks} it.
     """
+    # This needs a valid certificate and the gossip key, for example.
     return f"reachable {node}"
 
 
 def link(one: str, other: str) -> str:
     """
-    Return a label that stands for "the network carries traffic between the agents C{one} and C{other}, in both
-    directions".
+    Return the label for the condition "the network carries traffic both ways between the agents C{one} and C{other}".
 
-    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
-    what it depends on in C{needs}.
+    The doctor uses such labels to link its findings: a finding that C{needs} a condition is shown as a consequence of a
+    finding that C{breaks} it.
     """
     return f"link {sorted((one, other))}"
 
 
 def disk(node: str) -> str:
     """
-    Return a label that stands for "the agent C{node} can write to its data directory in time".
+    Return the label for the condition "the agent C{node} can write to its data directory without hanging".
 
-    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
-    what it depends on in C{needs}.
+    The doctor uses such labels to link its findings: a finding that C{needs} a condition is shown as a consequence of a
+    finding that C{breaks} it.
     """
     return f"disk {node}"
 
 
 def clock(node: str) -> str:
     """
-    Return a label that stands for "the clock of the agent C{node} is right".
+    Return the label for the condition "the clock of the agent C{node} is right".
 
-    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
-    what it depends on in C{needs}.
+    The doctor uses such labels to link its findings: a finding that C{needs} a condition is shown as a consequence of a
+    finding that C{breaks} it.
     """
     return f"clock {node}"
 
 
 def registers(node: str) -> str:
     """
-    Return a label that stands for "the agent C{node} can register its node, services and checks in the catalog".
+    Return the label for the condition "the agent C{node} can register its node, services and checks in the catalog".
 
-    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
-    what it depends on in C{needs}.
+    The doctor uses such labels to link its findings: a finding that C{needs} a condition is shown as a consequence of a
+    finding that C{breaks} it.
     """
     return f"registers {node}"
 
 
 def token(node: str) -> str:
     """
-    Return a label that stands for "the agent C{node} has a token that exists and may write the agent's node".
+    Return the label for the condition "the agent C{node} has a valid ACL token with C{node:write} for its own node".
 
-    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
-    what it depends on in C{needs}.
+    The doctor uses such labels to link its findings: a finding that C{needs} a condition is shown as a consequence of a
+    finding that C{breaks} it.
     """
     return f"token {node}"
 
 
 def follows(node: str) -> str:
     """
-    Return a label that stands for "the server C{node} knows the leader and keeps up with the leader's log".
+    Return the label for the condition "the server C{node} knows the leader and keeps up with the leader's log".
 
-    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
-    what it depends on in C{needs}.
+    The doctor uses such labels to link its findings: a finding that C{needs} a condition is shown as a consequence of a
+    finding that C{breaks} it.
     """
     return f"follows {node}"
 
 
 def responds(datacenter: str) -> str:
     """
-    Return a label that stands for "the remote datacenter C{datacenter} responds".
+    Return the label for the condition "the remote datacenter C{datacenter} responds".
 
-    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
-    what it depends on in C{needs}.
+    The doctor uses such labels to link its findings: a finding that C{needs} a condition is shown as a consequence of a
+    finding that C{breaks} it.
     """
     return f"responds {datacenter}"
 
 
 def connected(nodes: Iterable[str]) -> tuple[str, ...]:
     """
-    Return labels for all that must work so that the agents in C{nodes} can talk to each other: a L{reachable} label for
-    each agent, and a L{link} label for each pair.
+    Return the labels of all conditions that must hold for the agents C{nodes} to talk to each other: L{reachable} for
+    each agent, and L{link} for each pair.
 
-    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
-    what it depends on in C{needs}.
+    The doctor uses such labels to link its findings: a finding that C{needs} a condition is shown as a consequence of a
+    finding that C{breaks} it.
     """
     names = list(nodes)
     return (*map(reachable, names), *[link(one, other) for one, other in combinations(names, 2)])
@@ -117,11 +116,12 @@ def connected(nodes: Iterable[str]) -> tuple[str, ...]:
 
 def working(servers: Iterable[str]) -> tuple[str, ...]:
     """
-    Return labels for all that must work so that the servers in C{servers} can elect a leader and commit entries: they
-    can talk to each other, their disks work, and they keep up with the leader.
+    Return the labels of all conditions that must hold for C{servers} to elect a leader and commit entries.
 
-    The doctor matches causes with consequences by such labels: a finding lists what it makes fail in C{breaks}, and
-    what it depends on in C{needs}.
+    The servers must reach each other, have working disks, and keep up with the leader.
+
+    The doctor uses such labels to link its findings: a finding that C{needs} a condition is shown as a consequence of a
+    finding that C{breaks} it.
     """
     names = list(servers)
     return (*connected(names), *map(disk, names), *map(follows, names))

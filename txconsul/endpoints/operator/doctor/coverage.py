@@ -22,10 +22,7 @@ _NAMED_JOBS = {
 
 
 def checked(examination: Examination, summary: Summary) -> Iterator[str]:
-    """
-    Yield phrases that tell the operator what the doctor has checked, such as "3 certificates". Only what exists is
-    named, so a datacenter without backups does not appear to have good backups.
-    """
+    """Yield phrases that tell the operator what the doctor has checked, such as "3 certificates"."""
     if best_report(examination).address:
         yield f"quorum, leader and {_count(len(summary.servers), 'server')}"
     if best_report(examination).zone_tag:
@@ -37,6 +34,7 @@ def checked(examination: Examination, summary: Summary) -> Iterator[str]:
     yield f"disk, clock, connections and permissions of {join_names(names)}"
     if summary.certificates:
         yield _count(len(summary.certificates), "certificate")
+    # Only what exists is named, so a datacenter without backups does not appear to have good backups.
     present = {job.name for job in summary.jobs if job.state not in (WAITING, RETRYING)}
     yield from [words for name, words in _NAMED_JOBS.items() if name in present]
     if summary.jobs:
@@ -70,8 +68,10 @@ def not_checked(examination: Examination, summary: Summary) -> Iterator[str]:
 
 def retrying(summary: Summary) -> Iterator[str]:
     """
-    Yield a line for each background job whose last attempt has failed, but that does not count as failing yet. A job
-    gets one line, which names its agents and an error.
+    Yield a line of text for each background job that is being retried, but has not failed for long enough to count as a
+    problem.
+
+    The line names the job, the agents at which it is being retried, and one of their errors.
     """
     same: dict[str, list[JobSummary]] = {}
     for job in summary.jobs:

@@ -36,8 +36,9 @@ _NO_RESULT = "there is no result yet"
 
 def replication_of_jobs(statuses: Sequence[JobStatus], primary: str) -> ReplicationState:
     """
-    Return whether a secondary datacenter replicates from its primary, judged by the replication jobs of its leader.
-    Only the errors of ACL replication are quoted, since these are public in Consul too.
+    Return the state of a secondary datacenter's replication from the datacenter C{primary}, such as working or failing.
+
+    @param statuses: the statuses of the background jobs of the secondary datacenter's leader.
     """
     jobs = [job for job in statuses if job.name == "replication"]
     paused = [job for job in statuses if (job.name, job.subject) == ("replication_source", primary) and job.is_failing]
@@ -45,6 +46,7 @@ def replication_of_jobs(statuses: Sequence[JobStatus], primary: str) -> Replicat
     success = min([job.last_success for job in jobs], default=0)
     state = ReplicationState(state=COPIES, last_success=pack_time(success * SECOND) if success else None)
     if failing:
+        # Only the errors of ACL replication are quoted, since these are public in Consul too.
         errors = [plain_error(job.last_error) for job in failing if job.subject.startswith("ACL ")]
         error = ": ".join([f"it cannot copy {join_names([job.subject for job in failing])}", *errors[:1]])
         error = "it has paused, because the primary is another cluster than before" if paused else error
@@ -75,9 +77,10 @@ def replication_of_acls(status: ACLReplicationStatus) -> ReplicationState:
 
 def other_datacenters(examination: Examination) -> list[DatacenterLink]:
     """
-    Return a record for each other datacenter, with the result of the probe that tried to reach it. The records are from
-    the leader's report, or else from the first report that has any.
+    Return a record of each other datacenter's state, including whether the doctor's test request reached that
+    datacenter.
     """
+    # The records are from the leader's report, or else from the first report that has any.
     reports = [best_report(examination), *examination.reports]
     report = next((report for report in reports if report.datacenters), reports[0])
     probes = {probe.subject: probe for probe in report.probes if probe.name == DATACENTER}
@@ -95,8 +98,10 @@ def _with_probe(link: DatacenterLink, probe: ProbeResult) -> DatacenterLink:
 
 def list_datacenters(diagnosis: Diagnosis) -> DatacenterLinks:
     """
-    Return the state of the local datacenter and of all other datacenters, taken from a diagnosis. If the diagnosis is
-    marked as limited, as when no server could check the token, no datacenters are listed.
+    Return the state of each datacenter that a diagnosis covers, beginning with the local datacenter.
+
+    No datacenters are listed if the diagnosis is marked as limited, as when no server could check the caller's ACL
+    token.
     """
     examination, summary = diagnosis.examination, diagnosis.summary
     links = DatacenterLinks(datacenter=diagnosis.datacenter, primary=examination.primary, time=diagnosis.time)
@@ -126,9 +131,10 @@ def _secondaries(examination: Examination, datacenter: str) -> Sequence[Datacent
 
 def check_isolation(examination: Examination) -> Iterator[Finding]:
     """
-    Yield a finding if a server fails to reach every other datacenter. The rule needs at least two other datacenters,
-    because only then is the fault probably in this datacenter.
+    Yield a finding if a server can reach none of the other datacenters. Yield nothing if there are fewer than two other
+    datacenters.
     """
+    # Only if at least two other datacenters fail is the fault probably in this datacenter.
     tried = {
         report.node: probes
         for report in examination.reports
@@ -155,7 +161,9 @@ def check_isolation(examination: Examination) -> Iterator[Finding]:
 
 
 def check_replication(examination: Examination, datacenter: str) -> Iterator[Finding]:
-    """Yield a finding for each secondary datacenter that does not replicate from this primary datacenter."""
+    """
+    Yield a finding for each secondary datacenter whose replication from the primary datacenter C{datacenter} fails.
+    """
     for link in _secondaries(examination, datacenter):
         if link.replication.state == NOT_COPYING:
             title, command = f"Datacenter {link.name} does not replicate", "txconsul acl set-agent-token replication"

@@ -115,14 +115,13 @@ def diagnose_without_token(
     leaders: Sequence[str], datacenter: str, now: int, own: AgentReport | None = None
 ) -> Diagnosis:
     """
-    Return a limited diagnosis for the case that no server can check the caller's token. The diagnosis has only what
-    anybody may know, and no names or addresses.
+    Return a limited diagnosis for use when no server can check the caller's ACL token. It has only facts that anybody
+    may see, and no names or addresses.
 
-    @param leaders: for each server that responds, the leader that it names in C{/v1/status/leader}, which needs no
-        token.
+    @param leaders: each responding server's answer to C{/v1/status/leader}; an empty string means no leader.
     @param now: the present time, in nanoseconds since 1970.
-    @param own: this agent's report. It says only whether the agent is secured or runs on stored data. If the caller has
-        the agent's own token, the report also says why the agent cannot reach the servers.
+    @param own: what this agent may tell the caller about itself: whether it is secured, and whether it runs on data
+        from its disk. A caller with the agent's own token also learns why the agent cannot reach the servers.
     """
     if not leaders:
         problem, title = "no-servers", "No server responds"

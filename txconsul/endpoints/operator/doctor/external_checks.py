@@ -10,8 +10,9 @@ from txconsul.records.operator.doctor import NODES, WARNING, Examination, Findin
 
 def check_external_checks(examination: Examination) -> Iterator[Finding]:
     """
-    Yield one finding for all health checks of external nodes that no agent runs. Only the leader reports such checks.
+    Yield a single finding that lists the health checks of external nodes that no agent is running, if there are any.
     """
+    # Only the leader reports such checks.
     found = next((report.not_run for report in examination.reports if report.not_run), None)
     if found is None:
         return

@@ -12,10 +12,8 @@ FLAPPING = "flapping-check"
 
 
 def check_flapping(examination: Examination) -> Iterator[Finding]:
-    """
-    Yield one finding for all health checks whose status changes again and again. The report with the most such checks
-    is used, because a server that has just restarted may know fewer.
-    """
+    """Yield a single finding that lists the health checks whose status keeps changing, if there are any."""
+    # Use the agent's report that has the most such checks: a server that has just restarted may know fewer.
     report = max(examination.reports, key=lambda report: report.flapping_count)
     checks, count = report.flapping, report.flapping_count
     if not checks:

@@ -12,13 +12,11 @@ from txconsul.records.operator.doctor import CRITICAL, Finding, SingleFinding
 
 def group_by_cause(findings: Iterable[Finding]) -> tuple[Finding, ...]:
     """
-    Group findings by their root cause. Return the root causes, each with the findings that it causes in its field
-    C{consequences}.
+    Group the doctor's findings by root cause. Return only the root causes, each with the findings that it causes in its
+    field C{consequences}.
 
-    Critical findings come first. Within one severity, the findings that name a machine or a link come first.
-
-    If two findings cause each other, as for both ends of a link, the first counts as the cause. A finding with several
-    causes is listed once, under the cause that has the most consequences.
+    Critical findings come first. Within one severity, findings that name a node, a network link or a datacenter come
+    first.
     """
     found = list(findings)
     needing: dict[str, list[int]] = {}
@@ -28,6 +26,8 @@ def group_by_cause(findings: Iterable[Finding]) -> tuple[Finding, ...]:
     explained = [_explained_by(index, found, needing) for index in range(len(found))]
     groups: dict[int, Finding] = {}
     placed: set[int] = set()
+    # If two findings cause each other, as for both ends of a link, the first counts as the cause. A finding with
+    # several causes is listed once, under the cause that has the most consequences.
     # A cause explains all that its consequences do, so it comes before them.
     for index in sorted(range(len(found)), key=lambda index: -len(explained[index])):
         if index not in placed:

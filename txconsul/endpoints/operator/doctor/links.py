@@ -52,11 +52,10 @@ class _Fault(NamedTuple):
 
 def explained_silence(examination: Examination) -> set[str]:
     """
-    Return the names of the servers that are running, but sent the doctor no report because the connection to them is
-    faulty.
+    Return the names of the servers that are running, but did not respond to the doctor because of a faulty connection.
 
-    Either TLS with the server fails, or other agents reach the server while the agent that makes the diagnosis does
-    not.
+    A connection counts as faulty if its TLS fails, or if other agents reach the server while the agent that runs the
+    doctor does not.
     """
     own, *others = examination.reports
     explained = {fault.target for fault in _tls_faults(examination) if fault.source is own}
@@ -125,11 +124,12 @@ def _owner(fault: _Fault) -> str:
 
 def check_links(examination: Examination, findings: Iterable[Finding], tolerance: int | None) -> Iterator[Finding]:
     """
-    Yield findings about closed ports and blocked gossip between living agents: one for each faulty link, or one for an
-    agent that has several faulty links.
+    Yield findings about closed ports and blocked gossip between living agents.
 
-    @param findings: the findings of the other rules. If they already say that an agent is unreachable, this rule does
-        not report the agent's links.
+    Each faulty link gets a finding, but several faulty links of the same agent share one finding.
+
+    @param findings: what the doctor has found so far. The links of an agent that is already known to be unreachable are
+        not reported.
     @param tolerance: how many more voting servers may fail before the quorum is lost.
     """
     broken = {condition for finding in findings for condition in finding.breaks}

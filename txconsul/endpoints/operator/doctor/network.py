@@ -52,14 +52,15 @@ def check_datacenters(examination: Examination) -> Iterator[Finding]:
 
 def witnesses_of_clients(examination: Examination) -> list[AgentReport]:
     """
-    Return the reports that can be trusted about which client agents have failed.
+    Return those of the agents' reports to the doctor that are reliable about which client agents have failed.
 
-    The reports of agents that are cut off are left out, because all other members seem to have failed to such an agent.
-    If no server has reported, the list is empty.
+    Reports from agents that are cut off from the cluster are left out. If no server has sent a report, the list is
+    empty.
     """
     best = best_report(examination)
     if not best.address:
         return []
+    # To an agent that is cut off, all other members seem to have failed.
     reports = [report for report in examination.reports if not report.obstacle]
     return [report for report in reports if report.leader or not report.address or not best.leader]
 

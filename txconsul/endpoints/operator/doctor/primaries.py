@@ -16,9 +16,10 @@ _REPLACED = "save a snapshot there first, since its {} will be replaced by the p
 
 def check_primaries(examination: Examination) -> list[Finding]:
     """
-    Return a list with one finding if the servers disagree about the primary datacenter, and otherwise an empty list.
-    The leader's view is used, or else the view of the first server that sees a disagreement.
+    Return a list with one finding if the servers disagree about which datacenter is the primary, and otherwise an empty
+    list.
     """
+    # The leader's view is used, or else the view of the first server that sees a disagreement.
     reports = sorted(examination.reports, key=lambda report: report.leader != report.address)
     finding = compare_primaries(next((report.primaries for report in reports if report.primaries), ()))
     return [] if finding is None else [finding]

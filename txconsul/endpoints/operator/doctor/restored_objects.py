@@ -10,9 +10,10 @@ from txconsul.records.operator.doctor import SERVERS, WARNING, Examination, Find
 
 def check_restored_objects(examination: Examination) -> Iterator[Finding]:
     """
-    Yield one finding for all objects of a restored snapshot that do not work. Only a server that has restored a
-    snapshot reports such objects.
+    Yield a single finding if a restored snapshot contains objects that do not work. The finding counts them by kind,
+    and gives examples.
     """
+    # Only a server that has restored a snapshot reports such objects.
     broken = next((report.broken_objects for report in examination.reports if report.broken_objects), None)
     if broken is None:
         return

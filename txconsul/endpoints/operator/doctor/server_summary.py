@@ -48,7 +48,12 @@ def best_report(examination: Examination) -> AgentReport:
 
 
 def lags(report: AgentReport, leader: AgentReport) -> bool:
-    """Return whether the Raft log of the server with C{report} has been far behind the leader's log for some time."""
+    """
+    Return whether a server's Raft log has been far behind the leader's log for some time.
+
+    @param report: that server's report to the doctor.
+    @param leader: the leader's report to the doctor.
+    """
     unhealthy = any(member.unhealthy for member in leader.group if member.address == report.address)
     return unhealthy and report.jobs is not None and leader.last_index - report.last_index > TRAILING_MAX
 
@@ -61,8 +66,8 @@ def _stores(report: AgentReport) -> bool:
 
 def summarize_servers(examination: Examination) -> list[ServerSummary]:
     """
-    Return a summary of each server's role and health, sorted by name. The servers that have failed and were removed
-    come last.
+    Return a summary of each server's role and health, sorted by name. Servers that were removed from the Raft group
+    after they failed come last.
     """
     best = best_report(examination)
     reports = {report.address: report for report in examination.reports if report.address}

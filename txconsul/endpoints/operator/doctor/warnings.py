@@ -129,8 +129,9 @@ WARNINGS: Mapping[str, WarningWords] = {
 
 def check_warnings(reports: Sequence[AgentReport]) -> Iterator[Finding]:
     """
-    Yield findings for the warnings in the agents' own reports. Servers with the same warning share one finding. If a
-    client agent makes the diagnosis, each of its warnings gets a finding of its own.
+    Yield the doctor's findings for the warnings that agents have raised about themselves in C{reports}.
+
+    Servers with the same warning share one finding. A client agent's warning gets a separate finding.
     """
     nodes: dict[tuple[str, bool], list[str]] = {}
     for report in reports:
@@ -143,8 +144,10 @@ def check_warnings(reports: Sequence[AgentReport]) -> Iterator[Finding]:
 
 def warning_finding(code: str, who: str, names: str, nodes: Sequence[str]) -> Finding:
     """
-    Return the doctor's finding for the warning C{code} at the agents C{nodes}. C{who} is the text for these agents in
-    the finding's title, and C{names} is the text for them in the finding's cause.
+    Return the doctor's finding for a warning with the code C{code}, which the agents C{nodes} have raised.
+
+    @param who: the words that name these agents in the finding's title.
+    @param names: the words that name these agents in the finding's longer text, its C{cause}.
     """
     unknown = WarningWords("A warning at {}", "A newer release at {} warns of a problem.", "Read the log there.")
     words = WARNINGS.get(code, unknown)

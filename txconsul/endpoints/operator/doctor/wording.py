@@ -19,9 +19,10 @@ _HOPS = re.compile(r"rpc error (making call|getting client): |failed to get conn
 
 def join_names(names: Sequence[str], count: int = 0) -> str:
     """
-    Return names as a list with commas, for a sentence. Names beyond the first L{NAMES_MAX} are only counted.
+    Join names with commas for use in a sentence. After L{NAMES_MAX} names, the text ends with a count, such as "and 4
+    more".
 
-    @param count: the total number, if it is larger than the number of given names.
+    @param count: how many names there are in all, if C{names} has only some of them.
     """
     shown = names[:NAMES_MAX]
     more = max(count, len(names)) - len(shown)
@@ -29,9 +30,7 @@ def join_names(names: Sequence[str], count: int = 0) -> str:
 
 
 def only_name(names: Sequence[str]) -> str:
-    """
-    Return the name if the list has exactly one, and otherwise an empty string. Findings use this as their subject.
-    """
+    """Return the only name in C{names}, or an empty string if there are none or several."""
     return names[0] if len(names) == 1 else ""
 
 

@@ -45,8 +45,8 @@ _ADDED: Mapping[str, str] = {
 
 def adapt_advice(findings: tuple[Finding, ...], reports: Sequence[AgentReport]) -> tuple[Finding, ...]:
     """
-    Return the findings with their advice adapted to a secured cluster. If no report is from a secured agent, return the
-    findings unchanged.
+    Return C{findings}, with their advice rewritten for a secured cluster if any of the agents' C{reports} comes from
+    such a cluster. Otherwise return them unchanged.
     """
     if not any(report.is_secured for report in reports):
         return findings

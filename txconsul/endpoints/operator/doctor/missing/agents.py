@@ -38,11 +38,11 @@ def _names(group: ProblemGroup) -> str:
 
 def not_seen(examination: Examination) -> Iterator[str]:
     """
-    Yield phrases for the doctor's output that name the expected agents and datacenters that have not appeared in gossip
-    yet.
+    Yield phrases for the doctor's output that name agents and datacenters which should be in gossip, but have not
+    appeared there yet.
 
-    They are expected after a start of the servers, a restore of a snapshot, or their admission to a secured cluster.
-    Until they appear, the datacenter is not known to be healthy.
+    This happens after the servers have started, after a snapshot was restored, or after an admission to a secured
+    cluster. Until they appear, the doctor cannot tell that this datacenter is healthy.
     """
     for group in _groups(examination, AWAITED_AGENT):
         yield f"{_names(group)}: not seen {_SINCE}"
@@ -52,9 +52,11 @@ def not_seen(examination: Examination) -> Iterator[str]:
 
 def check_missing_agents(examination: Examination) -> Iterator[Finding]:
     """
-    Yield a finding for the agents that the leader expects, but that have not appeared in gossip for too long.
+    Yield a finding that lists the agents which should be in the gossip pool, but for which the leader has waited too
+    long.
 
-    Agents are expected after a start of the servers, a restore of a snapshot, or their admission to a secured cluster.
+    The leader waits for agents after the servers have started, after a snapshot was restored, and after it has admitted
+    an agent to a secured cluster.
     """
     for group in _groups(examination, MISSING_AGENT):
         only = group.nodes[0] if group.count == len(group.nodes) == 1 else ""

@@ -43,8 +43,9 @@ _DEFAULT_ACTION = ("replace the certificate, and run at each such agent", "txcon
 
 def is_early(begins: float, now: float) -> bool:
     """
-    Return whether a certificate's validity begins more than C{CLOCK_HARMFUL} after C{now}. This margin allows for
-    clocks that differ. Both times are in seconds.
+    Return whether a certificate that becomes valid at the time C{begins} is clearly not valid yet at the time C{now}.
+
+    A margin of C{CLOCK_HARMFUL} allows for clocks that differ. Both times are in seconds since 1970.
 
     >>> is_early(1030, 1000), is_early(2000, 1000)
     (False, True)
@@ -54,8 +55,9 @@ def is_early(begins: float, now: float) -> bool:
 
 def check_validity(examination: Examination, certificates: Iterable[CertificateSummary]) -> Iterator[Finding]:
     """
-    Yield a finding for each certificate that is not valid yet. Yield nothing if the clocks differ much, because the
-    clocks then have their own finding.
+    Yield a finding for each certificate that is not valid yet.
+
+    Yield nothing if the agents' clocks differ by a lot, because the doctor then reports the wrong clocks instead.
     """
     if any(abs(ahead) > CLOCK_HARMFUL for ahead in examination.clocks.values()):
         return
