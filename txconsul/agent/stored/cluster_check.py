@@ -60,8 +60,8 @@ class ClusterCheck(Service):
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
         """
-        When gossip shows that a server has joined or changed, schedule a check that the stored items come from the
-        servers' cluster. The new server may belong to another cluster.
+        When a server joins or changes in gossip, schedule a check that the items cached on this agent's disk come from
+        that server's cluster.
         """
         if (
             isinstance(event, MemberEvent)
@@ -72,14 +72,17 @@ class ClusterCheck(Service):
             self._check_soon()
 
     def startService(self) -> None:
-        """Schedule the first check that the stored items come from the servers' cluster, if any items are stored."""
+        """
+        Schedule a first check that the items cached on this agent's disk, if there are any, come from the cluster that
+        it now talks to.
+        """
         super().startService()
         self._check_soon()
 
     def stopService(self) -> None:
         """
-        Stop checking that the stored items come from the servers' cluster: cancel a running check, and the timer for
-        the next check.
+        Stop checking which cluster the items cached on this agent's disk come from. Both a running check and a
+        scheduled check are cancelled.
         """
         super().stopService()
         self._alarm.cancel()

@@ -57,7 +57,9 @@ class FileContent(msgspec.Struct, frozen=True):
 
 
 def file_name(kind: str, key: str) -> str:
-    """Return the name of an item's file: the item's kind, and a hash of its key."""
+    """
+    Return the name of the file in which a cached item is stored. The name consists of C{kind} and a hash of C{key}.
+    """
     return f"{kind}-{sha256(key.encode('utf-8', 'surrogatepass')).hexdigest()[:32]}"
 
 
@@ -139,8 +141,10 @@ class CacheDirectory(NamedTuple):
 
     def read(self, file_bytes_max: int) -> DirectoryContent:
         """
-        Read all files of the directory, and return their contents, or the error for each unusable file. Files that an
-        earlier run left half written are deleted.
+        Read all files in the agent's cache directory. Return the content of each usable file, and an error for each
+        unusable file.
+
+        Files that an earlier run left half written are deleted.
 
         @param file_bytes_max: the limit for the size of one file, also after decompression.
         @raise OSError: the directory cannot be listed.
@@ -164,14 +168,14 @@ class CacheDirectory(NamedTuple):
 
     def change(self, changes: Mapping[str, FileContent | None], sync_contents: bool) -> ChangeResult:
         """
-        Write and delete files, and return the number of bytes written and the errors.
+        Write and delete files in the agent's cache directory. Return the number of bytes written, and an error for each
+        file that failed.
 
-        A file that cannot be replaced is deleted. The directory is synced, so a power failure cannot bring back a
-        file's old content.
+        If a write fails, the old file is deleted. After this call, a power failure cannot bring back a file's old
+        content.
 
-        @param sync_contents: whether to sync each new file. If false, only the directory is synced, and a power failure
-            may leave the new files damaged.
         @param changes: the new content of each file, by the file's name. None deletes the file.
+        @param sync_contents: whether to sync each new file. If false, a power failure may leave the new files damaged.
         """
         written, errors = 0, {}
         for name, content in changes.items():

@@ -26,9 +26,10 @@ class ClusterMarks(msgspec.Struct, frozen=True):
         """
         Return whether this record and C{other} describe the same cluster.
 
-        If both have root certificates of the mesh, they must share a root, since the roots survive a restore on new
-        servers. Otherwise, as without a mesh, they must share a server.
+        If both list root certificates of the service mesh, they must have a root in common. Otherwise they must have a
+        server in common.
         """
+        # Roots are preferred, since they survive the restore of a snapshot on new servers.
         if self.roots and other.roots:
             return not set(self.roots).isdisjoint(other.roots)
         return not set(self.servers).isdisjoint(other.servers)
@@ -79,10 +80,13 @@ def version_of(name: str, time: float, number: int = 0) -> bytes:
 
 def loaded_item(name: str, file: FileContent, note: ContactNote, noted_at: float) -> StoredItem:
     """
-    Return the stored item for a file that was read at the agent's start.
+    Build a cached item from C{file}, the content of a cache file that the agent has read at its start.
 
-    The item's age counts from the last time that a server confirmed it. Both C{file} and C{note}, the record of the
-    agent's last contact with a server, may have such a time. The later time is used.
+    The item's age counts from the last time that a server confirmed it, according to either C{file} or C{note}.
+
+    @param name: the file's name.
+    @param note: the record that the agent wrote to its disk about its last contact with a server.
+    @param noted_at: the time of that contact, in seconds since 1970.
     """
     version = file.version or version_of(name, file.contact)
     if note.confirmed is not None:

@@ -125,7 +125,9 @@ class StoredItems(Service):
 
     @property
     def jobs(self) -> list[Job]:
-        """Return the background job that writes the files, or no job while there is nothing to write."""
+        """
+        Return a list with the background job that writes cached items to disk; empty while there is nothing to write.
+        """
         return [self._job] if self._items or self._cluster is not None else []
 
     def __len__(self) -> int:
@@ -137,7 +139,7 @@ class StoredItems(Service):
     # ---- reading ----
 
     def when_loaded(self) -> Deferred[None]:
-        """Return a Deferred that fires when the files have been read. It does not fail."""
+        """Return a Deferred that fires when the agent has read its cached items from disk. It does not fail."""
         if self.loaded:
             return succeed(None)
         self._waiting_for_load.append(Deferred())
@@ -168,10 +170,9 @@ class StoredItems(Service):
 
     def age(self, item: StoredItem | None = None) -> float:
         """
-        Return the age of the stored data: the seconds since the agent's last contact with a server.
+        Return the age of the data cached on disk: the seconds since the agent's last contact with a server.
 
-        If C{item} is marked as outdated, its age counts from the last time that a server confirmed it, if that was
-        earlier.
+        @param item: an item whose own age is wanted. If it is outdated, it ages from its last confirmation by a server.
         """
         now = self._now_utc()
         age = max(self._clock.seconds() - self._contact_at, now - self._contact_utc)
@@ -186,8 +187,8 @@ class StoredItems(Service):
 
     def set_in_use(self, kind: str, key: str, is_in_use: bool) -> None:
         """
-        Set or clear the mark that the agent uses a stored item although no server has confirmed that the item is
-        current. Storing the item again, or deleting it, also clears the mark.
+        Record whether the agent is using a stored item that no server has confirmed as current. The metrics and the
+        doctor count such items. Storing the item again, or deleting it, sets the mark back to False.
         """
         self._set_in_use(file_name(kind, key), is_in_use)
 
@@ -200,8 +201,8 @@ class StoredItems(Service):
 
     def gauges(self) -> Iterator[Gauge]:
         """
-        Yield the metrics of the stored items: their number and size, how many are used without a server's confirmation,
-        and their age during such use.
+        Yield four gauges: the number of stored items, their size in bytes, the number that are in use without a
+        server's confirmation, and the age of that data in seconds.
         """
         if self.is_enabled:
             yield Gauge("cache.stored.items", len(self._items))
@@ -211,7 +212,7 @@ class StoredItems(Service):
 
     @property
     def bytes_written(self) -> int:
-        """Return the total size in bytes of the files that were written since the start."""
+        """Return how many bytes the agent has written to the files of stored items since it started."""
         return 0 if self._queue is None else self._queue.bytes_written
 
     def _set_in_use(self, name: str, is_in_use: bool) -> None:
@@ -261,8 +262,8 @@ class StoredItems(Service):
 
     def put_later(self, kind: str, key: str, encode: Callable[[], Steps[bytes]], owners: Iterable[str] = ()) -> None:
         """
-        Store an item that a server has just sent, after a delay of some seconds. If the item changes again during the
-        delay, only its last version is encoded and written.
+        Schedule an item that a server has just sent to be written to disk in a few seconds. C{encode} makes its bytes.
+        If the item changes again before then, only its last version is encoded and written.
         """
         if self.is_enabled and self.running:
             name = file_name(kind, key)
@@ -319,8 +320,8 @@ class StoredItems(Service):
 
     def set_outdated(self, kind: str, key: str) -> None:
         """
-        Mark an item as outdated, because the agent no longer fetches its changes from the servers. From now on the
-        item's age grows, even while the agent has contact with servers.
+        Mark a stored item as outdated, which means that the agent no longer fetches its changes from the servers. From
+        now on the item's age grows, even while the agent has contact with servers.
         """
         for item in self._versions(file_name(kind, key)):
             if item.outdated_since is None:
@@ -328,11 +329,10 @@ class StoredItems(Service):
 
     def keep_confirmed(self, kind: str, key: str) -> None:
         """
-        Remove an item's mark as outdated, because the agent or a service uses the item. Each contact with a server then
-        resets the item's age, until L{set_outdated} is called.
+        Undo L{set_outdated} for a stored item that is still needed, so that each contact with a server resets its age.
 
-        Call this method only from a callback in L{on_checked}, which runs after a server has responded. Using an item
-        during an outage must not reduce its age.
+        Call this only from a callback in L{on_checked}, which runs after a server has responded. Otherwise an item
+        could become younger during an outage.
         """
         if (item := self.get(kind, key)) is not None:
             item.outdated_since = None
@@ -429,10 +429,10 @@ class StoredItems(Service):
 
     def note_cluster(self, cluster: ClusterMarks, met_at: float) -> None:
         """
-        Record which cluster the servers belong to, and drop the stored items that may have come from another cluster.
+        Record which cluster this agent's servers belong to, and drop stored items that may be from another cluster.
 
-        @param met_at: since this time, by the reactor's clock, the agent has talked only to this cluster. Items that
-            arrived later are kept.
+        @param met_at: when the agent began to talk only to this cluster, by the reactor's clock. Items that arrived
+            after that time are kept.
         """
         known, self._cluster = self._cluster, cluster
         if known is None:

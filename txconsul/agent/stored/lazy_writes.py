@@ -68,7 +68,7 @@ class LazyWrites(Generic[Item]):
         self._waiting.pop(name, None)
 
     def close(self) -> None:
-        """Encode and write all waiting items at once, and cancel the timer."""
+        """Encode and write all items that wait for a delayed write, without any further delay."""
         cancel(self._encoding)
         self._alarm.cancel()
         finish(self._encode(is_due=True))

@@ -76,13 +76,17 @@ class ItemOwners(Service):
         self._work: Deferred[None] | None = None
 
     def stopService(self) -> None:
-        """Cancel the scheduled run of the listeners, and a run that is in progress."""
+        """Stop calling the functions that were registered with L{listen}, and cancel any call that is in progress."""
         super().stopService()
         self._alarm.cancel()
         cancel(self._work)
 
     def listen(self, listener: Callable[[], Steps[None]]) -> None:
-        """Register a function to run soon after each change that may make a local service need a stored item."""
+        """
+        Register a function to be called soon after any change that may give a local service more data to store on disk.
+
+        Examples are the registration of a service, and the use of a new ACL token for it.
+        """
         self._listeners.append(listener)
 
     def call_listeners(self) -> None:
@@ -109,7 +113,12 @@ class ItemOwners(Service):
             yield from listener()
 
     def add_service(self, service_id: str) -> None:
-        """Add a registered or changed service to the index of names, kinds and tokens, and schedule the listeners."""
+        """
+        Record the name, kind and token of a local service that was registered or changed, so that methods such as
+        L{of_name} find it.
+
+        The functions that were registered with L{listen} are called soon afterwards.
+        """
         if self._index is not None:
             for key in self._keys_of(service_id):
                 self._index.setdefault(key, set()).add(service_id)
@@ -144,8 +153,8 @@ class ItemOwners(Service):
     @property
     def agent_tokens(self) -> set[str]:
         """
-        Return the tokens of the agent itself, of DNS, and of requests without a token. The empty string stands for the
-        anonymous token.
+        Return the ACL tokens that the agent uses for its own work, for DNS queries, and for requests that bring no
+        token. An empty string stands for the anonymous token.
         """
         return set(self._agent_tokens())
 
@@ -160,8 +169,8 @@ class ItemOwners(Service):
         """
         Return the ACL tokens that the agent and its local services use now.
 
-        Each service has up to three kinds: the token with which it was registered, the token of its proxy, and the last
-        token that a proxy or an application has used to act for it.
+        For each service, this includes the token that it was registered with and its proxy's token. It also includes
+        the token that was most recently used to act for the service.
         """
         current = self.agent_tokens | {entry.token for entry in self._local.services.values() if not entry.deleted}
         for id, used in self._used.items():

@@ -22,20 +22,27 @@ _HEAD = struct.Struct(">Q?")
 
 
 def item_key(key: ResponseKey) -> str:
-    """Return the key under which a cached response is stored: the method, and hashes of the request and the token."""
+    """
+    Return the text key under which a cached response is stored on disk. It has three parts: the RPC method's name, a
+    hash of the request, and a hash of the ACL token.
+    """
     method, request, token = key
     return f"{method} {sha256(request).hexdigest()} {secret_hash(token)}"
 
 
 def request_of(key: str) -> str:
-    """Return a stored response's key without the hash of its token, so that equal requests give equal results."""
+    """
+    Return a key from L{item_key} without its last part, the token's hash. The result is the same for equal requests
+    with different tokens.
+    """
     return key.rpartition(" ")[0]
 
 
 def encode_response(method: str, request: Record, response: ReadResponse[object]) -> Steps[bytes]:
     """
-    Return the bytes that are stored for a response: its index, whether ACLs hid rows, and its value. The value is
-    encoded in steps.
+    Encode a server's response to C{request} as bytes for the cache on disk, in steps.
+
+    The bytes hold the response's Raft index, a flag that says whether ACLs hid any results, and the response's value.
     """
     body = CALLED[method].reply.encode(ReadResponse(0, response.value), request)
     pieces = [_HEAD.pack(response.index, response.hidden)]
@@ -64,7 +71,10 @@ def decode_response(method: str, request: Record, data: bytes) -> Steps[ReadResp
 
 
 def index_of(data: bytes) -> int:
-    """Return the Raft index of an encoded response, which is the index at which its value was first seen."""
+    """
+    Return the Raft index in C{data}, a response that L{encode_response} has encoded. It is the index at which the agent
+    first saw the response's value.
+    """
     return int.from_bytes(data[:8], "big")
 
 

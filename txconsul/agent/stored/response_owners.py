@@ -26,10 +26,12 @@ class ResponseOwners:
 
     def add(self, service_id: str, key: ResponseKey) -> set[ResponseKey]:
         """
-        Record that a service has read the cached response C{key}, which makes the service an owner of the response.
+        Record that the local service C{service_id} has read the cached response C{key}, and therefore needs it.
 
-        A service owns responses for at most L{TOKENS_MAX} tokens. Beyond this limit, it loses the responses for its
-        least recently used token. Return the keys of the lost responses.
+        A service's responses are tracked for at most L{TOKENS_MAX} ACL tokens. Beyond that limit, its responses for the
+        least recently used token are forgotten.
+
+        @return: the keys of the responses that were forgotten for this service.
         """
         self._owners.setdefault(key, set()).add(service_id)
         by_token = self._keys.setdefault(service_id, {})

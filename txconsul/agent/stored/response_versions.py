@@ -43,14 +43,17 @@ class ResponseVersions:
 
     def highest_index(self, key: str) -> int:
         """
-        Return the highest Raft index among the responses to one request, whichever token they were for. C{key} is the
-        key of any of these responses. Return 0 if no index is known.
+        Return the highest Raft index of any stored response to the same request as the response C{key}, with any ACL
+        token. Return 0 if no index is known.
         """
         versions = self._requests.get(request_of(key))
         return 0 if versions is None else versions.index
 
     def add(self, key: str, data: bytes) -> None:
-        """Remember the index and a digest of a stored response, to compare later responses to its request with them."""
+        """
+        Remember the Raft index and a hash of C{data}, the stored response with the key C{key}. Later responses to the
+        same request are compared with these.
+        """
         versions = self._requests.setdefault(request_of(key), _Versions())
         versions.discard(key)
         versions.by_value.setdefault(_digest(data), {})[key] = index_of(data)
@@ -58,12 +61,14 @@ class ResponseVersions:
 
     def replace(self, key: str, data: bytes) -> list[str]:
         """
-        Remember a new response, and return the keys of the stored responses that it makes outdated. The caller must
-        delete them; this object forgets them.
+        Remember a new response, and return the keys of older stored responses that it supersedes. The caller must
+        delete those responses.
 
-        They are responses to the same request, for other tokens. Such a response is outdated if it has a lower index
-        and a different value. It is also outdated if it has a higher index, which means that a snapshot was restored
-        since. So pass a response with a lower index than before only if it came from the leader.
+        Only responses to the same request with other ACL tokens can be superseded. A response is superseded if it has a
+        lower Raft index and a different value, or if it has a higher index.
+
+        A response whose index has gone down must come from the leader, because it is taken to mean that a snapshot was
+        restored.
         """
         versions = self._requests.setdefault(request_of(key), _Versions())
         versions.discard(key)

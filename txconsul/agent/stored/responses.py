@@ -122,11 +122,11 @@ class StoredResponses:
 
     def add_owner(self, service_id: str, key: ResponseKey) -> bool:
         """
-        Record that the service C{service_id} needs the response C{key}, so that the response stays stored while the
-        service is registered.
+        Record that the local service C{service_id} needs the cached response C{key}, so that the response is kept on
+        disk while the service is registered.
 
-        Return True if the caller must fetch the response again. This is the case if the service did not need the
-        response before, and the response is not stored yet.
+        @return: True if this need is new and the response is not on disk yet. The caller must then fetch the response
+            again, so that it gets stored.
         """
         if service_id in self._owners.of(key) or not self._services.is_registered(service_id):
             return False
@@ -136,8 +136,10 @@ class StoredResponses:
 
     def add_dns_request(self, key: ResponseKey) -> bool:
         """
-        Note that DNS has requested a response, so that the response will be stored. Return whether this is the first
-        such request, in which case the caller must fetch the response again.
+        Record that a DNS query needs the cached response C{key}, so that the response is stored on disk when it next
+        arrives.
+
+        @return: True if DNS did not need the response before. The caller must then fetch the response again.
         """
         is_new = key not in self._for_dns
         self._for_dns.add(key)
@@ -147,10 +149,11 @@ class StoredResponses:
 
     def add_authorization(self, key: ResponseKey, request: IntentionQueryRequest) -> bool:
         """
-        Record that local services use the intentions of C{request} to authorize connections, so that these intentions
-        and the request's token stay stored.
+        Record that local services need the intentions that C{request} asks for, to authorize connections. Those
+        intentions and the request's token are then kept on disk.
 
-        Return True if the intentions are not stored yet, so that the caller must fetch them again.
+        @param key: the cache key of the response to C{request}.
+        @return: True if the intentions are not on disk yet. The caller must then fetch them again.
         """
         assert request.match is not None and request.match.entries
         is_needed = False
@@ -187,29 +190,31 @@ class StoredResponses:
 
     def is_behind(self, key: ResponseKey, index: int, is_first: bool) -> bool:
         """
-        Return whether a new response with the Raft index C{index} may be older than the stored responses to the same
-        request. This happens if the responding server lags, or if a snapshot was restored.
+        Return whether a new response with the Raft index C{index} may be older than a response to the same request that
+        is stored on disk.
 
-        An older response is a risk, because it could allow what a stored response denies.
+        This happens if the responding server lags, or if a snapshot was restored. An older response could allow what
+        the stored response denies.
 
-        @param is_first: whether this is the cache's first response to the request. In that case, no service may be
-            recorded yet as needing the response.
+        @param is_first: whether this is the first response to this request in the agent's cache.
         """
         if key[0] in _INSTANCES:
             return False
         if highest := self._versions.highest_index(item_key(key)):
             return index < highest
+        # At the first response, no service may be recorded yet as needing it.
         return key[0] == intentions.match.name and self._items.had_files and (is_first or bool(self._owners.of(key)))
 
     def store(
         self, key: ResponseKey, request: ReadRequest, response: ReadResponse[object], before: object, is_roots: bool
     ) -> Deferred[None] | None:
         """
-        Store a response from a server in the data directory, if it is needed there. It is needed if a local service or
-        DNS uses it, or if it has the mesh's root certificates (C{is_roots}).
+        Store a server's response on disk if a local service or DNS needs it, or if it has the service mesh's root
+        certificates.
 
-        @param before: the previous response in memory, if that response came from a server and not from the disk.
-        @return: a Deferred for which the agent must wait before it uses the response, or None if it need not wait.
+        @param before: the response that a server last sent to the same request, if the agent still has it in memory.
+        @param is_roots: whether the response has the service mesh's root certificates.
+        @return: a Deferred that must fire before the agent uses the response, or None if the agent need not wait.
         """
         self._items.note_contact()
         self._trying_since.pop(request.datacenter or self._datacenter, None)
@@ -251,10 +256,11 @@ class StoredResponses:
 
     def delete(self, key: ResponseKey, is_token_gone: bool) -> Deferred[None]:
         """
-        Delete a stored response whose request a server has refused. The agent must not apply the refusal before the
-        returned Deferred fires.
+        Delete the stored response C{key} from disk, because a server has now refused its request.
 
-        @param is_token_gone: whether to delete all responses for the request's token.
+        The agent must not act on the refusal before the returned Deferred fires.
+
+        @param is_token_gone: whether the request's ACL token no longer exists. If so, all its responses are deleted.
         """
         self._dropped.discard(key)
         return self.delete_token(key[2]) if is_token_gone and key[2] else self._delete([item_key(key)])
@@ -273,17 +279,22 @@ class StoredResponses:
 
     def on_failure(self, key: ResponseKey) -> bool:
         """
-        Mark a stored response as outdated, because fetching it from the servers has failed. Return True if the agent
-        was using the stored response, and can no longer use it.
+        Mark the stored response C{key} as outdated, because an attempt to fetch a newer response from the servers has
+        failed.
+
+        @return: True if the agent must stop serving the stored response, because it was dropped while in use.
         """
         self._set_outdated(item_key(key))
         return key in self._dropped
 
     def on_fetched_once(self, key: ResponseKey) -> None:
         """
-        Mark a stored response as outdated, because the cache does not refresh it in the background. If a local service
-        needs the response, it is not marked, since the service's proxy repeats the request.
+        Mark the stored response C{key} as outdated, because the agent has fetched it only once and will not follow its
+        changes.
+
+        Do nothing if a local service needs the response.
         """
+        # The proxy of a local service repeats its request, which keeps the response current.
         if not self._owners.of(key):
             self._set_outdated(item_key(key))
 
@@ -306,7 +317,10 @@ class StoredResponses:
     # ---- reading ----
 
     def has(self, key: ResponseKey) -> bool:
-        """Return whether a response is stored for a request, and the request's token may still be valid."""
+        """
+        Return whether the response C{key} is stored on disk and may be used. It may not be used if its ACL token is
+        known to be invalid.
+        """
         item = self._find(item_key(key)) if len(self._items) else None
         if item is None or (item.kind == DNS and self.lacks_token(key[2])):
             return False
@@ -314,17 +328,20 @@ class StoredResponses:
 
     def on_servers_tried(self) -> None:
         """
-        Record that the agent has just waited in vain for a server to resolve a token. The requests with that token have
-        waited long enough, so L{load} returns their stored responses without another wait for the servers.
+        Record that no server has responded in time when the agent tried to resolve an ACL token.
+
+        For a short time afterwards, L{load} returns stored responses at once, so that requests do not wait for the
+        servers twice.
         """
         self._tried_at = self._clock.seconds()
 
     async def load(self, key: ResponseKey, request: ReadRequest) -> tuple[ReadResponse[object], float] | None:
         """
-        Return a stored response and its age in seconds, or None if no usable response is stored any more.
+        Give the servers time to respond to C{request}, and then return the response that is stored on disk, with its
+        age in seconds.
 
-        The method first waits until the servers have had C{TRY_SECONDS} to respond. All requests share this period, so
-        later requests do not wait again.
+        The wait lasts at most C{TRY_SECONDS}, and is shared: later requests in the same outage do not wait again.
+        Return None if no usable response is stored.
         """
         now, name = self._clock.seconds(), item_key(key)
         first = now if self._items.has_contact else self._items.started_at

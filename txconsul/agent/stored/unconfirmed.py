@@ -31,14 +31,17 @@ class UnconfirmedItems(Service):
 
     def startService(self) -> None:
         """
-        Record the time of the agent's start. If no server responds within L{TRY_SECONDS}, the stored items that the
-        agent uses are then marked as "in use", for the metrics and the doctor.
+        Record the present time as the agent's start. From this time, the servers have L{TRY_SECONDS} to confirm the
+        items that are passed to L{add}.
         """
         super().startService()
         self._started_at = self._clock.seconds()
 
     def stopService(self) -> None:
-        """Cancel the timer that marks stored items as "in use" while no server has responded."""
+        """
+        Cancel the timer that L{add} has started, so that no more stored items are reported as used without a server's
+        confirmation.
+        """
         super().stopService()
         self._alarm.cancel()
 
@@ -49,8 +52,10 @@ class UnconfirmedItems(Service):
 
     def add(self, kind: str, key: str) -> None:
         """
-        Record that the agent has begun to use a stored item. If no server responds within L{TRY_SECONDS} of the agent's
-        start, the item is marked as "in use", for the metrics and the doctor.
+        Record that the agent has begun to use an item from its cache on disk, such as a certificate.
+
+        If no server responds within L{TRY_SECONDS} of the agent's start, the metrics and the doctor report the item as
+        used without a server's confirmation.
         """
         self._items.add((kind, key))
         if self.running:

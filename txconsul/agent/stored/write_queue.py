@@ -64,7 +64,8 @@ class StoredFileQueue:
 
     def is_pending(self, name: str) -> bool:
         """
-        Return whether a change of a file is waiting, running or has failed, so that the disk may have older content.
+        Return whether the file C{name} may be out of date on disk, because its write or deletion is queued, is running
+        or has failed.
         """
         return name in self._urgent or name in self._other or name in self._writing or name in self._failed
 
@@ -85,15 +86,19 @@ class StoredFileQueue:
         return done
 
     def write(self, name: str) -> None:
-        """Queue a file to be written or deleted after all urgent changes."""
+        """
+        Queue a write or deletion of the file C{name}. It runs after all urgent changes, which are queued with
+        L{write_now}.
+        """
         if name not in self._urgent:
             self._other[name] = None
             self._drain()
 
     def close(self, seconds: float) -> Deferred[None]:
         """
-        Write the waiting changes, and then stop writing. Return a Deferred that fires when the changes are written. If
-        the disk is slow, the Deferred fires after C{seconds} anyway.
+        Write all queued file changes to disk, and then stop writing.
+
+        @return: a Deferred that fires when the changes are written, or after C{seconds} if the disk is slow.
         """
         done = self._wait(self._flushing, seconds)
         self._repeat_failed()
