@@ -67,14 +67,16 @@ class DefaultTokenGuard(Service):
 
     def startService(self) -> None:
         """
-        Begin to ask the servers whether the default token or the DNS token, from the configuration or the data
-        directory, is a management token.
+        Start checking in the background whether this agent's default token or DNS token is a management token. If so,
+        the agent warns.
+
+        The tokens may be from the configuration or from the data directory.
         """
         super().startService()
         self.on_changed()
 
     def stopService(self) -> None:
-        """Stop asking the servers whether the tokens in use are management tokens."""
+        """Stop checking whether this agent's default token or DNS token is a management token."""
         super().stopService()
         cancel(self._checking)
 
@@ -82,11 +84,12 @@ class DefaultTokenGuard(Service):
 
     def set(self, name: str, token: str) -> Deferred[None] | None:
         """
-        Set one of the agent's ACL tokens; C{name} says which, such as "default" or "dns". A new default token or DNS
-        token is set only if a server confirms that it is not a management token.
+        Set the agent's ACL token called C{name}, such as "default" or "dns", to C{token}.
 
-        @return: a Deferred that fires when the token is set, or fails with the reason for a refusal. None is returned
-            instead if there is nothing to wait for: the token needs no check, and the agent does not store tokens.
+        A default token or DNS token is refused unless a server confirms that it is not a management token.
+
+        @return: a Deferred that fires when the token is set, or fails if it is refused. None if the token was set at
+            once.
         """
         kind = kind_of(name)
         if kind not in DEFAULT_KINDS or not token:

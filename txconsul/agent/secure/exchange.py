@@ -160,9 +160,10 @@ class DatacenterExchange(StateWatcher):
 
     async def serve(self, request: SetupRequest, caller: SetupCaller) -> SetupResponse:
         """
-        Check that the caller is a trusted server of another datacenter, and respond with this datacenter's root
-        certificates and server addresses. If this server is the leader, it also stores the caller's root certificates
-        and server addresses.
+        Handle a call from a server of another datacenter that wants to exchange root certificates and server addresses.
+
+        The response has this datacenter's root certificates and server addresses. If this server is the leader, it also
+        stores those that the caller has sent.
 
         @raise SetupRefused: the caller is not a trusted server of another datacenter.
         """

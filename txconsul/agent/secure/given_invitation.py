@@ -22,11 +22,14 @@ def read_invitation(
     configuration: AgentConfiguration, variables: Mapping[str, str], *, may_be_pipe: bool = False
 ) -> Invitation | None:
     """
-    Return the invitation from the file C{invitation_file}, or else from the environment variable; None if neither is
-    set. This function blocks.
+    Return the invitation with which this agent is to join a secured cluster, or None if it was given none. This
+    function blocks.
 
-    @param may_be_pipe: whether to read the file if it is a pipe. Otherwise a pipe gives None, since it can be read only
-        once.
+    The invitation is read from the file that the setting C{invitation_file} names, or else from the variable
+    C{TXCONSUL_INVITATION}.
+
+    @param variables: the environment variables.
+    @param may_be_pipe: whether the file may be a pipe, which can be read only once. If false, a pipe gives None.
     @raise CannotSetUp: the file cannot be read, or the text is not an invitation.
     """
     path = configuration.invitation_file
@@ -53,16 +56,18 @@ def read_invitation(
 
 def is_of_own_cluster(invitation: Invitation, file: AgentFile) -> bool:
     """
-    Return whether an invitation is for the datacenter that this agent already belongs to. The check compares the
-    invitation's root certificate with the roots in C{file}, the content of C{secure/agent.json}.
+    Return whether an invitation is for the cluster and datacenter that this agent already belongs to, judged by the
+    root certificate that the invitation names.
 
-    An invitation for a new datacenter names a root of the primary datacenter, which may have replaced that root since.
-    So the file also keeps the root of the invitation that was used. Files from releases before 0.4.0 lack this root.
+    @param file: the content of C{secure/agent.json}, which has the root certificates that the agent knows.
     """
     assert file.credentials is not None
     authority = file.credentials.authority
     if invitation.role != DATACENTER:
         return invitation.fingerprint in map(fingerprint, (*authority.roots, *authority.links))
+    # An invitation for a new datacenter names a root of the primary datacenter, which may have replaced that root
+    # since. So the file also keeps the root of the invitation that was used. Files from releases before 0.4.0 lack this
+    # root.
     others = () if file.server_copy is None else file.server_copy.cluster.datacenters
     known = {file.invitation_root, *(fingerprint(root) for other in others for root in other.authority.roots)}
     return invitation.new_datacenter == authority.datacenter and (
@@ -103,9 +108,10 @@ def check_invitation(invitation: Invitation, configuration: AgentConfiguration) 
 
 def check_names(configuration: AgentConfiguration, datacenter: str, domain: str, source: str) -> None:
     """
-    Check that the agent's configuration does not set a datacenter or a domain that differs from the given names.
+    Raise an error if the agent's configuration sets a datacenter other than C{datacenter}, or a domain other than
+    C{domain}.
 
-    @param source: where the given names are from, such as "the invitation", for the error message.
+    @param source: where the two expected names are from, such as "the invitation", for the error message.
     @raise CannotSetUp: a file or a flag sets another datacenter or domain.
     """
     for key, own, other, advice in (

@@ -34,9 +34,10 @@ class SecuredGuards:
 
     def address_for_raft(self, id: str, gossiped: str) -> str:
         """
-        Return the new address of the server C{id}, if the server has moved and a TLS connection has confirmed the
-        address. Otherwise return an empty string, so that Raft uses the address in its configuration.
+        Return the address at which Raft should reach the server C{id} if that server has moved, and otherwise an empty
+        string.
 
-        @param gossiped: the server's address in gossip. A new address is confirmed in the background.
+        @param gossiped: the server's address in gossip. Gossip can be forged, so a new address is returned only after a
+            TLS connection in the background has confirmed it.
         """
         return self.addresses.address_for_raft(id, gossiped)

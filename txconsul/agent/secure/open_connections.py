@@ -42,7 +42,10 @@ class OpenConnections(Service):
         secured.trust.listen(self._on_change)
 
     def stopService(self) -> None:
-        """Stop closing untrusted connections, and cancel a scheduled check."""
+        """
+        Stop watching for open connections to agents that are no longer trusted. Such connections are not closed any
+        more.
+        """
         super().stopService()
         self._alarm.close()
 

@@ -58,8 +58,9 @@ class UnadmittedMembers(Service):
 
     def startService(self) -> None:
         """
-        Go through the members that failed before this server became the leader. Mark each as left if the secured
-        cluster has not admitted it.
+        Mark each failed gossip member as left unless it is an admitted agent of the secured cluster.
+
+        This runs when this server becomes the leader, and covers the members that failed earlier.
         """
         super().startService()
         if self._lan.node is not None:

@@ -105,8 +105,9 @@ class CredentialsRenewal(Service):
 
     def startService(self) -> None:
         """
-        Join the servers at their stored addresses once the gossip pools are open, and begin to check whether the
-        credentials need a renewal.
+        Start checking in the background whether this agent's credentials need a renewal.
+
+        Once the gossip pools are open, also join the servers at the addresses that the agent has stored.
         """
         super().startService()
         self._pools.when_open().addCallback(self._on_open)
@@ -129,14 +130,15 @@ class CredentialsRenewal(Service):
 
     def on_tls_error(self, server: Peer) -> None:
         """
-        Schedule a renewal of the credentials, because TLS with a server of this datacenter has failed.
+        Schedule a renewal of this agent's credentials, because a TLS connection to C{server} has failed.
 
-        The servers may have stopped trusting this agent's root certificate, or may have removed the agent. Further
-        errors are ignored for L{TLS_ERROR_SECONDS}.
+        Do nothing if the server is in another datacenter, or if such an error has caused a renewal within the last
+        L{TLS_ERROR_SECONDS}.
         """
         now = self._clock.seconds()
         is_own = server.datacenter in ("", self._configuration.datacenter)
         if self.running and is_own and now >= self._ignores_tls_errors_until:
+            # The servers may have stopped trusting this agent's root certificate, or may have removed the agent.
             self._has_tls_error, self._ignores_tls_errors_until = True, now + TLS_ERROR_SECONDS
             self._alarm.start(0)
 

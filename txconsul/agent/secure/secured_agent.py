@@ -94,17 +94,21 @@ class SecuredAgent:
     @property
     def founding(self) -> Founding | None:
         """
-        Return the certificate authority and the tokens that this server has generated to set up a new datacenter.
+        Return the secrets that this server has generated to set up a new datacenter: a certificate authority, gossip
+        keys and ACL tokens.
 
-        Return None once they are in the Raft state, or if this agent is not the datacenter's first server.
+        Return None if this agent is not a datacenter's first server, or once the secrets are in the Raft state.
         """
         return self.file.founding
 
     @property
     def server_copy(self) -> ServerCopy | None:
         """
-        Return the copy of the certificate authority, the admitted servers and the removed agents' keys that a server
-        keeps in C{secure/agent.json}. Return None if the file has no such copy, as in a client agent.
+        Return the part of the Raft state that a server also keeps in its file C{secure/agent.json}. A client agent
+        returns None.
+
+        That part has three things: the datacenter's certificate authority, a list of admitted servers, and the keys of
+        removed agents.
         """
         return self.file.server_copy
 
@@ -133,8 +137,10 @@ class SecuredAgent:
 
     def tokens(self, configuration: AgentConfiguration) -> dict[str, str]:
         """
-        Return the secrets of the agent token, the DNS token and the replication token from the credentials, by their
-        names in C{acl.tokens}. The DNS token is empty with C{disable_dns_token}.
+        Return the ACL tokens that the secured cluster has issued to this agent, as secrets under the keys "agent",
+        "dns" and "replication".
+
+        The "dns" secret is empty if the setting C{disable_dns_token} is true.
         """
         credentials = self.credentials
         dns = "" if configuration.disable_dns_token else credentials.dns_token
@@ -159,10 +165,10 @@ class SecuredAgent:
 
     async def copy_state(self, copy: ServerCopy) -> None:
         """
-        Save C{copy} in C{secure/agent.json}. It has the certificate authority, the admitted servers and the removed
-        agents' keys from the Raft state.
+        Save C{copy}, the part of the Raft state that this server needs after a restart, in its file
+        C{secure/agent.json}.
 
-        Also update this server's credentials from C{copy}, unless the credentials are newer.
+        This server's own credentials are also updated from C{copy}, unless they are newer.
         """
 
         def update(file: AgentFile) -> AgentFile:
@@ -198,16 +204,17 @@ class SecuredAgent:
 
     async def founded(self) -> None:
         """
-        Finish the first setup of a new datacenter. Call this when its certificate authority and tokens are in the Raft
-        state.
+        Finish the setup of a new datacenter at its first server. Call this once the generated certificate authority and
+        tokens are in the Raft state.
 
-        If the setup has generated a management token, write it to the file C{management.token}. Then remove the setup's
-        data from C{secure/agent.json}, so that this server never again elects itself as the first leader.
+        If a management token was generated, it is written to the file C{management.token}. The data for the setup is
+        then removed from C{secure/agent.json}.
         """
         founding, files = self.file.founding, self._stores.named_files
         if founding is not None and founding.management_token:
             await self._stores.files.run(files.write, MANAGEMENT_TOKEN_FILE, f"{founding.management_token}\n".encode())
         try:
+            # Without this data, this server never again elects itself as the first leader.
             await self.change(lambda file: replace(file, founding=None))
         finally:
             if self.file.founding is None and not self.has_cluster.called:
@@ -237,8 +244,12 @@ class SecuredAgent:
 
     async def change(self, update: Callable[[AgentFile], AgentFile] = lambda file: file) -> None:
         """
-        Apply C{update} to the content of C{secure/agent.json}, store the result, and notify the listeners if the
-        credentials have changed. A server also signs a new certificate for itself, if it needs one.
+        Change the file C{secure/agent.json}, which has this agent's credentials. A server also signs a new certificate
+        for itself, if it needs one.
+
+        If the credentials change, the functions that were registered with L{listen} are called.
+
+        @param update: takes the file's present content, and returns its new content.
         """
         async with self._lock:
             old, new = self.file, self._with_own_certificate(update(self.file))

@@ -56,10 +56,11 @@ class ConfirmedAddresses(Service):
 
     def address_for_raft(self, id: str, gossiped: str) -> str:
         """
-        If the server C{id} has moved, return the last new address that a TLS connection has confirmed. Otherwise return
-        an empty string, so that Raft uses the address in its configuration.
+        Return the address at which Raft should reach the server C{id} if that server has moved, and otherwise an empty
+        string.
 
-        @param gossiped: the server's address in gossip. A new address is confirmed in the background.
+        @param gossiped: the server's address in gossip. Gossip can be forged, so a new address is returned only after a
+            TLS connection in the background has confirmed it.
         """
         servers = self._consensus.configuration.servers
         if not gossiped or any(server.id == id and server.address == gossiped for server in servers):
@@ -68,6 +69,7 @@ class ConfirmedAddresses(Service):
             self._forget_others({server.id for server in servers})
             self._next_at[id] = self._clock.seconds() + RESPONSE_SECONDS + RETRY_SECONDS
             Deferred.fromCoroutine(self._confirm(id, gossiped))
+        # With an empty string, Raft uses the address in its configuration.
         return self._confirmed.get(id, "")
 
     def _forget_others(self, members: set[str]) -> None:

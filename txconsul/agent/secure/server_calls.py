@@ -67,11 +67,13 @@ class SetupCalls:
         trusts_refusals: bool = False,
     ) -> SetupResponse:
         """
-        Send C{request} to the servers at C{addresses}, in that order, and return the first successful response. The
-        next server is asked when a call fails, or after L{NEXT_SECONDS}.
+        Send C{request} to the servers at C{addresses}, in that order, and return the first successful response.
 
-        @param trusts_refusals: whether to stop at the first final refusal, which is a refusal that a retry would not
-            change. If false, the other servers are still asked, since a server with newer data may accept the request.
+        The next server is asked when a call fails, or after L{NEXT_SECONDS}. A server's refusal is called final if a
+        retry would not change it.
+
+        @param trusts_refusals: whether to give up at the first final refusal. If false, the other servers are still
+            asked, since a server with newer data may accept the request.
         @raise SetupRefused: no server has accepted the request, and at least one refusal was final.
         @raise Unavailable: no server has accepted the request, and no refusal was final. The text has the servers'
             errors.
@@ -123,11 +125,12 @@ def _is_final(error: BaseException) -> bool:
 
 async def configured_servers(configuration: AgentConfiguration, network: INetwork, known: Iterable[str]) -> list[str]:
     """
-    Return further addresses at which the servers' RPC ports may be found. These are all IP addresses of the hosts in
-    C{known}, and the hosts of the setting C{retry_join}.
+    Return more addresses at which to look for servers' RPC ports, in addition to the addresses in C{known}.
 
-    @param known: the known RPC addresses of servers, as C{host:port}. Their port numbers are also tried with the hosts
-        of C{retry_join}.
+    The result has every IP address of each host in C{known}. It also has each host of the setting C{retry_join},
+    combined with this agent's C{ports.server} and with each port in C{known}.
+
+    @param known: RPC addresses of servers, as C{host:port}.
     """
     addresses, ports = [], {configuration.ports.server}
     for address in known:

@@ -53,25 +53,30 @@ class OwnSecrets(Protocol):
     @property
     def founding(self) -> Founding | None:
         """
-        Return the certificate authority and the tokens that this server has generated to set up a new datacenter.
+        Return the secrets that this server has generated to set up a new datacenter: a certificate authority, gossip
+        keys and ACL tokens.
 
-        Return None after L{founded} has succeeded, or if this server is not the datacenter's first server.
+        Return None if this server is not a datacenter's first server, or once L{founded} has succeeded.
         """
 
     @property
     def setup_identity(self) -> SetupIdentity:
         """
-        Return the private key and the certificate chain that this server presents to agents that ask for credentials.
+        Return the private key and the certificate chain that this server presents in TLS to agents that ask it for
+        credentials.
 
-        The chain includes each root certificate signed by its predecessor, so an agent that knows only an old root can
-        verify the server.
+        An agent that knows only an old root certificate can still verify the chain, because each root in it is signed
+        by the previous root.
         """
 
     @property
     def server_copy(self) -> ServerCopy | None:
         """
-        Return the copy of the certificate authority, the admitted servers and the removed agents' keys that this server
-        keeps in C{secure/agent.json}. Return None if the file has no such copy.
+        Return the part of the Raft state that this server also keeps in its file C{secure/agent.json}, or None if the
+        file has none.
+
+        That part has three things: the datacenter's certificate authority, a list of admitted servers, and the keys of
+        removed agents.
         """
 
     def founded(self) -> Awaitable[object] | None:

@@ -69,12 +69,13 @@ class SecuredStart:
         self, read: Callable[[], Awaitable[AgentConfiguration]], is_running: Callable[[], bool]
     ) -> AgentConfiguration:
         """
-        Load the agent's credentials, and return the configuration with the datacenter, primary datacenter and domain
-        from these credentials.
+        Load a secured agent's credentials at its start, and return its configuration, completed with the datacenter,
+        primary datacenter and domain that the credentials name.
 
-        At the first start there are no credentials, so the agent redeems its invitation or creates a new cluster.
+        At its first start the agent has no credentials. It gets them by presenting its invitation to a server, or by
+        creating a new cluster.
 
-        @param read: reads the configuration again, with this object's C{settings}.
+        @param read: a function that reads the configuration again, and adds the values in C{self.settings}.
         @raise TxconsulError: the agent cannot start.
         """
         stores = self._stores
@@ -238,10 +239,12 @@ class SecuredStart:
 
 def with_founding(file: AgentFile, founding: Founding, primary_datacenter: str) -> AgentFile:
     """
-    Return a copy of C{file}, the content of C{secure/agent.json}, filled in for the first server of a new datacenter.
+    Return C{file}, the content of C{secure/agent.json}, filled in for the first server of a new datacenter.
 
-    C{founding} has the newly generated certificate authority and tokens. The copy gets C{founding} itself, and the
-    C{credentials} and C{server_copy} that are derived from it. L{SecuredAgent} signs the server's certificate later.
+    The server's credentials in the result have no certificate yet; L{SecuredAgent} signs it later.
+
+    @param founding: the newly generated certificate authority and tokens. The result contains them, and the fields
+        C{credentials} and C{server_copy} are derived from them.
     """
     cluster = founding.cluster
     credentials = credentials_for(cluster, SERVER, "", primary_datacenter, founding.agent_token, founding.dns_token, ())

@@ -90,8 +90,10 @@ class SecuredTLS(InternalTLS):
 
     def mutual(self, peers: Peers) -> _Connections:
         """
-        Return a creator of TLS connections on which both sides present certificates. If C{peers} is "servers", the
-        other side must be a server of any trusted datacenter, and otherwise an agent of this datacenter.
+        Return a creator of TLS connections on which both sides must present a certificate.
+
+        @param peers: who may be on the other side. "servers" accepts a server of any trusted datacenter. Any other
+            value accepts any agent of this datacenter.
         """
         self.is_mutual = True
         return self._connections(_Expected(is_server=True) if peers == "servers" else _Expected(self._trust.datacenter))
@@ -162,8 +164,10 @@ class SecuredTLS(InternalTLS):
 
     def peer_of(self, connection: SSL.Connection) -> VerifiedPeer:
         """
-        Verify the other side of a TLS connection against the trusted root certificates and the keys of removed agents,
-        and return which agent it is.
+        Verify the certificate of the other side of a TLS connection, and return which agent that side is.
+
+        The certificate must come from a trusted root, and must not belong to an agent that was removed from the
+        cluster.
 
         @raise NotTrusted: the other side is refused, or the handshake is not done.
         """

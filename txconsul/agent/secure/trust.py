@@ -67,8 +67,10 @@ class Trust:
 
     def update(self, credentials: Credentials) -> None:
         """
-        Replace the trusted roots and the keys of removed servers with the values in new credentials, and call the
-        listeners if anything has changed.
+        Take two lists from C{credentials}: the root certificates to trust, and the keys of removed servers, which are
+        refused.
+
+        If either has changed, the functions that were registered with L{listen} are called.
         """
         own, others = credentials.authority, [known.authority for known in credentials.datacenters]
         other_roots = {other.datacenter: other.roots for other in others if other.datacenter != self.datacenter}
@@ -84,11 +86,11 @@ class Trust:
 
     def refuse(self, keys: Collection[str]) -> None:
         """
-        Refuse from now on all certificates with one of C{keys}, the keys of removed agents. These keys replace the keys
-        of the previous call.
+        Refuse from now on every certificate whose key is in C{keys}, the key fingerprints of removed agents. Each call
+        replaces the previous call's list.
 
-        A server calls this with the keys from its Raft state. That list includes removed client agents, while
-        credentials list only removed servers.
+        Servers call this with the list from their Raft state, because the list in their credentials lacks removed
+        client agents.
         """
         if self._removed_in_state != (removed := frozenset(keys)):
             self._removed_in_state = removed
@@ -105,10 +107,12 @@ class Trust:
 
     def verify(self, chain: Sequence[x509.Certificate]) -> VerifiedPeer:
         """
-        Check the root, the dates, the key and the role in another agent's certificate chain, and return which agent it
-        is. From other datacenters, only servers are accepted.
+        Decide whether another agent's certificate chain is trusted, and return which agent it belongs to.
 
-        @param chain: the agent's certificate first, and a root last. OpenSSL has verified the signatures.
+        The chain must end in a trusted root, be valid at this time, and not belong to a removed agent. An agent of
+        another datacenter must be a server.
+
+        @param chain: the agent's certificate first, and a root last. OpenSSL must already have verified the signatures.
         @raise NotTrusted: the chain is refused.
         """
         root = fingerprint(chain[-1])

@@ -24,10 +24,12 @@ async def report_unused_invitation(
     warnings: AgentWarnings,
 ) -> None:
     """
-    Log that an agent which is already admitted does not use the invitation that it was given. If the invitation is from
-    another cluster, start a warning instead.
+    Log that this agent ignores the invitation that it was started with, because it already belongs to a secured
+    cluster.
 
-    @param worker: reads the invitation's file.
+    If the invitation is for another cluster, add a warning to C{warnings} instead.
+
+    @param worker: the thread in which the invitation's file is read.
     """
     try:
         invitation = await worker.run(read_invitation, configuration, environment.environment)

@@ -68,8 +68,10 @@ class WANMembers:
 
     def own_servers(self) -> tuple[ServerAddresses, ...]:
         """
-        Return the admitted servers of this datacenter with their WAN addresses, as far as these are known, sorted by
-        name. The result is empty if this server is not in the WAN pool.
+        Return the name and the WAN addresses of each admitted server of this datacenter, sorted by name.
+
+        A server's addresses are empty if WAN gossip does not show them. The whole result is empty if this server is not
+        in the WAN pool.
         """
         if self._pools.wan is None:
             return ()
@@ -84,8 +86,11 @@ class WANMembers:
 
     def addresses_of(self, known: KnownDatacenter, leader: str) -> list[str]:
         """
-        Return the RPC addresses of the servers of the datacenter C{known}, in the order in which to try them. Living
-        servers come before the others. Within each of these two groups, the address C{leader} comes first.
+        Return the RPC addresses of another datacenter's servers, in the order in which to try them: living servers
+        first.
+
+        @param known: this datacenter's record of the other datacenter.
+        @param leader: an address to prefer. It comes first among the living servers, or first among the others.
         """
         alive = sorted(server.address for server in self._alive(known.name))
         stored = [server.rpc for server in known.servers if server.rpc]
@@ -134,12 +139,13 @@ class WANMembers:
 
     def join_primary(self, founding: Founding | None) -> Deferred[None]:
         """
-        Try to join the primary datacenter's servers in the WAN pool, for at most L{FIRST_JOIN_SECONDS}. A new
-        datacenter does this before it begins to replicate, which would fail otherwise. The returned Deferred does not
-        fail.
+        Join the WAN gossip pool through the primary datacenter's servers, as a new datacenter must do before it can
+        replicate.
 
-        @param founding: the data of this datacenter's first setup, with the addresses of the primary's servers. It is
-            None once that setup is complete, and then nothing is joined.
+        The returned Deferred fires after at most L{FIRST_JOIN_SECONDS}, even if the join has failed.
+
+        @param founding: the data for setting up this new datacenter, which has those servers' addresses. If it is None,
+            the setup is already complete, and nothing is done.
         """
         name = self._configuration.primary_datacenter
         primary = None if founding is None else known_datacenter(founding.cluster, name)
