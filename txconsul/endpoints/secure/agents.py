@@ -37,12 +37,12 @@ async def list_agents(
 @server("Operator.RemoveAgent", RemoveAgentRequest, Rule.WRITE, reply=RemovedAgent)
 async def remove_agent(server: ServerContext, request: RemoveAgentRequest, authorizer: Authorizer) -> RemovedAgent:
     """
-    Begin to remove an agent from the secured cluster. Return the agent, and the invitations with which it could still
+    Begin to remove an agent from the secured cluster. Return its record, with any invitations that would still let it
     join again.
 
-    The caller needs C{acl:write}, as for creating an invitation. A token with C{acl:write} can give itself every other
-    permission.
+    The caller needs C{acl:write}.
     """
+    # Creating an invitation needs the same. A token with acl:write can give itself every other permission.
     authorizer.require("write", "acl")
     return await require_secured(server.secure).removal.remove(request.name)
 

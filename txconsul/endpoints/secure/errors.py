@@ -63,10 +63,9 @@ class RotationRefused(Conflict):
 
 def require_secured(secure: SecureAccess | None) -> SecureAccess:
     """
-    Return C{secure}, the object through which a server manages its secured cluster. It is None if the cluster is not
-    secured, and then an error is raised.
+    Return C{secure}, a server's access to the management of its secured cluster, after checking that it is not None.
 
-    @raise NotSecured: C{secure} is None.
+    @raise NotSecured: C{secure} is None, because the cluster is not secured.
     """
     if secure is None:
         raise NotSecured()

@@ -39,8 +39,10 @@ def _to_primary(request: KeyRotationRequest, server: ServerContext) -> KeyRotati
 @server("Operator.RotateGossipKeys", KeyRotationRequest, Rule.WRITE, redirect=_to_primary, reply=KeyRotation)
 async def rotate_gossip_keys(server: ServerContext, request: KeyRotationRequest, authorizer: Authorizer) -> KeyRotation:
     """
-    Begin to replace the gossip keys with new keys, and return the progress of this rotation in the datacenter that
-    handles the request. The caller needs C{keyring:write}.
+    Begin to replace the cluster's gossip keys with new keys, and return the progress of this rotation in this
+    datacenter.
+
+    The caller needs C{keyring:write}.
     """
     authorizer.require("write", "keyring")
     keys = _stored_keys(server)
@@ -76,10 +78,9 @@ def _remote_progress(server: ServerContext, datacenter: str, token: str) -> Defe
 @server("Operator.ChangeGossipKeys", ChangeKeysRequest, Rule.WRITE, reply=ChangedKeys)
 async def change_gossip_keys(server: ServerContext, request: ChangeKeysRequest, authorizer: Authorizer) -> ChangedKeys:
     """
-    Install, use or remove a gossip key in this datacenter's LAN pool and, in the primary datacenter, also in the WAN
-    pool. Return a response for each pool.
+    Carry out this datacenter's part of a request to C{/v1/operator/keyring}: install, use or remove a gossip key.
 
-    This is one datacenter's part of a request to C{/v1/operator/keyring}.
+    The LAN pool is changed. The primary datacenter also changes the WAN pool. The result has a response for each pool.
     """
     authorizer.require("write", "keyring")
     if request.operation not in ("install", "use", "remove"):

@@ -37,10 +37,10 @@ def agents_being_removed(state: SecureState) -> list[AgentRecord]:
 
 async def address_problem(identify: Identify, id: str, address: str) -> str:
     """
-    Check that the server at C{address} has the node ID C{id}, by asking it. Return an empty string if it has, and
-    otherwise a text that says what is wrong.
+    Ask the server at C{address} whether its node ID is C{id}. Return an empty string if so, and otherwise a text that
+    says what is wrong.
 
-    A server of Consul does not support the question, so its valid certificate is enough.
+    A server that runs Consul cannot answer this question, and passes if its certificate is valid.
     """
     try:
         found = await identify(address)

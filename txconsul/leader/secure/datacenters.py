@@ -73,10 +73,13 @@ class DatacenterAdmission:
 
     def admitted(self, request: SetupRequest, key: str) -> KnownDatacenter | None:
         """
-        Recognize a repeated request to join as a new datacenter. If a datacenter was already admitted with the same
-        invitation and the same server key C{key}, return its record.
+        Return the record of a new datacenter if C{request} repeats the request with which that datacenter was admitted.
+        Otherwise return None.
 
-        Return None if there is no such datacenter, or if it has connected to this datacenter since its admission.
+        A repeat must have the same invitation and the same key. It is recognized only until the two datacenters have
+        first exchanged their root certificates.
+
+        @param key: the fingerprint of the calling server's public key.
         """
         cluster = self._writer.state.cluster
         for known in () if cluster is None else cluster.datacenters:
@@ -86,21 +89,21 @@ class DatacenterAdmission:
 
     def with_uses(self, invitation: StoredInvitation) -> StoredInvitation:
         """
-        Return C{invitation}, an invitation for a new datacenter, with a correct number of uses: 1 if a datacenter was
+        Return C{invitation}, an invitation for a new datacenter, with its number of uses set to 1 if a datacenter was
         admitted with it.
-
-        The stored number may be out of date, because the datacenter's record is written before the invitation is
-        updated.
         """
+        # The stored number may be out of date: the datacenter's record is written before the invitation is updated.
         hashes = [known.invitation_hash for known in self._writer.cluster.datacenters]
         return replace(invitation, used=1) if invitation.hash in hashes else invitation
 
     async def admit(self, invitation: StoredInvitation, request: SetupRequest, key: str, host: str) -> KnownDatacenter:
         """
-        Store the record of a new datacenter, and return the record. The caller must have checked that the invitation
-        has not expired and has a use left.
+        Admit a new datacenter to the secured cluster by storing a record of it, and return the record.
 
-        @param key, host: the key's fingerprint and the address of the new datacenter's first server.
+        The caller must have checked that C{invitation} has not expired and has a use left.
+
+        @param key: the fingerprint of the public key of the new datacenter's first server.
+        @param host: that server's address, for the log.
         @raise SetupRefused: the datacenter cannot be admitted; the text has the cause.
         """
         writer, name = self._writer, invitation.datacenter
@@ -124,8 +127,11 @@ class DatacenterAdmission:
 
     async def respond(self, known: KnownDatacenter, request: SetupRequest) -> SetupResponse:
         """
-        Mark the invitation of an admitted datacenter as used, and return the response for that datacenter's first
-        server: a report with the primary's roots, servers, WAN keys and replication token.
+        Return the response for the first server of C{known}, a newly admitted datacenter, and mark that datacenter's
+        invitation as used.
+
+        The response has the primary datacenter's root certificates, server addresses, WAN gossip keys and replication
+        token.
         """
         writer = self._writer
         if request.authority is None or request.authority.roots != known.authority.roots:

@@ -115,8 +115,9 @@ class GossipKeys(StateWatcher):
 
     def startService(self) -> None:
         """
-        Resume an unfinished rotation of the gossip keys, because this server has become the leader. The time limit for
-        each pool's present phase (install, use or remove) starts again.
+        Resume any unfinished rotation of the gossip keys, because this server has become the leader.
+
+        A rotation has three phases: install, use and remove. The time limit of each pool's present phase starts again.
         """
         self._seen.clear()
         super().startService()
@@ -165,8 +166,10 @@ class GossipKeys(StateWatcher):
 
     async def change(self, operation: str, key: bytes) -> list[KeyringResponse]:
         """
-        Install, use or remove a gossip key in the LAN pool and, in the primary datacenter, in the WAN pool. Then wait
-        until the members have confirmed the keys, for at most L{REQUEST_SECONDS}.
+        Install, use or remove a gossip key in this datacenter's LAN pool. The primary datacenter does the same in the
+        WAN pool.
+
+        Then wait at most L{REQUEST_SECONDS} for the pools' members to confirm the change.
 
         @return: a response for each pool. If one pool refuses the operation, no pool is changed.
         """

@@ -44,10 +44,8 @@ _HOST = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}")
 
 
 def invalid_request(cause: str) -> BadInvitationRequest:
-    """
-    Return the error for an invitation that cannot be created, with the cause in its message. Other agents recognize the
-    error by its first words.
-    """
+    """Return an error which says that an invitation cannot be created because of C{cause}."""
+    # Other agents recognize the error by its first words.
     return BadInvitationRequest(f"{BadInvitationRequest.text}: {cause}")
 
 

@@ -57,7 +57,11 @@ FOUND_MAX = 32
 
 def removed_key(agent: AgentRecord, now: float) -> RemovedKey:
     """
-    Return the record that makes the servers refuse a removed agent's key, until the key's last certificate has expired.
+    Return a record which tells the servers to refuse the public key of C{agent}, an agent that is being removed.
+
+    The record lasts until every certificate for that key has expired.
+
+    @param now: the present time, in seconds since 1970.
     """
     until = now + LAST_CERTIFICATE_SECONDS
     return RemovedKey(

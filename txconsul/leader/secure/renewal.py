@@ -17,7 +17,7 @@ from txconsul.state.secure import SecureState
 
 def refuse_removed(state: SecureState, key: str) -> None:
     """
-    Raise an error if a key's fingerprint belongs to an agent that was removed from the cluster.
+    Raise an error if C{key}, the fingerprint of a public key, belongs to an agent that was removed from the cluster.
 
     @raise SetupRefused: the agent was removed.
     """
@@ -65,9 +65,9 @@ class CredentialsIssuer:
 
     def renew(self, request: SetupRequest, caller: SetupCaller) -> Credentials:
         """
-        Return new credentials for an admitted agent, after checking the agent's key, node name and token.
+        Return new credentials for an agent that already belongs to the secured cluster.
 
-        @raise SetupRefused: the caller lacks the recorded key or the node's token.
+        @raise SetupRefused: the caller's public key, node name or ACL token is not that of an admitted agent.
         """
         state, server, cluster = self._writer.state, self._writer.server, self.newest_cluster()
         refuse_removed(state, caller.key)

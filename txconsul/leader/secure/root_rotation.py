@@ -35,10 +35,13 @@ _NAMES_MAX = 10
 
 async def begin_distrust(writer: SecureWriter, cluster: SecureCluster) -> None:
     """
-    Store a new root certificate for the agents, and record that all earlier roots will soon stop being trusted. All
-    invitations are deleted, because they name an earlier root.
+    Give this datacenter's agents a new root certificate, and record that all earlier roots will soon stop being
+    trusted.
 
-    @param cluster: the cluster's present record, with any other changes for the same write.
+    All invitations are deleted, because they name an earlier root.
+
+    @param cluster: the cluster's record, to which the new root is added. Any changes that the caller has made to it are
+        stored too.
     """
     for invitation in list(writer.state.invitations.values()):
         await writer.delete(invitation)
@@ -47,8 +50,10 @@ async def begin_distrust(writer: SecureWriter, cluster: SecureCluster) -> None:
 
 def unconfirmed_datacenters(cluster: SecureCluster) -> list[str]:
     """
-    Return the names of the other datacenters that have not yet confirmed that they have stored this datacenter's
-    present root certificates and the keys of its removed servers.
+    Return the names of the other datacenters that have not yet confirmed the latest change of this datacenter's
+    certificate authority.
+
+    Such a change is a new set of root certificates, or a removed server whose key must be refused.
     """
     version = cluster.authority.version
     return sorted(other.name for other in cluster.datacenters if other.confirmed < version)
@@ -101,10 +106,11 @@ class RootRotation(StoredPhases):
 
     def status(self) -> AuthorityStatus:
         """
-        Return the root certificates that this datacenter's agents trust, and the leader's unfinished work.
+        Return the status of this datacenter's certificate authority: which root certificates its agents trust, and
+        which changes are unfinished.
 
-        The status names the agents that are being removed, and the datacenters that have not confirmed the present
-        roots. It also says whether the earlier roots are about to stop being trusted.
+        The status names agents that are being removed, and other datacenters that have not confirmed the present roots.
+        It also says whether earlier roots are about to stop being trusted.
         """
         state, cluster = self._writer.state, self._writer.cluster
         authority = cluster.authority

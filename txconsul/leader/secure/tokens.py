@@ -54,8 +54,9 @@ def secret_of(store: Store, accessor: str) -> str:
 
 async def write_policies(writer: SecureWriter) -> None:
     """
-    Create the ACL policies for DNS and for replication, unless they exist. In a secondary datacenter, replication later
-    overwrites them.
+    Create the secured cluster's two built-in ACL policies, one for DNS and one for replication, unless they exist.
+
+    In a secondary datacenter, replication later overwrites them.
     """
     stored = writer.server.store.acl_policies
     missing = [policy for policy in (DNS_POLICY, REPLICATION_POLICY) if stored.policy(policy.id)[1] is None]
@@ -66,8 +67,8 @@ async def write_policies(writer: SecureWriter) -> None:
 
 async def write_global_tokens(writer: SecureWriter, cluster: SecureCluster) -> None:
     """
-    Create the ACL tokens for replication and for DNS between datacenters, unless they exist. Call this only in the
-    primary datacenter.
+    Create two global ACL tokens unless they exist: one for replication, and one for DNS lookups in other datacenters.
+    Call this only in the primary datacenter.
     """
     missing = [
         ACLToken(accessor_id=new_id(writer), secret_id=secret, description=purpose, policies=(ACLLink(id=policy.id),))

@@ -92,11 +92,11 @@ class SecureWriter:
 
     def global_token_for(self, local: ACLToken) -> str:
         """
-        Return the secret of the global DNS token, which a server sends to other datacenters in place of the local DNS
-        token C{local}.
+        Return the secret of the global ACL token that replaces C{local}, an agent's DNS token, when a request is
+        forwarded to another datacenter.
 
-        C{local} counts as a DNS token only if it has the policy for DNS and no expiration time. For any other token,
-        return an empty string.
+        Return an empty string if C{local} is not a DNS token. A DNS token has the built-in policy for DNS, and no
+        expiration time.
         """
         cluster = self.state.cluster
         is_for_dns = any(link.id == DNS_POLICY_ID for link in local.policies or ()) and local.expiration_time is None
@@ -149,8 +149,9 @@ class SecureWriter:
 
     async def propose(self, command: Command, record: Record) -> None:
         """
-        Commit a command through Raft. Raise an error instead if the leadership has changed, or a snapshot was restored,
-        since the present call of L{exclusively} began.
+        Commit a command through Raft. Call this only from a function that L{exclusively} runs.
+
+        An error is raised instead if the leader has changed, or a snapshot was restored, since that function started.
         """
         self._require_same_state()
         await self.server.propose(command, record)
@@ -172,8 +173,10 @@ class SecureWriter:
 
     async def change_cluster(self, **fields: object) -> None:
         """
-        Replace the given fields in the L{SecureCluster} record, and store the record through Raft. This also increases
-        the version number of the certificate authority, which tells the agents to fetch the change.
+        Change fields of the L{SecureCluster} record to the given values, and store the record through Raft.
+
+        This also increases the version number of the cluster's certificate authority, so that the agents fetch the
+        change.
         """
         present = self.cluster
         changed = replace(present, **fields)

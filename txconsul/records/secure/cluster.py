@@ -87,7 +87,7 @@ class KnownDatacenter(Record, frozen=True):
 
     @property
     def name(self) -> str:
-        """Return the name of the other datacenter, which is a field of its certificate authority."""
+        """Return the name of the datacenter that this record describes."""
         return self.authority.datacenter
 
 
@@ -129,12 +129,12 @@ class SecureCluster(RecordWithSecrets, frozen=True):
     @property
     def global_dns_token(self) -> str:
         """
-        Return the secret of the token with which servers forward DNS lookups to other datacenters, where an agent's own
-        token is unknown.
+        Return the secret of the ACL token that servers use when they forward DNS lookups to other datacenters, where
+        agents' local tokens are unknown.
 
-        The secret is a hash of the replication token. So it reaches all servers with the replication token, and changes
-        whenever that token is replaced.
+        The secret is derived from the replication token, and changes whenever that token is replaced.
         """
+        # As a hash of the replication token, the secret reaches all servers together with that token.
         return str(UUID(bytes=sha256(f"dns {self.replication_token}".encode()).digest()[:16], version=4))
 
     @property
@@ -176,7 +176,8 @@ class AgentRecord(Record, frozen=True):
     @property
     def invitations(self) -> tuple[str, ...]:
         """
-        Return the IDs of all invitations that the agent is known to have, beginning with the one that admitted it.
+        Return the IDs of all invitations that this agent is known to hold. The invitation with which it was admitted
+        comes first.
         """
         return tuple(filter(None, (self.invitation_id, *self.other_invitations)))
 

@@ -48,7 +48,10 @@ class Invitation(RecordWithSecrets, frozen=True):
 
     @property
     def server_name(self) -> str:
-        """Return the host name that the certificates of the inviting servers must have."""
+        """
+        Return the host name, C{server.DATACENTER.DOMAIN}, that a new agent must find in a server's certificate when it
+        presents this invitation.
+        """
         return f"server.{self.datacenter}.{self.domain}"
 
     def line(self) -> str:
