@@ -27,7 +27,14 @@ class FederationUsers:
 
     def problem(self) -> str:
         """Write at each usable agent to each datacenter, and verify the sidecars' certificates and new ones."""
-        return self.distrust() or self._deployment.problem() or next(self._new_leaf_problems(), "")
+        return (
+            self.distrust() or self._other_root() or self._deployment.problem() or next(self._new_leaf_problems(), "")
+        )
+
+    def _other_root(self) -> str:
+        first, *others = self._usable_sidecars()
+        differing = (one.agent.name for one in others if one.active_root != first.active_root)
+        return next((f"{name} has another active root than {first.agent.name}" for name in differing), "")
 
     def _usable_sidecars(self) -> list[SimulatedSidecar]:
         usable = self._deployment.usable()
