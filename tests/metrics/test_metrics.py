@@ -228,6 +228,14 @@ class FamilyTests(SynchronousTestCase):
         metrics.roll(0.0)
         self.assertEqual([one.name for one in metrics.prometheus_metrics()], names[:3])
 
+    def test_withoutExpiry(self) -> None:
+        """A family for an alert keeps its idle series."""
+        metrics = Metrics()
+        metrics.counters("refused", "op", expire=False).add("read")
+        for _ in range(100):
+            metrics.roll(0.0)
+        self.assertEqual([one.value for one in metrics.prometheus_metrics()], [0, 1])
+
     def test_levels(self) -> None:
         """A level is a gauge; a gauge without a value is only for Prometheus."""
         metrics = Metrics()

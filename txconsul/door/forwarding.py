@@ -6,7 +6,6 @@ from collections.abc import Callable
 from typing import Any
 
 from msgspec.structs import replace
-from twisted.internet.defer import CancelledError
 from twisted.python.failure import Failure
 
 from txconsul.door.door_context import DoorContext, NextHop
@@ -95,8 +94,6 @@ class Forwarding:
         started: float,
     ) -> object:
         """Try again after a pause, or as soon as there is another leader, if the request may be repeated."""
-        if isinstance(failure.value, CancelledError):
-            return failure  # raising it again would make a reference cycle
         server = self._agent
         if isinstance(failure.value, NoKnownServers) and server.clock.seconds() < server.searching_until:
             retry = retry or Retry(server.searching_until, server.hold_timeout)

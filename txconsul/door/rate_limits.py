@@ -155,7 +155,7 @@ class ServerRateLimits:
         self._excluded: frozenset[str] = frozenset()
         self._is_leader = is_leader
         self._seconds = seconds
-        self._exceeded = metrics.counters("rpc.rate_limit.exceeded", "limit_type", "op", "mode")
+        self._exceeded = metrics.counters("rpc.rate_limit.exceeded", "limit_type", "op", "mode", expire=False)
         self._mode = "disabled"
         self._rates: dict[str, SharedRate] = {}
 

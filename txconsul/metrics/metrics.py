@@ -168,10 +168,16 @@ class Metrics:
             InstrumentName(name, tuple(labels.items())), RecentSample if self._distributions else Sample
         )
 
-    def counters(self, name: str, *labels: str) -> CounterFamily:
-        """See L{IMetricSink}."""
+    def counters(self, name: str, *labels: str, expire: bool = True) -> CounterFamily:
+        """
+        See L{IMetricSink}.
+
+        @param expire: whether idle series are removed. An alert on a rate misses the events that create a series.
+        """
         self.counter(name)  # as in Consul, there is a series without labels from the start
-        return CounterFamily(name, labels, self.expiring_counter)
+        if expire:
+            return CounterFamily(name, labels, self.expiring_counter)
+        return CounterFamily(name, labels, lambda identity, forget: self._instrument(identity, Counter))
 
     def level(self, name: str, **labels: str) -> Level:
         """See L{IMetricSink}."""

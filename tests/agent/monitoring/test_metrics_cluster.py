@@ -141,11 +141,14 @@ class SingleServerTests(MetricsTestCase):
         self.ask("GET", "agent/connect/ca/leaf/web")
         self.assertEqual(self.value("fsm.ca.leaf", op="increment-index"), 1)
 
-    def test_neverVanish(self) -> None:
-        """A series stays after long silence."""
-        self.ask("GET", "catalog/service/web")
-        self.cluster.advance(300)
-        self.assertEqual(self.value("catalog.service.query", service="web"), 1)
+    def test_idleSeries(self) -> None:
+        """After long silence, the series of a service and of a user event are gone. That without labels stays."""
+        self.ask("GET", "catalog/service/oneoff")
+        self.ask("PUT", "event/fire/oneoff")
+        for seconds, lines in ((1, 3), (300, 0)):
+            self.cluster.advance(seconds)
+            page = self.cluster["server1"].agent.context.metrics.prometheus_metrics()
+            self.assertEqual(sum("oneoff" in f"{one.name} {one.labels}" for one in page), lines)
         self.assertEqual(self.value("catalog.service.query"), 0)
 
 
