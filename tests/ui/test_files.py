@@ -95,6 +95,11 @@ class WebTests(SynchronousTestCase):
             self.assertIn(f"`{library.name}`", vendored)
             self.assertIn(sha256(library.read_bytes()).hexdigest(), vendored)
 
+    def test_namesKeepTheirCase(self) -> None:
+        """No style changes the case of a text, because the text may have the name of a node, service or key."""
+        changing = [path.name for path in WEB.rglob("*.css") if "text-transform" in path.read_text("utf-8")]
+        self.assertEqual(changing, [])
+
     def test_root(self) -> None:
         """The root redirects to the UI. Other paths do not exist."""
         asking = self.serve()

@@ -42,7 +42,9 @@ class CauseTests(FaultTestCase):
         self.assertNotIn("BeganEarlier", finding)
         self.assertIn("no-leader", [one["Problem"] for one in finding["Consequences"]])
         out = invoke("operator", "doctor", f"-token={ROOT}", agent=Connected(self.client)).out.decode()
-        self.assertRegex(out, r"(?s)^1\. CRITICAL: The link between .*\n   Since .*\n   Consequences:\n   - ")
+        self.assertRegex(
+            out, r"(?s)^1\. CRITICAL: The link between .*\[cut-link\]\n   Since .*\n   Consequences:\n   - "
+        )
         self.assertLess(out.count("\n"), 24, out)
         self.cluster.mend()
         self.until_found(self.client, None)

@@ -305,6 +305,7 @@ class CheckTests(SynchronousTestCase):
         self.assertRegex(text, r"^FAILS: policy p\n  It cannot be read(.|\n)*\n  To do: Correct its rules")
         self.assertIn("DIFFERS: proxy n/p0, n/p1, n/p2, n/p3, n/p4 and 2 more\n", text)
         self.assertIn("Note: A write needs permission", text)
+        self.assertIn("Note: The requests of your programs were not checked.", text)
         self.assertNotIn("Move by a snapshot", text)
         self.assertTrue(text.endswith("Objects that fail: 1. Objects that work, but differ: 7.\n"), text)
 

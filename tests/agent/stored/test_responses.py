@@ -7,8 +7,10 @@ from random import Random
 from msgspec.structs import replace
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.secured import ROOT, ask
 from tests.agent.stored.restarting import WEB, RestartingTestCase
+from tests.cli.invoking import invoke
 from tests.endpoints.following import Server
 from tests.endpoints.read_samples import requests
 from tests.endpoints.serving import evaluated
@@ -49,6 +51,13 @@ class UseTests(RestartingTestCase):
         for secret in (ROOT, "unknown"):
             findings = ask(self.client, "GET", "txconsul/diagnosis", secret=secret).json()["Findings"]
             self.assertIn("stored-data", [finding["Problem"] for finding in findings])
+        said = " ".join(
+            invoke("doctor", "-detailed", f"-token={ROOT}", agent=Connected(self.client)).out.decode().split()
+        )
+        self.assertIn("deletes them in 2 days and 23 hours. [stored-data]", said)
+        self.assertIn("whether other datacenters respond: no server responds", said)
+        self.assertNotIn("do not have the same leader", said)
+        self.assertNotIn("the leader does not report", said)
 
         self.server.start()
         self.cluster.until(lambda: self.server.leads)

@@ -62,7 +62,7 @@ class CopyTests(SynchronousTestCase):
         self.assertEqual(tree(self.old), before)
         expected = (*COPIED, ".", "serf", "services", "checks", "checks/state")
         self.assertEqual(tree(self.new), {name: before[name] for name in expected})
-        self.assertIn(f" txconsul agent -config-dir=/etc/consul.d -data-dir='{self.new}'", outcome.out.decode())
+        self.assertIn(f" txconsul agent -config-dir=YOUR_CONFIG_DIR -data-dir='{self.new}'", outcome.out.decode())
         self.assertIn("list-peers", outcome.out.decode())
         self.assertNotIn("set-agent-token", outcome.out.decode())
 
@@ -78,7 +78,7 @@ class CopyTests(SynchronousTestCase):
         output = invoke("migrate", "copy", str(directory.path), str(self.new)).out.decode()
         self.assertEqual(sorted(os.listdir(self.new)), ["lost+found", "node-id"])
         self.assertIn(" consul agent ", output)
-        self.assertIn("set-agent-token", output)
+        self.assertIn("If you used 'acl set-agent-token' without acl.enable_token_persistence", output)
         self.assertNotIn("list-peers", output)
 
     def test_runningConsul(self):

@@ -37,6 +37,13 @@ class RaftTests(SynchronousTestCase):
             "nc    c   c:8300   follower  false  3             90            10 commits",
         ])  # fmt: skip
 
+    def test_neverNegative(self) -> None:
+        """A follower whose index is above the leader's trails by 0 commits. Without a leader, there is no number."""
+        for has_leader, ending in ((True, "  0 commits\n"), (False, "  no leader\n")):
+            servers = [{"Leader": has_leader, "LastIndex": 45}, {"LastIndex": 47}]
+            found, _ = ask("GET /v1/operator/raft/configuration", {"Servers": servers}, "raft", "list-peers")
+            self.assertTrue(found.out.decode().endswith(ending), found)
+
     def test_stale(self) -> None:
         """-stale lets any server answer."""
         target = "GET /v1/operator/raft/configuration?stale="

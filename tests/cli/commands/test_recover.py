@@ -54,6 +54,7 @@ class RecoverTests(SynchronousTestCase):
         self.assertEqual((outcome.status, outcome.err), (0, ""))
         for text in (OWN, "term 7, index 2\n", "b                                     10.0.0.2:8300  true\n"):
             self.assertIn(text, outcome.out.decode())
+        self.assertIn("Choose the server with the highest term.", outcome.out.decode())
         self.assertFalse(self.peers.exists())
 
     def test_alone(self) -> None:
@@ -67,7 +68,7 @@ class RecoverTests(SynchronousTestCase):
     def test_unknownAddress(self) -> None:
         """A server that was no member needs -address."""
         self.write("b", "c")
-        self.assertIn("say with -address", self.recover("-alone").err)
+        self.assertIn("Give its IP:port with -address", self.recover("-alone").err)
         self.assertIn("has no port", self.recover("-alone", "-address=10.9.0.1").err)
         self.assertFalse(self.peers.exists())
 
@@ -87,4 +88,4 @@ class RecoverTests(SynchronousTestCase):
     def test_flags(self) -> None:
         """-data-dir is required, and -address needs -alone."""
         self.assertEqual(invoke("operator", "raft", "recover").err, "Must specify -data-dir\n")
-        self.assertEqual(self.recover("-address=a:1").err, "-address is of use with -alone only\n")
+        self.assertEqual(self.recover("-address=a:1").err, "-address needs -alone\n")

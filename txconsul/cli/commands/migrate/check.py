@@ -99,7 +99,11 @@ def _notes(store: Store, has_files: bool) -> Iterator[str]:
         yield f"Servers run {', '.join(others)}. Move by a snapshot: only Consul 1.21 can be mixed with txconsul."
     if store.tables.acl.tokens.rows:
         yield "A write needs permission for all that it changes, such as the sidecar of a service that it deregisters."
-    yield "A snapshot does not show your requests. Large ones are refused, and so are durations of a few nanoseconds."
+    yield (
+        "The requests of your programs were not checked. txconsul limits request bodies to between 128 KiB and 8 MiB, "
+        "depending on the route. It also refuses most durations given as small numbers, which Consul reads as "
+        'nanoseconds: write "10s", not 10.'
+    )
     if not has_files:
         yield "No configuration files were checked. Name them with -config-dir."
 

@@ -154,10 +154,10 @@ def _finish(path: Path, original: os.stat_result) -> None:
 
 def _next_steps(old: Path, new: Path, found: list[str]) -> Iterator[str]:
     program = "consul" if (old / "format").exists() else "txconsul"
-    yield "Start the new agent with the same configuration, and with retry_join:"
-    yield f"    {program} agent -config-dir=/etc/consul.d -data-dir={shlex.quote(str(new))}"
+    yield "Start the new agent with the old agent's configuration, and with retry_join:"
+    yield f"    {program} agent -config-dir=YOUR_CONFIG_DIR -data-dir={shlex.quote(str(new))}"
     if "acl-tokens.json" not in found:
-        yield "Tokens from 'acl set-agent-token' were not stored. If the agent had any, set them again."
+        yield "If you used 'acl set-agent-token' without acl.enable_token_persistence, set those tokens again."
     if any((old / name).exists() for name in _RAFT_DATA):
         yield "This server gets its Raft data from the other servers, or from a snapshot that you restore."
         yield f"Before you replace the next one, wait until '{program} operator raft list-peers' shows it as a voter."

@@ -99,7 +99,7 @@ def _fit(findings: Sequence[dict[str, Any]], now: str, room: float) -> list[str]
     if _height(full) <= room:
         return full
     titles = [
-        paragraph(f"{number}. ", f"{_severity(finding)}{finding.get('Title') or finding.get('Cause')}")
+        _heading(number, finding, finding.get("Title") or finding.get("Cause"))
         for number, finding in enumerate(findings[:_TITLES_MAX], 1)
     ]
     fitting = [count for count in range(1, len(titles) + 1) if _height([*full[:count], *titles[count:]]) < room]
@@ -112,14 +112,17 @@ def _height(texts: Iterable[str]) -> int:
     return sum(1 + text.count("\n") for text in texts)
 
 
-def _severity(finding: dict[str, Any]) -> str:
-    return "CRITICAL: " if finding.get("Severity") == "critical" else ""
+def _heading(number: int, finding: dict[str, Any], text: object) -> str:
+    """Return the first paragraph of a finding. It ends with the name under which the documentation lists it."""
+    severity = "CRITICAL: " if finding.get("Severity") == "critical" else ""
+    name = f" [{problem}]" if (problem := finding.get("Problem")) else ""
+    return paragraph(f"{number}. ", f"{severity}{text}{name}")
 
 
 def _describe(number: int, finding: dict[str, Any], now: str, detailed: bool) -> str:
     """A cause, its start, what to do, and its consequences."""
     indent = " " * len(f"{number}. ")
-    lines = [paragraph(f"{number}. ", f"{_severity(finding)}{finding.get('Cause')}")]
+    lines = [_heading(number, finding, finding.get("Cause"))]
     if since := finding.get("Since"):
         lines.append(indent + _since(since, now, bool(finding.get("BeganEarlier"))))
     lines.append(paragraph(indent, str(finding.get("Action")), finding.get("Commands") or ()))

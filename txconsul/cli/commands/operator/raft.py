@@ -28,7 +28,7 @@ def peers_table(configuration: Mapping[str, object]) -> str:
     """
     rows = configuration.get("Servers")
     servers = [server for server in rows if isinstance(server, dict)] if isinstance(rows, list) else []
-    last = next((_last_index(server) for server in servers if server.get("Leader")), 0)
+    last = next((_last_index(server) for server in servers if server.get("Leader")), None)
     return table([_COLUMNS, *(_server_row(server, last) for server in servers)])
 
 
@@ -37,16 +37,23 @@ def _last_index(server: Mapping[str, object]) -> int:
     return index if isinstance(index, int) else 0
 
 
-def _server_row(server: Mapping[str, object], last: int) -> list[str]:
-    behind = last - _last_index(server)
+def _server_row(server: Mapping[str, object], last: int | None) -> list[str]:
     return [
         *(str(server.get(name, "")) for name in ("Node", "ID", "Address")),
         "leader" if server.get("Leader") else "follower",
         str(bool(server.get("Voter"))).lower(),
         str(server.get("ProtocolVersion") or "<=1"),
         str(_last_index(server)),
-        "-" if server.get("Leader") else f"{behind} commit{'' if behind == 1 else 's'}",
+        "-" if server.get("Leader") else _lag(_last_index(server), last),
     ]
+
+
+def _lag(index: int, leader_index: int | None) -> str:
+    """Say how far a follower trails. Its index can be above the leader's, because they are read at different times."""
+    if leader_index is None:
+        return "no leader"
+    behind = max(leader_index - index, 0)
+    return f"{behind} commit{'' if behind == 1 else 's'}"
 
 
 @command(*CLIENT_FLAGS, *SERVER_FLAGS)
@@ -111,27 +118,27 @@ def transfer_leader(call: Call) -> None:
 
 
 _COMPARE = """\
-Nothing was changed. Compare this with the other servers that are left: the
-newest data has the one whose newest entry is of the highest term and, of those
-with the same term, has the highest index. Have that one go on with -alone.
-Data that no server which is left has, is lost."""
+Nothing was changed. Run this command on each remaining server, and compare the
+newest entries. Choose the server with the highest term. If several servers have
+that term, choose the server with the highest index. Run this command there
+again, with -alone. A write that only the lost servers had is lost."""
 _STEPS = """\
-When its agent is started, this server leads a group of its own, with all data
-that it has. Then, for each other server, whether it was left or is new:
+Start this server's agent. The server keeps all its data, and becomes the leader
+and the only voter. Then take these steps for each other server, old or new:
 
-  1. Make sure that its agent does not run.
+  1. Stop its agent.
   2. Move its data directory to a safe place. Servers that still have their old
      data could elect a leader among themselves.
 {}
 
-It is given the data, and a vote when it was well for a while.
-'txconsul operator raft list-peers' shows how far that is."""
-_JOIN = "  3. Start its agent, which must join this one (retry_join)."
+Each server gets the data from the leader, and can vote after about 10 seconds.
+'txconsul operator raft list-peers' shows which servers vote."""
+_JOIN = "  3. Start its agent, with a retry_join that leads to this server."
 _INVITE = """\
-  3. Remove it, if 'txconsul operator list-agents' has it. A removal deletes
-     all open invitations, so remove all of these servers before you go on:
+  3. Remove the server, if 'txconsul operator list-agents' lists it. Each
+     removal deletes all open invitations, so remove all these servers first:
          txconsul operator remove-agent NAME
-  4. Create an invitation, and start its agent with -server and
+  4. Create an invitation. Start the server's agent with -server and
      -invitation-file, but without -secure:
          txconsul invite create -server"""
 
@@ -162,7 +169,7 @@ def recover(call: Call) -> None:
     """
     path = call.required_flag("data-dir", "Must specify -data-dir")
     if call.flags["address"] and not call.flags["alone"]:
-        raise Failed("-address is of use with -alone only")
+        raise Failed("-address needs -alone")
     from txconsul.configuration.own_files import SECURED_AGENT_FILE
     from txconsul.storage.directory import DataDirectory, load_node_id
 
@@ -220,7 +227,7 @@ def _write_peers_file(directory: DataDirectory, node_id: str, address: str, late
 
     address = address or next((server.address for server in latest.servers if server.id == node_id), "")
     if not address:
-        raise Failed("Its group did not know this server: say with -address where it is reached")
+        raise Failed("This server is not in its own Raft configuration. Give its IP:port with -address")
     try:
         PeersFile(directory.raft).write([PeersFileServer(node_id, address)])
     except ValueError as error:

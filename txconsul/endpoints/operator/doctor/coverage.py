@@ -52,8 +52,8 @@ def not_checked(examination: Examination, summary: Summary) -> Iterator[str]:
     if older := [report.node for report in reports if report.jobs is None and not report.partial]:
         yield f"jobs and authorities of {join_names(older)}: their release does not report them"
     if best.leader != best.address or best.jobs is None:
-        reason = "there is no leader" if best.address and not best.leader else "the leader does not report them"
-        yield f"backups, replication and cluster peers: {reason}"
+        reason = "the leader does not report them" if best.leader else "there is no leader"
+        yield f"backups, replication and cluster peers: {reason if best.address else 'no server responds'}"
     elif all(job.area != BACKUPS for job in summary.jobs):
         yield "backups: the leader has no snapshot_agent"
     yield from _undecided_jobs(summary)

@@ -123,7 +123,7 @@ def _missing_probes(examination: Examination) -> Iterator[ProbeSummary]:
     for name in (COMMIT, SIGN):
         yield ProbeSummary(name=name, title=PROBE_TITLES[name], state=PROBE_UNKNOWN, error=error)
     if not any(report.probes for report in examination.reports if report.address):
-        error = "no server makes probes; Consul and older releases cannot"
+        error = "no server makes probes; Consul and older releases cannot" if best.address else "no server responds"
         yield ProbeSummary(name=DATACENTER, title="Other datacenters respond", state=PROBE_UNKNOWN, error=error)
 
 
@@ -135,6 +135,8 @@ def check_probes(examination: Examination, summary: Summary) -> Iterator[Finding
         if report.unfinished:
             yield _hanging_disk(report, WARNING if summary.failure_tolerance else CRITICAL)
     for probe in summary.probes:
+        if probe.name == SAME_LEADER and not best_report(examination).address:
+            continue  # no server responds, which is a finding of its own
         if probe.state == PROBE_FAILED:
             # Each server that does not store entries has a cause of its own.
             parts = [replace(probe, nodes=(node,)) for node in probe.nodes] if probe.name == STORE else [probe]

@@ -69,7 +69,13 @@ def format_size(count: int) -> str:
 
 
 def format_age(seconds: int) -> str:
-    """Return a number of seconds as text in whole days, hours or minutes, such as "3 hours"."""
+    """
+    Return a number of seconds as text in whole days, hours or minutes, such as "3 hours". Below a week, the hours
+    follow the days, so that almost three days do not appear as two.
+    """
+    days, rest = divmod(seconds, DAY)
+    if 0 < days < 7 and rest >= 3600:
+        return f"{format_age(days * DAY)} and {format_age(rest)}"
     for size, unit in ((DAY, "day"), (3600, "hour"), (60, "minute")):
         if seconds >= size:
             count = seconds // size
