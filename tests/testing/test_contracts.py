@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Callable
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 from twisted.internet import reactor
@@ -69,7 +71,18 @@ class SOCKSProxyTests(HTTPProxyTests):
     options = {"url": "socks5://proxy:3128"}
 
 
-LoggingTests = example("Test a plugin", **example("A transport"))["LoggingTests"]
+def logging_tests() -> Any:
+    """Return the test case of the page, which imports the page's transport from the file that the page names."""
+    module = ModuleType("twisted.plugins.logging_transport")
+    vars(module).update(example("A transport"))
+    sys.modules["twisted.plugins.logging_transport"] = module
+    try:
+        return example("Test a plugin")["LoggingTests"]
+    finally:
+        del sys.modules["twisted.plugins.logging_transport"]
+
+
+LoggingTests = logging_tests()
 
 
 class RedisTests(contracts.CheckKindContract, SynchronousTestCase):
