@@ -135,7 +135,8 @@ def _http2_seeds() -> list[bytes]:
     responses += [b"\1\5\1" + Encoder().encode(status), *ends]
     asked, responded = SEPARATOR.join(requests), SEPARATOR.join(responses)
     raw = [b"\1" + PREFACE + _http2_frames(asked), b"\3" + _http2_frames(responded), b"\5" + _http2_frames(responded)]
-    return [b"\0" + asked, b"\2" + responded, b"\4" + responded, *raw]
+    long_status = b"\2\1\5\1" + encode_headers([(":status", "200"), ("grpc-status", "9" * 5000)])
+    return [long_status, b"\0" + asked, b"\2" + responded, b"\4" + responded, *raw]
 
 
 class _StreamEcho:

@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import CallLost
 from txconsul.grpc.channel import PING_SECONDS, SILENCE_SECONDS, WINDOW, Channel, StreamingCall
-from txconsul.grpc.framing import CallFailed, frame_message
+from txconsul.grpc.framing import UNKNOWN, CallFailed, frame_message, status_and_message
 from txconsul.grpc.metrics import GRPCClientMetrics
 from txconsul.metrics.metrics import Metrics
 
@@ -32,6 +32,15 @@ class Collector:
 
     def ended(self, error: BaseException) -> None:
         self.errors.append(error)
+
+
+class StatusTests(SynchronousTestCase):
+    """L{status_and_message}."""
+
+    def test_invalid(self) -> None:
+        """A status that is no number, or too long for one, counts as unknown."""
+        for text, status in ((b"14", 14), (b"", UNKNOWN), (b"-1", UNKNOWN), (b"9" * 5000, UNKNOWN)):
+            self.assertEqual(status_and_message({b"grpc-status": text}), (status, ""))
 
 
 class ChannelTests(SynchronousTestCase):

@@ -20,6 +20,8 @@ from txconsul.errors import BadRequest, TooLarge, TxconsulError
 PREFIX_BYTES = 5
 #: gRPC's status for an error without a status of its own.
 UNKNOWN = 2
+#: A status has 32 bits.
+_STATUS_DIGITS_MAX = 10
 
 
 class CallFailed(TxconsulError):
@@ -47,7 +49,7 @@ def status_and_message(headers: Mapping[bytes, bytes]) -> tuple[int, str]:
     """
     status = headers.get(b"grpc-status", b"")
     text = unquote_to_bytes(headers.get(b"grpc-message", b"")).decode("utf-8", "replace")
-    return int(status) if status.isdigit() else UNKNOWN, text
+    return int(status) if status.isdigit() and len(status) <= _STATUS_DIGITS_MAX else UNKNOWN, text
 
 
 class MessageReceiver(Protocol):
