@@ -19,11 +19,13 @@ from txconsul.agent.local.registrations import Registrations
 from txconsul.agent.local.running_checks import CheckLimits, RunningChecks
 from txconsul.children import CannotStartProgram
 from txconsul.door.agent_context import AgentContext
+from txconsul.metrics.entrances import Entrance
 from txconsul.net.dialing import OutgoingTLS
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.requests import NodeSpecificRequest
 from txconsul.records.catalog.services import NodeService
 from txconsul.records.health import PASSING, SERF_HEALTH, HealthCheck
+from txconsul.records.operator.entrances import CHECKS
 from txconsul.storage.file_writer import FileWriter
 
 NODE = RegisterRequest(datacenter="dc1", node="a", address="127.0.0.1", id="00000000-0000-0000-0000-00000000000a")
@@ -108,6 +110,7 @@ class LocalAgent:
             rng,
             limits or CheckLimits(),
             lambda id, status, output: self.local.update_check(id, status, output, self.clock.seconds()),
+            Entrance(CHECKS, self.clock.seconds),
         )
         self.entries = ServiceEntries(self.served.door, "dc1", self.clock)
         files = DefinitionFiles(directory, writer)

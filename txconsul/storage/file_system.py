@@ -149,7 +149,9 @@ def replace_file(files: Files, path: str, data: bytes) -> None:
 def disk_error(error: OSError, path: str) -> DiskFull | DiskFailed:
     """Convert the error of a failed write: no space, or a disk that cannot be trusted."""
     if error.errno in _NO_ROOM:
-        return DiskFull(f"{DiskFull.text} ({path}: {error.strerror})")
+        lacks_descriptor = error.errno in (errno.EMFILE, errno.ENFILE)
+        text = "no file descriptor is left: the write was refused, reads go on" if lacks_descriptor else DiskFull.text
+        return DiskFull(f"{text} ({path}: {error.strerror})")
     return DiskFailed(f"{DiskFailed.text}: {path}: {error.strerror or error}")
 
 

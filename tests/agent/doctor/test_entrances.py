@@ -14,6 +14,8 @@ from tests.agent.doctor.faults import UNKNOWN
 from tests.agent.doctor.traffic import DNS_PORT, look_up
 from tests.dns.asking import question
 from tests.xds.envoy import Envoy
+from txconsul.agent.local import check_settings
+from txconsul.children import CannotStartProgram
 from txconsul.dns.message import SERVFAIL, read_rcode
 from txconsul.endpoints.operator.doctor.entrances import RATE_LIMITED
 from txconsul.errors import InvalidRequest, Unavailable
@@ -158,6 +160,20 @@ class EntranceTests(MeshTestCase):
         self.ask("PUT", "agent/service/register", service | {"Name": "web"})
         self.repeat(lambda _: self.ask("PUT", "agent/service/register", service | {"Name": "db"}, status=500))
         self.assertFound(self.client, "^HTTP requests fail at client1.* none left in the configured range")
+
+    def test_checkWithoutProgram(self):
+        def refuse(arguments, output):
+            raise CannotStartProgram("fork/exec /bin/probe: permission denied")
+
+        self.patch(check_settings, "program_starter", lambda *arguments, **options: refuse)
+        self.start(enable_script_checks=True)
+        self.ask("PUT", "agent/check/register", {"Name": "disk", "Args": ["/bin/probe"], "Interval": "1s"})
+        self.cluster.advance(12)
+        self.assertFound(self.server, "^Starts of script checks fail at client1")
+        self.assertFound(self.client, "check disk: fork/exec /bin/probe: permission denied")
+        self.ask("PUT", "agent/check/deregister/disk")
+        self.cluster.advance(5)
+        self.assertEqual(self.findings(self.server), [])
 
     def test_shortTimes(self):
         self.start(session_ttl_min="1m", http_config={"write_timeout": "1s"})

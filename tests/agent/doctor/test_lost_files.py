@@ -9,8 +9,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.server.raft_data.servers import MANY_SEGMENTS, Group, accepted, snapshots
-from txconsul.agent.doctor.missing.files import DataFiles
+from txconsul.agent.doctor.missing.files import DataFiles, SocketFiles
 from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.local.persistence import DefinitionFiles, PersistedService
+from txconsul.records.catalog.services import NodeService
 from txconsul.records.raft.log import Configuration
 from txconsul.storage.disk_thread import Inline
 
@@ -86,3 +88,31 @@ class LostFilesTests(SynchronousTestCase):
             sink = raft.snapshots.create(1000, 9, Configuration(), 1)
             self.assertEqual(self.successResultOf(sink.finish()).index, 1000)
             self.assertEqual(self.codes(), LOST)
+
+
+class OtherFilesTests(SynchronousTestCase):
+    def setUp(self):
+        self.path, self.warnings = Path(self.mktemp()), AgentWarnings()
+        self.path.mkdir()
+
+    def test_socket(self):
+        """A socket is not missed before the agent has opened it."""
+        socket = self.path / "http.sock"
+        files = SocketFiles([str(socket)], Inline(), self.warnings)
+        for change, codes in ((str, ()), (socket.touch, ()), (socket.unlink, ("lost-socket",)), (socket.touch, ())):
+            change()
+            files.compare()
+            self.assertEqual(self.warnings.codes, codes)
+
+    def test_registration(self):
+        """A damaged one is missed until it is registered again."""
+        reports = []
+        files = DefinitionFiles(str(self.path), on_damage=reports.append)
+        web = PersistedService(service=NodeService(id="web", service="web"))
+        files.store_service(web)
+        self.successResultOf(files.commit())
+        self.assertEqual((len(files.services()), reports), (1, []))
+        next((self.path / "services").iterdir()).write_bytes(b"")
+        self.assertEqual((files.services(), reports), ([], [True]))
+        files.store_service(web)
+        self.assertEqual(reports, [True, False])

@@ -15,7 +15,6 @@ from txconsul.agent.doctor.certificates import file_certificates, lifetime, mesh
 from txconsul.agent.doctor.copies import CopyAnnouncer
 from txconsul.agent.doctor.member_history import MemberHistory
 from txconsul.agent.doctor.missing.agents import lost_servers, unseen_agents
-from txconsul.agent.doctor.missing.files import DataFiles
 from txconsul.agent.doctor.other_datacenters import OtherDatacenters
 from txconsul.agent.doctor.own_obstacle import find_obstacle
 from txconsul.agent.doctor.own_problems import HANGING_SECONDS
@@ -110,7 +109,7 @@ class Reporter:
         refused: Mapping[str, str],
         syncs: Callable[[float], Sequence[float]],
         disk_usage: DiskUsage,
-        data_files: DataFiles,
+        compare_files: Callable[[], None],
         unencrypted_wan: Callable[[], tuple[str, ...]],
         primaries: Callable[[], tuple[PrimaryChoice, ...]],
         jobs: Callable[[], Sequence[JobStatus]],
@@ -142,7 +141,7 @@ class Reporter:
         self._refused = refused
         self._syncs = syncs
         self._disk_usage = disk_usage
-        self._data_files = data_files
+        self._compare_files = compare_files
         self._unencrypted_wan = unencrypted_wan
         self._primaries = primaries
         self._jobs = jobs
@@ -182,7 +181,7 @@ class Reporter:
         configuration, servers = self._configuration, self.servers()
         name = configuration.node_name
         entering = Deferred.fromCoroutine(self._entrances(authorizer))
-        self._data_files.compare()  # in the same thread as the measurement, so it ends before that
+        self._compare_files()  # in the same thread as the measurement, so it ends before that
         measuring = self._disk_usage.measure()
         pinging = self._ping_again()
         searching = Deferred.fromCoroutine(find_obstacle(self._pools))

@@ -273,7 +273,7 @@ class Agent(ReportingMultiService):
         self._basic.network.divide(self._basic.environment.begin())
         self._pid_file.write()
         # These start a thread, which would not survive if twistd forked afterwards.
-        self._basic.data_files.compare()
+        self._basic.compare_files()
         if configuration.telemetry.enable_host_metrics:
             self._basic.disk_usage.refresh()
         for warning in configuration.warnings:

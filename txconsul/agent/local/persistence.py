@@ -72,11 +72,20 @@ class DefinitionFiles:
     Changes are collected until L{commit} or L{commit_unobserved}. Reading blocks, and is only for the start.
 
     @param directory: the data directory; None to store nothing.
+    @param on_damage: is told whether a service or check is missing because its file is damaged, when that changes.
     """
 
     _log = Logger("txconsul.agent")
 
-    def __init__(self, directory: str | None, writer: FileWriter | None = None) -> None:
+    def __init__(
+        self,
+        directory: str | None,
+        writer: FileWriter | None = None,
+        on_damage: Callable[[bool], object] = lambda is_damaged: None,
+    ) -> None:
+        self._on_damage = on_damage
+        #: The paths of the services and checks that could not be read, and were not registered again.
+        self._damaged: set[str] = set()
         self._root = None if directory is None else Path(directory)
         self._writer = writer or FileWriter()
         self._changes: dict[FileName, Content | None] = {}
@@ -161,7 +170,11 @@ class DefinitionFiles:
         if self._root is not None:
             in_place = isinstance(record, CheckState)  # it changes with each heartbeat
             content = None if record is None else Content(_with_checksum(json.encode(record)), in_place=in_place)
-            self._changes[self._path(kind, id)] = content
+            path = self._path(kind, id)
+            self._changes[path] = content
+            if path in self._damaged:
+                self._damaged.remove(path)
+                self._on_damage(bool(self._damaged))
 
     def _read_all(self, kind: str, record: type[R], id_of: Callable[[R], str]) -> list[R]:
         for path in self._paths(kind):
@@ -187,6 +200,9 @@ class DefinitionFiles:
             return None
         except (json.BadJSON, TypeError, Corrupt) as error:
             self._log_ignored(path, error)
+            if record is not CheckState:
+                self._damaged.add(f"{self._root}/{path.parent.name}/{path.name}")
+                self._on_damage(bool(self._damaged))
             return None
 
     def _log_ignored(self, path: Path, error: Exception) -> None:

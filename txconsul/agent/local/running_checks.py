@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 from random import Random
 from typing import NamedTuple, Protocol
 
@@ -20,15 +21,19 @@ from txconsul.agent.checks.check_types import (
     timeout_of,
     validate_type,
 )
-from txconsul.agent.checks.output_limits import truncate_output
+from txconsul.agent.checks.output_limits import OutputTail, truncate_output
+from txconsul.agent.checks.programs import Program
 from txconsul.agent.checks.ttl import TTLCheck
 from txconsul.agent.local.local_state import LocalState
+from txconsul.children import CannotStartProgram
 from txconsul.errors import InvalidRequest
 from txconsul.following import ServersBack
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
+from txconsul.metrics.entrances import Entrance
 from txconsul.records.catalog.services import CheckType
 from txconsul.records.health import PASSING, HealthCheck
+from txconsul.records.operator.entrances import FAULT
 
 #: Seconds after its timeout at which a built-in check is cancelled.
 TIMEOUT_GRACE_SECONDS = 1.0
@@ -81,7 +86,12 @@ def validate_check(definition: CheckType, environment: CheckEnvironment, limits:
 
 
 class RunningChecks:
-    """Starts and stops checks. @param changed: called with C{(check_id, status, output)} for each new result."""
+    """
+    Starts and stops checks.
+
+    @param changed: called with C{(check_id, status, output)} for each new result.
+    @param entrance: has the checks whose programs cannot be started, for the doctor.
+    """
 
     _log = Logger("txconsul.agent")
 
@@ -94,8 +104,10 @@ class RunningChecks:
         rng: Random,
         limits: CheckLimits,
         changed: Callable[[str, str, str], object],
+        entrance: Entrance,
         servers: ServersBack | None = None,
     ) -> None:
+        self._entrance = entrance
         self._servers = servers
         self._local = local
         self._door = door
@@ -175,10 +187,22 @@ class RunningChecks:
         thresholds = Thresholds(
             definition.success_before_passing, definition.failures_before_warning or critical, critical
         )
-        check = make_check(definition, self._environment, self._sizes[id])
+        environment = self._environment._replace(start=partial(self._start_program, id))
+        check = make_check(definition, environment, self._sizes[id])
         # The built-in checks report their own timeout first, with a better message than the runner has.
         timeout = timeout_of(definition) + (0 if runs_as(definition) == "plugin" else TIMEOUT_GRACE_SECONDS)
         return CheckRunner(check, definition.interval / SECOND, timeout, thresholds, self._clock, self._rng, notify)
+
+    def _start_program(self, id: str, arguments: Sequence[str], output: OutputTail) -> Program:
+        """Start the program of a check, and note whether that was possible."""
+        try:
+            program = self._environment.start(arguments, output)
+        except CannotStartProgram as error:
+            self._entrance.requests = len(self._running)
+            self._entrance.keeps_failing(id, FAULT, f"check {id}: {error}")
+            raise
+        self._entrance.forget(id)
+        return program
 
     def update(self, id: str, status: str, output: str) -> float | None:
         """
@@ -196,6 +220,7 @@ class RunningChecks:
         """Stop a check."""
         self._behaviours.pop(id, None)
         self._sizes.pop(id, None)
+        self._entrance.forget(id)
         running = self._running.pop(id, None)
         if running is not None:
             running.stop()

@@ -19,11 +19,12 @@ from txconsul.records.base import Record
 #:   - proxies: a connected Envoy rejects its configuration, has a closed listener, or lacks the mesh gateways for an
 #:     upstream. Or an upstream with a local port is in an unknown datacenter, or has no instance in the mesh although
 #:     its service is healthy.
+#:   - checks: the program of a script check cannot be started. Its service is critical then, however healthy it is.
 #:
 #: A caller's own mistake never counts. A missing leader, server or datacenter has a finding of its own.
 CONNECTIONS, HTTP, RPC, DNS, RECURSORS = "connections", "http", "rpc", "dns", "recursors"
-SIGNING, LOGINS, PROXIES = "signing", "logins", "proxies"
-ENTRANCES = (CONNECTIONS, HTTP, RPC, DNS, RECURSORS, SIGNING, LOGINS, PROXIES)
+SIGNING, LOGINS, PROXIES, CHECKS = "signing", "logins", "proxies", "checks"
+ENTRANCES = (CONNECTIONS, HTTP, RPC, DNS, RECURSORS, SIGNING, LOGINS, PROXIES, CHECKS)
 #: The causes of failures: a limit or another setting refuses, a token of the agent is refused, the agent has no file
 #: descriptors left, a part of the mesh does not exist, or anything else.
 LIMIT, SETTING, OWN_TOKEN, NO_FILES, NO_ROUTE, FAULT = "limit", "setting", "token", "files", "route", "fault"

@@ -14,7 +14,7 @@ from pathlib import Path
 from twisted.logger import Logger
 
 from txconsul.agent.doctor.warnings import AgentWarnings
-from txconsul.records.operator.client_problems import LOST_DATA_FILES
+from txconsul.records.operator.client_problems import LOST_DATA_FILES, LOST_SOCKET
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import HasNeededFiles
 
@@ -90,8 +90,8 @@ class DataFiles:
         shown = lost[:1] if lost[0] == str(directory) else lost[:_PATHS_MAX]
         self._warnings.add(
             LOST_DATA_FILES,
-            f"Deleted or replaced while this agent runs: {', '.join(shown)}. Its next start will lack this data. Before"
-            " you stop it, ask 'txconsul operator doctor' what to do",
+            f"Deleted or replaced while this agent runs, or not accessible: {', '.join(shown)}. Its next start will"
+            " lack this data. Before you stop it, ask 'txconsul operator doctor' what to do",
         )
 
     # ---- in the thread ----
@@ -113,6 +113,36 @@ class DataFiles:
         status = os.stat(path)
         first = self._identities[path] = self._identities[path] or (status.st_dev, status.st_ino)
         return first == (status.st_dev, status.st_ino)
+
+
+class SocketFiles:
+    """Warns when the file of a Unix socket is deleted while the agent listens there."""
+
+    def __init__(self, paths: Iterable[str], worker: Worker, warnings: AgentWarnings) -> None:
+        """Prepare the comparisons. A path counts from the first comparison that finds it."""
+        self._paths = sorted(paths)
+        self._worker = worker
+        self._warnings = warnings
+        self._is_busy = False
+        #: Used only in the worker.
+        self._seen: set[str] = set()
+
+    def compare(self) -> None:
+        """Start a background check of whether the files of the agent's Unix sockets are still there."""
+        if self._paths and not self._is_busy:
+            self._is_busy = True
+            self._worker.run(self._find_lost).addCallback(self._warn_of)
+
+    def _find_lost(self) -> list[str]:
+        self._seen.update(filter(os.path.exists, self._paths))
+        return [path for path in self._paths if path in self._seen and _is_lost(os.stat, path)]
+
+    def _warn_of(self, lost: Sequence[str]) -> None:
+        self._is_busy = False
+        if lost:
+            self._warnings.add(LOST_SOCKET, f"The file of a Unix socket was deleted: {', '.join(lost)}")
+        else:
+            self._warnings.remove(LOST_SOCKET)
 
 
 def _has_text(path: Path, text: str) -> bool:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from twisted.python.failure import Failure
 
-from txconsul.agent.doctor.missing.files import DataFiles
+from txconsul.agent.doctor.missing.files import DataFiles, SocketFiles
 from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.environment import Environment
 from txconsul.agent.introspection.host_info import DiskUsage, host_gauges
@@ -79,8 +79,10 @@ class BasicParts:
         self.telemetry = Telemetry(metrics, clock, environment.now_utc, environment.collector_callbacks, sinks)
         self.telemetry.setServiceParent(parent)
         of_raft, texts = (stores.log, stores.stable, stores.snapshots), _own_texts(configuration, stores, secured)
-        self.data_files = DataFiles(stores.data_directory, of_raft, texts, stores.files, self.warnings)
-        self.telemetry.listeners.append(lambda _: self.data_files.compare())
+        self._data_files = DataFiles(stores.data_directory, of_raft, texts, stores.files, self.warnings)
+        addresses = (*configuration.http_addresses, *configuration.https_addresses, *configuration.grpc_addresses)
+        self._socket_files = SocketFiles([one.path for one in addresses if one.path], stores.files, self.warnings)
+        self.telemetry.listeners.append(lambda _: self.compare_files())
         metrics.gauges(lambda: runtime_gauges(self.telemetry, environment.memory_blocks))
         metrics.gauges(self.job_registry.gauges)
         if configuration.telemetry.enable_host_metrics:
@@ -117,6 +119,11 @@ class BasicParts:
             self.local.on_service_added = self.owners.add_service
             self.owners.setServiceParent(parent)
             self.unconfirmed.setServiceParent(parent)
+
+    def compare_files(self) -> None:
+        """Start a background check of whether a file that the agent needs was deleted."""
+        self._data_files.compare()
+        self._socket_files.compare()
 
 
 def _own_texts(configuration: AgentConfiguration, stores: Stores, secured: SecuredAgent | None) -> dict[str, str]:

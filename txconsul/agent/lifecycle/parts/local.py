@@ -15,6 +15,8 @@ from txconsul.agent.pools.recent_user_events import UserEvents
 from txconsul.agent.tokens.default_token import with_token
 from txconsul.endpoints.mesh.central_config import resolve_service_config
 from txconsul.language.duration import SECOND
+from txconsul.records.operator.client_problems import LOST_REGISTRATION
+from txconsul.records.operator.entrances import CHECKS
 from txconsul.records.query import ReadRequest
 
 
@@ -39,8 +41,15 @@ class LocalParts:
             basic.rng,
             check_limits(configuration),
             lambda id, status, output: local.update_check(id, status, output, clock.seconds()),
+            basic.metrics.entrances[CHECKS],
             basic.servers_back,
         )
+
+        def warn_of_damage(is_damaged: bool) -> None:
+            if is_damaged:
+                basic.warnings.add(LOST_REGISTRATION, "A service or a check is missing, because its file is damaged")
+            else:
+                basic.warnings.remove(LOST_REGISTRATION)
 
         def keep_defaults(id: str, token: str, request: ReadRequest) -> None:
             token = token or (tokens.agent if configuration.acl.sends_tokens else "")
@@ -64,7 +73,7 @@ class LocalParts:
             local,
             self.running_checks,
             entries,
-            DefinitionFiles(configuration.data_dir or None, basic.file_writer),
+            DefinitionFiles(configuration.data_dir or None, basic.file_writer, warn_of_damage),
             clock,
             basic.environment.now_utc,
             (ports.sidecar_min, ports.sidecar_max),

@@ -239,7 +239,7 @@ class ServingParts:
             refused=self._local.catalog.anti_entropy.refused,
             syncs=(lambda seconds: ()) if server is None else server.consensus.recent_syncs,
             disk_usage=basic.disk_usage,
-            data_files=basic.data_files,
+            compare_files=basic.compare_files,
             unencrypted_wan=cluster.wan_encryption.unencrypted,
             primaries=cluster.primaries.choices,
             jobs=basic.job_registry.statuses,

@@ -150,7 +150,7 @@ def _check_disk_space(report: AgentReport) -> Iterator[Finding]:
         problem="full-disk",
         title=title,
         cause=f"{title}:{refused}{left}",
-        action=f"Make space on the disk of {report.node}. No restart is needed.",
+        action=f"Make space on the disk of {report.node}: it lacks bytes or inodes. No restart is needed.",
         severity=CRITICAL if report.disk_full else WARNING,
         area=_area(report),
         subject=report.node,

@@ -22,6 +22,7 @@ from txconsul.records.operator.doctor import (
     RefusingLimit,
 )
 from txconsul.records.operator.entrances import (
+    CHECKS,
     CONNECTIONS,
     DNS,
     FAILING_REQUESTS,
@@ -59,6 +60,7 @@ _ENTRANCES = {
         "Logins",
         "Check that the provider of the auth method runs, that the leader reaches it, and the method's Config.",
     ),
+    CHECKS: ("Starts of script checks", "Check that the program exists there, and that the agent's user may run it."),
     PROXIES: ("Configurations of proxies", "Correct the registration or the config entry that the log there names."),
 }
 #: For each known cause: its words, and what to do.

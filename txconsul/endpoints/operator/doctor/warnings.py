@@ -113,10 +113,25 @@ WARNINGS: Mapping[str, WarningWords] = {
     codes.LOST_DATA_FILES: WarningWords(
         "The data directory of {} has lost files",
         "The data directory of {}, or a file in it that the next start needs, was deleted or replaced while the agent "
-        "runs. The log there names the paths. What the agent stores may be lost when it stops.",
-        "If they were only moved, move them back. Otherwise, if it is a server, first save the data with 'txconsul "
-        "snapshot save FILE'. Then replace the agent like a lost machine, with an empty data directory. If no other "
-        "server has the data, restore that snapshot.",
+        "runs, or the agent may not access it any more. The log there names the paths. What the agent stores may be "
+        "lost when it stops.",
+        "If the files are there, give them back to the agent's user (chown, chmod). If they were only moved, move them "
+        "back. Otherwise, if it is a server, first save the data with 'txconsul snapshot save FILE'. Then replace the "
+        "agent like a lost machine, with an empty data directory. If no other server has the data, restore that "
+        "snapshot.",
+        CRITICAL,
+    ),
+    codes.LOST_REGISTRATION: WarningWords(
+        "{} has lost a service or a check",
+        "The stored registration of a service or a check at {} is damaged, so it is missing since the agent's start. "
+        "The log there names the file.",
+        "Register the service or check again. If it is not needed any more, delete the file, and restart the agent.",
+    ),
+    codes.LOST_SOCKET: WarningWords(
+        "A Unix socket of {} was deleted",
+        "The file of a Unix socket at which {} listens was deleted, so no client can connect there. The log there "
+        "names the path.",
+        "Restart the agent. Keep the socket in a directory that no other program cleans up.",
         CRITICAL,
     ),
     codes.FORMER_SERVER: WarningWords(
