@@ -89,12 +89,15 @@ class DecodingTests(SynchronousTestCase):
         """Keys are compared without case, but underscores count."""
         decoded = decode({"Data_Dir": "x", "PORTS": {"HTTP": 1}, "DataDir": "y"}, json=True)
         self.assertEqual(decoded.values, {"data_dir": "x", "ports": {"http": 1}})
-        self.assertEqual(decoded.unknown, ["DataDir"])
+        self.assertEqual(decoded.unknown, {"DataDir": "data_dir"})
 
     def test_unknownKeys(self) -> None:
-        """Unknown keys are reported with their sections, at any depth."""
+        """Unknown keys are reported with their sections, at any depth, each with the key that it probably means."""
         raw = {"colour": 1, "ports": {"htttp": 2}, "services": [{"name": "a", "check": {"hottp": "x"}}]}
-        self.assertEqual(decode(raw, json=True).unknown, ["colour", "ports.htttp", "services[0].check.hottp"])
+        self.assertEqual(
+            decode(raw, json=True).unknown,
+            {"colour": "", "ports.htttp": "ports.http", "services[0].check.hottp": "services[0].check.http"},
+        )
 
     def test_spellings(self) -> None:
         """Some keys of definitions have another spelling; the documented one wins."""

@@ -37,7 +37,7 @@ class FlagTests(SynchronousTestCase):
             sample = next((text for kind, text in samples if kind is flag.kind), "lan=x")
             flags = agent_flags([f"-{flag.name}={sample}"])
             decoded = decode(flags.values, json=False)
-            self.assertEqual((decoded.values, decoded.unknown), (flags.values, []), flag.name)
+            self.assertEqual((decoded.values, decoded.unknown), (flags.values, {}), flag.name)
             self.assertEqual(
                 len(flags.origins), 0 if flag.name in "config-dir config-file config-format dev hcl" else 1
             )
