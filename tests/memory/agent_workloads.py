@@ -31,8 +31,9 @@ def _end(churn: Churn, agent: MemoryAgent) -> None:
     """Kill an agent. The simulated clock would keep it until its last timer is due."""
     agent.kill()
     for call in agent._clock.getDelayedCalls():
-        churn.departed.append((call.function, call.arguments))
-        call.cancel()
+        if call.active():  # a coroutine that is freed meanwhile may cancel its timer
+            churn.departed.append((call.function, call.arguments))
+            call.cancel()
     agent._clock._clock = SimulatedClock()  # for the timers that its coroutines start when they are collected
 
 
