@@ -35,6 +35,9 @@ def _end(churn: Churn, agent: MemoryAgent) -> None:
             churn.departed.append((call.function, call.arguments))
             call.cancel()
     agent._clock._clock = SimulatedClock()  # for the timers that its coroutines start when they are collected
+    if churn.cluster.wire.is_up(agent.name):  # the wire keeps the last process of each host, with that clock
+        churn.departed.append(agent._network)
+        churn.cluster.wire.host(agent.name, agent.address).kill()
 
 
 def _wait_for_node(churn: Churn, agent: MemoryAgent, exists: bool = True) -> None:

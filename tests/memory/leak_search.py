@@ -27,9 +27,11 @@ CONFIRMING_ITEMS = (2, 4, 6, 8)
 _BATCH = 10
 #: Seconds in which all expires that the workloads leave to expire, unless that takes days.
 _SETTLING_SECONDS = 400
+#: After so many days, gossip has forgotten a failed member.
+_REAPING_DAYS = 4
 #: The days that are skipped, with a minute after each step. A secured agent is removed after a year, and its key is
 #: forgotten a month later.
-_SKIPPED_DAYS = (0, 4, 4, 400, 40)
+_SKIPPED_DAYS = (0, _REAPING_DAYS, _REAPING_DAYS, 400, 40)
 
 
 @contextmanager
@@ -101,6 +103,8 @@ class _Search:
                 self._settle()  # some containers drop their old items when they get a new one
             churn.run_round(scenario.workloads)
             if churn.rounds % _BATCH == 0 and churn.rounds < rounds:
+                if scenario.skips_time:  # each round would take longer while gossip lists thousands of failed members
+                    self._skip(_REAPING_DAYS)
                 self._find_cycles()
         limits = {agent.agent.budget: agent.agent.budget.bytes_max for agent in self._agents}
         for budget in limits:
@@ -113,13 +117,16 @@ class _Search:
         return census
 
     def _settle(self) -> None:
-        cluster = self._churn.cluster
         if not self._scenario.skips_time:
-            cluster.advance(_SETTLING_SECONDS)
+            self._churn.cluster.advance(_SETTLING_SECONDS)
             return
         for days in _SKIPPED_DAYS:
-            cluster.clock.now += days * 24 * 3600
-            cluster.advance(65)
+            self._skip(days)
+
+    def _skip(self, days: int) -> None:
+        cluster = self._churn.cluster
+        cluster.clock.now += days * 24 * 3600
+        cluster.advance(65)
 
     def _find_cycles(self) -> None:
         if self._scenario.has_faults:

@@ -41,6 +41,7 @@ def _with_acls() -> Churn:
         "telemetry": {"prometheus_retention_time": "1m"},
         "recursors": ["192.0.2.53"],
         "limits": {"http_max_conns_per_client": 1000},
+        "cache": {"max_bytes": 4 << 20},  # each search for cycles visits all entries
     }
     cluster = MemoryCluster(datacenters=("dc1", "dc2", "other"), configuration=configuration)
     follower, client = cluster.add(), cluster.add(server=False)

@@ -417,6 +417,15 @@ class ProcessTests(WireCase):
         self.failureResultOf(failing, ConnectionRefusedError)
         self.failureResultOf(self.b.listen("tcp:1", Sides()), CannotListenError)
 
+    def test_killedWhileConnecting(self) -> None:
+        """A killed process does not repeat its attempt to connect, which no timeout would end."""
+        self.wire.part(["a"], ["b"])
+        self.dial()
+        self.clocks["a"].end()
+        self.a.kill()
+        self.clock.advance(60)
+        self.assertEqual(self.clock.getDelayedCalls(), [])
+
     def test_silent(self) -> None:
         """A machine without power sends nothing, and has no old connections after the restart."""
         here, _ = self.connect()

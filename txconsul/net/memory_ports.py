@@ -213,6 +213,8 @@ class MemoryConnectionAttempt:
 
     def _send_syn(self) -> None:
         wire, network = self._network.wire, self._network
+        if self._attempts and not network.alive:  # its timeout has ended with the process
+            return
         name = network.host_at(self._host) if self._host else network.name
         if name is not None:
             wire.clock.callLater(wire.stream_delay(network.name, name), self._arrive, name)
