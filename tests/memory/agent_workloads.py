@@ -44,9 +44,9 @@ def _wait_for_node(churn: Churn, agent: MemoryAgent, exists: bool = True) -> Non
     churn.cluster.until(lambda: bool(churn.ok("GET", f"catalog/node/{agent.name}")) == exists, 60)
 
 
-def _has_vote(churn: Churn, agent: MemoryAgent) -> bool:
+def _is_in_raft(churn: Churn, agent: MemoryAgent, is_voter: bool = True) -> bool:
     servers = churn.ok("GET", "operator/raft/configuration")["Servers"]
-    return any(server["Node"] == agent.name and server["Voter"] for server in servers)
+    return any(server["Node"] == agent.name and server["Voter"] == is_voter for server in servers)
 
 
 def clients(churn: Churn) -> None:
@@ -67,7 +67,7 @@ def servers(churn: Churn) -> None:
     """A server joins and leaves. A read replica fails, and is removed from Raft."""
     server = _start(churn, "server", server=True, retry_join=["server1"])
     replica = _start(churn, "replica", server=True, read_replica=True, retry_join=["server1"])
-    churn.cluster.until(lambda: _has_vote(churn, server), 60)
+    churn.cluster.until(lambda: _is_in_raft(churn, server) and _is_in_raft(churn, replica, is_voter=False), 60)
     replica.kill()
     churn.ok("DELETE", f"operator/raft/peer?id={replica.node_id}")
     churn.ok("PUT", f"agent/force-leave/{replica.name}")
@@ -98,7 +98,7 @@ def invited_clients(churn: Churn) -> None:
 def invited_servers(churn: Churn) -> None:
     """A server joins with an invitation, and is removed."""
     server = _start(churn, "server", churn.ok("PUT", "invitation", {"Role": "server"})["Invitation"], server=True)
-    churn.cluster.until(lambda: _has_vote(churn, server), 60)
+    churn.cluster.until(lambda: _is_in_raft(churn, server), 60)
     churn.ok("DELETE", f"operator/agent/{server.name}")
     _wait_for_node(churn, server, exists=False)
     churn.cluster.advance(5)
