@@ -23,7 +23,7 @@ from statistics import geometric_mean, median
 from benchmarks.agents import raise_file_limit
 from benchmarks.load import Load
 from benchmarks.report import format_spread, print_header, print_row
-from benchmarks.routes_cluster import CONNECTIONS, Cluster
+from benchmarks.routes_cluster import CONNECTIONS, ProcessCluster
 from benchmarks.routes_workloads import REPLICATION_SECONDS, Workload, workloads
 from benchmarks.secured import RequestFailed, empty_datacenter
 
@@ -33,7 +33,7 @@ ROUND_SECONDS = 0.5
 TRAILING_SECONDS = 0.03
 
 
-async def run_round(cluster: Cluster, workload: Workload, numbers: range) -> Load:
+async def run_round(cluster: ProcessCluster, workload: Workload, numbers: range) -> Load:
     """Run one operation for each number."""
     async with workload.prepare(cluster, numbers) as run:
         await asyncio.sleep(TRAILING_SECONDS)
@@ -45,7 +45,7 @@ async def run_round(cluster: Cluster, workload: Workload, numbers: range) -> Loa
     return Load(len(numbers), 0, used, rate)
 
 
-async def measure(clusters: Sequence[Cluster], workload: Workload, first: int, rounds: int) -> list[list[Load]]:
+async def measure(clusters: Sequence[ProcessCluster], workload: Workload, first: int, rounds: int) -> list[list[Load]]:
     """
     Run a short round that is not counted, and then the others. All clusters get the same operations.
 
@@ -64,7 +64,7 @@ async def measure(clusters: Sequence[Cluster], workload: Workload, first: int, r
     return results
 
 
-async def measure_all(clusters: Sequence[Cluster], chosen: Sequence[Workload], rounds: int) -> int:
+async def measure_all(clusters: Sequence[ProcessCluster], chosen: Sequence[Workload], rounds: int) -> int:
     """Fill the clusters, and print the table. @return: the number of workloads that failed."""
     for cluster in clusters:
         await cluster.fill()
@@ -111,7 +111,7 @@ def main() -> int:
         clusters = []
         for program in ("", options.beside) if options.beside else ("",):
             datacenter = stack.enter_context(empty_datacenter(program, first_address=1 + 10 * len(clusters)))
-            clusters.append(Cluster(datacenter, options.keys, options.services, options.copies))
+            clusters.append(ProcessCluster(datacenter, options.keys, options.services, options.copies))
         return int(asyncio.run(measure_all(clusters, chosen, options.rounds)) > 0)
 
 

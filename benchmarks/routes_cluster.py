@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import closing
-from typing import Any
+import socket
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, closing, contextmanager
+from typing import Any, Protocol
 
-from benchmarks.agents import DEADLINE_SECONDS, HTTP_PORT
+from benchmarks.agents import DEADLINE_SECONDS, DNS_PORT, HTTP_PORT
 from benchmarks.lifelike import BATCH, set_instance, set_key, set_node
-from benchmarks.secured import HTTPS_PORT, Connection, Datacenter, RequestFailed, SecuredAgent, wait_for
+from benchmarks.secured import HTTPS_PORT, Connection, Datacenter, RequestFailed, wait_for
 from benchmarks.xds_streams import GRPC_PORT
 from tests.api.route_samples import AGENT_DATA, DATA, RULES, Request, path, signing_variables
 
@@ -32,6 +34,15 @@ _RULES += 'query_prefix "near-" { policy = "read" }'
 
 #: Is called with a connection, and with a number that chooses the names.
 Operation = Callable[["Client", int], Awaitable[object]]
+#: Sends a DNS query, and returns its response.
+Exchange = Callable[[bytes], Awaitable[bytes]]
+
+
+class Writer(Protocol):
+    """The sending side of a connection."""
+
+    def write(self, data: bytes) -> None: ...
+    def close(self) -> None: ...
 
 
 class Client:
@@ -41,7 +52,7 @@ class Client:
     @ivar index: the C{X-Consul-Index} of the last response.
     """
 
-    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, token: str) -> None:
+    def __init__(self, reader: asyncio.StreamReader, writer: Writer, token: str) -> None:
         self._reader, self._writer, self._token = reader, writer, token
         self.index = 0
 
@@ -101,52 +112,51 @@ async def run_all(clients: Sequence[Client], operation: Operation, numbers: Iter
             raise result
 
 
-class Cluster:
-    """
-    A server and a client agent in C{dc1}, and a server in C{dc2}, with TLS, encrypted gossip and ACLs.
+def agent_settings(management: str) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the settings of all agents, and the further ones of servers."""
+    tokens = dict.fromkeys(("initial_management", "agent", "replication"), management)
+    common = {
+        "limits": {"http_max_conns_per_client": 8000},
+        "log_level": "warn",
+        "primary_datacenter": "dc1",
+        "telemetry": {"prometheus_retention_time": "60s"},
+    }
+    return common, {
+        "acl": {"enabled": True, "default_policy": "deny", "enable_token_replication": True, "tokens": tokens},
+        "connect": {"ca_config": {"csr_max_per_second": 0}},
+    }
 
+
+class Cluster(ABC):
+    """
+    A server and a client agent in C{dc1}, and a server in C{dc2}, with ACLs.
+
+    @ivar server: its address, like C{client} and C{far_server}.
     @ivar token: the secret of the token that measured requests have.
     @ivar copies: how often the data of the samples exists, with other names.
     """
 
-    def __init__(self, datacenter: Datacenter, keys: int, services: int, copies: int) -> None:
+    def __init__(self, addresses: Iterable[str], management: str, keys: int, services: int, copies: int) -> None:
+        self.server, self.client, self.far_server = addresses
         self.keys, self.services, self.copies = keys, services, copies
         self.nodes = max(INSTANCES, services // 2)
-        self.management = root = datacenter.management
-        tokens = {"initial_management": root, "agent": root, "replication": root}
-        acl = {"enabled": True, "default_policy": "deny", "enable_token_replication": True}
-        settings: dict[str, Any] = {
-            "ports": {"http": HTTP_PORT, "https": HTTPS_PORT, "grpc": GRPC_PORT, "grpc_tls": GRPC_PORT + 1},
-            "limits": {"http_max_conns_per_client": 8000},
-            "log_level": "warn",
-            "primary_datacenter": "dc1",
-            "telemetry": {"prometheus_retention_time": "60s"},
-        }
-        server = {"server": True, "retry_join": [], "acl": {**acl, "tokens": tokens}, **settings}
-        server["connect"] = {"ca_config": {"csr_max_per_second": 0}}
-        self.server = datacenter.add_agent(1, **server)
-        self.client = datacenter.add_agent(1, server=False, agent_token=root, **settings)
-        self.far_server = datacenter.add_agent(1, datacenter="dc2", retry_join_wan=[self.server.host], **server)
-        self.agents = datacenter.agents
-        with closing(Connection(self.client.host, None, root)) as api:
-            wait_for(lambda: api.put("kv/app/0", b"x"), "the first write", 120)
-            api.put("acl/policy", {"Name": "application", "Rules": _RULES})
-            self.token: str = api.put("acl/token", {"Policies": [{"Name": "application"}]})["SecretID"]
-            api.put("agent/token/dns", {"Token": self.token})
-            wait_for(lambda: api.put("kv/app/0?dc=dc2", b"x", self.token), "a write in dc2", 120)
+        self.management = management
+        self.token = "5ec2e700-0000-4000-8000-00000000a991"
         self._variables = {**signing_variables(), "$LIMITED": self.token}
 
-    def cpu_seconds(self) -> list[float]:
-        """The CPU time of each agent since its start."""
-        return [agent.cpu_seconds() for agent in self.agents]
+    @abstractmethod
+    async def open_connection(self, agent: str, port: int) -> tuple[asyncio.StreamReader, Writer]:
+        """Connect to a port of an agent."""
 
-    async def connect(self, agent: SecuredAgent, token: str, count: int = CONNECTIONS) -> list[Client]:
-        """Open connections."""
-        return [
-            Client(*await asyncio.open_connection(agent.host, HTTP_PORT, limit=1 << 20), token) for _ in range(count)
-        ]
+    @abstractmethod
+    def dns_client(self) -> AbstractContextManager[Exchange]:
+        """Open a UDP port for queries to the client agent."""
 
-    async def prepare(self, agent: SecuredAgent, operation: Operation, numbers: Iterable[int]) -> None:
+    async def connect(self, agent: str, token: str, count: int = CONNECTIONS) -> list[Client]:
+        """Open HTTP connections."""
+        return [Client(*await self.open_connection(agent, HTTP_PORT), token) for _ in range(count)]
+
+    async def prepare(self, agent: str, operation: Operation, numbers: Iterable[int]) -> None:
         """Run operations that are not measured, with the management token."""
         clients = await self.connect(agent, self.management)
         try:
@@ -170,7 +180,12 @@ class Cluster:
         return method, vary(target), vary(body if isinstance(body, str) else json.dumps(body) if body else "").encode()
 
     async def fill(self) -> None:
-        """Write the keys, the services, and the copies of the samples' data."""
+        """Write the token, the keys, the services, and the copies of the samples' data."""
+        (api,) = await self.connect(self.client, self.management, 1)
+        with closing(api):
+            await api.request("PUT", "acl/policy", {"Name": "application", "Rules": _RULES})
+            await api.request("PUT", "acl/token", {"SecretID": self.token, "Policies": [{"Name": "application"}]})
+            await api.request("PUT", "agent/token/dns", {"Token": self.token})
         keys = [set_key(number) for number in range(self.keys)]
         nodes = [set_node(number) for number in range(self.nodes)]
         numbers = range(self.services * INSTANCES)
@@ -184,6 +199,49 @@ class Cluster:
                 is_single |= request[1].startswith("acl/")
                 await self._write_copies(agent, request, 1 if is_single else copies)
 
+    async def _apply(self, server: str, operations: Sequence[object]) -> None:
+        starts = range(0, len(operations), BATCH)
+        await self.prepare(server, lambda api, at: api.request("PUT", "txn", operations[at : at + BATCH]), starts)
+
+    async def _write_copies(self, agent: str, request: Request, copies: int) -> None:
+        await self.prepare(agent, lambda api, number: api.request(*self.varied(request, number)), range(copies))
+
+
+class ProcessCluster(Cluster):
+    """A cluster of processes, with TLS and encrypted gossip."""
+
+    def __init__(self, datacenter: Datacenter, keys: int, services: int, copies: int) -> None:
+        root = datacenter.management
+        common, of_servers = agent_settings(root)
+        common["ports"] = {"http": HTTP_PORT, "https": HTTPS_PORT, "grpc": GRPC_PORT, "grpc_tls": GRPC_PORT + 1}
+        of_servers |= {"server": True, "retry_join": [], **common}
+        server = datacenter.add_agent(1, **of_servers)
+        client = datacenter.add_agent(1, server=False, agent_token=root, **common)
+        far_server = datacenter.add_agent(1, datacenter="dc2", retry_join_wan=[server.host], **of_servers)
+        super().__init__((server.host, client.host, far_server.host), root, keys, services, copies)
+        self._agents = datacenter.agents
+        with closing(Connection(client.host, None, root)) as api:
+            wait_for(lambda: api.put("kv/app/0", b"x"), "the first write", 120)
+            wait_for(lambda: api.put("kv/app/0?dc=dc2", b"x"), "a write in dc2", 120)
+
+    async def open_connection(self, agent: str, port: int) -> tuple[asyncio.StreamReader, Writer]:
+        return await asyncio.open_connection(agent, port, limit=1 << 20)
+
+    @contextmanager
+    def dns_client(self) -> Iterator[Exchange]:
+        def exchange(query: bytes) -> Awaitable[bytes]:
+            udp.send(query)
+            return asyncio.get_running_loop().sock_recv(udp, 4096)
+
+        with socket.socket(type=socket.SOCK_DGRAM) as udp:
+            udp.setblocking(False)
+            udp.connect((self.client, DNS_PORT))
+            yield exchange
+
+    def cpu_seconds(self) -> list[float]:
+        """Return the CPU time of each agent since its start."""
+        return [agent.cpu_seconds() for agent in self._agents]
+
     async def settle(self, seconds: float) -> None:
         """Wait until the agents have been idle for so long: work in the background, such as replication, has ended."""
         for _ in range(int(5 * DEADLINE_SECONDS / seconds)):
@@ -192,10 +250,3 @@ class Cluster:
             if sum(self.cpu_seconds()) - before < IDLE_SHARE * seconds:
                 return
         raise TimeoutError("the agents are still busy")
-
-    async def _apply(self, server: SecuredAgent, operations: Sequence[object]) -> None:
-        starts = range(0, len(operations), BATCH)
-        await self.prepare(server, lambda api, at: api.request("PUT", "txn", operations[at : at + BATCH]), starts)
-
-    async def _write_copies(self, agent: SecuredAgent, request: Request, copies: int) -> None:
-        await self.prepare(agent, lambda api, number: api.request(*self.varied(request, number)), range(copies))

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from typing import NamedTuple
 
-from benchmarks.agents import DEADLINE_SECONDS, DNS_PORT
+from benchmarks.agents import DEADLINE_SECONDS
 from benchmarks.lifelike import dns_query, set_check
-from benchmarks.routes_cluster import CONNECTIONS, INSTANCES, Client, Cluster, Operation, run_all
+from benchmarks.routes_cluster import CONNECTIONS, INSTANCES, Client, Cluster, Operation, Writer, run_all
 from benchmarks.secured import RequestFailed
-from benchmarks.xds_streams import Stream
+from benchmarks.xds_streams import GRPC_PORT, SidecarProtocol
 from tests.api.route_samples import SAMPLES, Sample
 
 #: Blocking queries that are open at once.
@@ -135,15 +134,11 @@ def _dns(form: str, type: int, type_name: str) -> Workload:
             )
 
         queries = iter([dns_query(name(number), type) for number in numbers])
-        loop = asyncio.get_running_loop()
 
         async def ask() -> None:
-            with socket.socket(type=socket.SOCK_DGRAM) as udp:
-                udp.setblocking(False)
-                udp.connect((cluster.client.host, DNS_PORT))
+            with cluster.dns_client() as exchange:
                 for query in queries:
-                    udp.send(query)
-                    response = await asyncio.wait_for(loop.sock_recv(udp, 4096), DEADLINE_SECONDS)
+                    response = await asyncio.wait_for(exchange(query), DEADLINE_SECONDS)
                     if not int.from_bytes(response[6:8]):
                         raise RequestFailed(f"no answer to {query[12:]!r}")
 
@@ -249,14 +244,17 @@ def _far_read(cluster: Cluster, numbers: range) -> AbstractAsyncContextManager[R
 @asynccontextmanager
 async def _proxies(cluster: Cluster, numbers: range) -> AsyncIterator[Run]:
     """Register a sidecar with three upstreams, and read its configuration up to the listeners."""
-    streams: list[Stream] = []
+    writers: list[Writer] = []
 
-    def read_listeners(id: str) -> None:
-        streams.append(stream := Stream(cluster.client.host, id, cluster.token))
-        stream.socket.settimeout(DEADLINE_SECONDS)
-        stream.awaited = b"public_listener"
-        while stream.awaited:
-            stream.read()
+    async def read_listeners(id: str) -> None:
+        reader, writer = await cluster.open_connection(cluster.client, GRPC_PORT)
+        writers.append(writer)
+        sidecar = SidecarProtocol(cluster.client, id, cluster.token)
+        sidecar.awaited = b"public_listener"
+        writer.write(sidecar.data_to_send())
+        while sidecar.awaited:
+            sidecar.receive(await reader.read(1 << 16))
+            writer.write(sidecar.data_to_send())
 
     async def configure(api: Client, number: int) -> None:
         names = [f"web{(number + step) % cluster.copies}" for step in range(3)]
@@ -264,12 +262,12 @@ async def _proxies(cluster: Cluster, numbers: range) -> AsyncIterator[Run]:
         proxy = {"DestinationServiceName": f"web-app{number}", "LocalServicePort": 80, "Upstreams": upstreams}
         body = {"Kind": "connect-proxy", "Name": f"web-sidecar{number}", "Port": 21000, "Proxy": proxy}
         await api.request("PUT", "agent/service/register", body)
-        await asyncio.to_thread(read_listeners, f"web-sidecar{number}")
+        await asyncio.wait_for(read_listeners(f"web-sidecar{number}"), DEADLINE_SECONDS)
 
     async with _measured(cluster, configure, numbers) as run:
         yield run
-    for stream in streams:
-        stream.socket.close()
+    for writer in writers:
+        writer.close()
     remove = "agent/service/deregister/web-sidecar%d"
     await cluster.prepare(cluster.client, lambda api, number: api.request("PUT", remove % number), numbers)
 

@@ -36,17 +36,15 @@ SHARED = "shared"
 IDLE_SECONDS = 0.5
 
 
-class Stream:
+class SidecarProtocol:
     """
-    The stream of one sidecar.
+    What one sidecar sends on its stream, without a socket.
 
     @ivar awaited: a text that it waits for in a response; empty when that has arrived.
     """
 
     def __init__(self, host: str, id: str, token: str = "") -> None:
         self.awaited = b""
-        self.socket = socket.create_connection((host, GRPC_PORT))
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._buffer = b""
         self._has_secrets = False
         self._http = H2Connection()
@@ -56,11 +54,14 @@ class Stream:
         self._http.send_headers(1, [*start.items(), ("te", "trailers"), ("content-type", "application/grpc")])
         for url in (CLUSTER, LISTENER):
             self._send(url, node={"id": id, "cluster": id})
-        self.socket.sendall(self._http.data_to_send())
 
-    def read(self) -> None:
-        """Handle the data that has arrived."""
-        if not (data := self.socket.recv(1 << 16)):
+    def data_to_send(self) -> bytes:
+        """Return the bytes for the agent."""
+        return self._http.data_to_send()
+
+    def receive(self, data: bytes) -> None:
+        """Handle bytes from the agent."""
+        if not data:
             raise SystemExit("the agent has closed a connection")
         for event in self._http.receive_data(data):
             if isinstance(event, DataReceived):
@@ -71,7 +72,6 @@ class Stream:
         while len(self._buffer) >= (end := 5 + int.from_bytes(self._buffer[1:5])):
             message, self._buffer = self._buffer[5:end], self._buffer[end:]
             self._handle(message)
-        self.socket.sendall(self._http.data_to_send())
 
     def _handle(self, message: bytes) -> None:
         response = parse_message(RESPONSE, message)
@@ -89,6 +89,21 @@ class Stream:
     def _send(self, url: str, **fields: object) -> None:
         data = encode_message("DeltaDiscoveryRequest", type_url=url, **fields)
         self._http.send_data(1, b"\0" + len(data).to_bytes(4) + data)
+
+
+class Stream(SidecarProtocol):
+    """The stream of one sidecar, on a socket."""
+
+    def __init__(self, host: str, id: str, token: str = "") -> None:
+        super().__init__(host, id, token)
+        self.socket = socket.create_connection((host, GRPC_PORT))
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.socket.sendall(self.data_to_send())
+
+    def read(self) -> None:
+        """Handle the data that has arrived."""
+        self.receive(self.socket.recv(1 << 16))
+        self.socket.sendall(self.data_to_send())
 
 
 class Sidecars:

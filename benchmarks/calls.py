@@ -1,0 +1,130 @@
+"""
+Python calls of all agents together, for one operation of each workload of `benchmarks.routes`.
+
+    python -m benchmarks.calls [--only REGEXP] [--functions] [--record]
+
+The agents run in memory, with ACLs and without TLS, so each run gives the same numbers. Calls of libraries count, and so
+does each step of a generator. Functions in C, and the simulated network, disk and clock, do not count. A number is the
+median of three rounds, so that it does not depend on when periodic work is due.
+
+The exit status is 3 if a workload needs 10 % more calls than `calls.json` has recorded. Those numbers hold for
+CPython 3.11 and a run of all workloads, since earlier ones fill caches.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import cProfile
+import gc
+import json
+import os
+import re
+import sys
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from statistics import median
+
+from benchmarks.calls_cluster import SimulatedCluster
+from benchmarks.report import ABOVE_LIMIT, print_header, print_row
+from benchmarks.routes import TRAILING_SECONDS
+from benchmarks.routes_cluster import CONNECTIONS
+from benchmarks.routes_workloads import REPLICATION_SECONDS, Workload, workloads
+
+#: For each workload, the calls of release 0.3.0 (commit c9d6bc7f), and those of today.
+RECORDED = Path(__file__).with_name("calls.json")
+GROWTH_MAX = 1.1
+ROUNDS = 3
+#: The operations of one round.
+OPERATIONS = 2 * CONNECTIONS
+#: There are enough services and copies of the samples' data that no name occurs twice in a workload.
+NAMES = CONNECTIONS + ROUNDS * OPERATIONS
+_NOT_COUNTED = re.compile(
+    r"/(benchmarks/\w+|asyncio/\w+|cProfile|txconsul/(testing/\w+|\w+/memory(_ports|_stream)?))\.py$"
+)
+
+#: The calls of each function, for one operation.
+Calls = Counter[str]
+
+
+async def count_round(cluster: SimulatedCluster, workload: Workload, numbers: range) -> Calls:
+    """Run one operation for each number."""
+    profiler = cProfile.Profile(subcalls=False, builtins=False)
+    async with workload.prepare(cluster, numbers) as run:
+        await asyncio.sleep(TRAILING_SECONDS)
+        with cluster.profiled(profiler):
+            await run()
+            await asyncio.sleep(REPLICATION_SECONDS if workload.is_replicated else TRAILING_SECONDS)
+    calls: Calls = Counter()
+    for entry in profiler.getstats():
+        if not _NOT_COUNTED.search(file := entry.code.co_filename):
+            calls[f"{'/'.join(file.split('/')[-2:])} {entry.code.co_qualname}"] += entry.callcount / len(numbers)
+    return calls
+
+
+async def count(cluster: SimulatedCluster, workload: Workload, first: int) -> Calls:
+    """Run a short round that is not counted, then the others, and return the middle one."""
+    numbers = range(first, first + min(CONNECTIONS, workload.most))
+    await count_round(cluster, workload, numbers)
+    rounds = []
+    for _ in range(ROUNDS):
+        numbers = range(numbers.stop, numbers.stop + min(OPERATIONS, workload.most))
+        rounds.append(await count_round(cluster, workload, numbers))
+    return sorted(rounds, key=Counter.total)[ROUNDS // 2]
+
+
+def count_all(chosen: Sequence[Workload]) -> Iterator[tuple[str, Calls]]:
+    """Fill a cluster, and yield the name and the calls of each workload."""
+    cluster = SimulatedCluster(keys=1000, services=NAMES, copies=NAMES)
+    gc.disable()  # it would run finalizers at any time
+    with asyncio.Runner(loop_factory=cluster.new_loop) as runner:
+        runner.run(cluster.fill())
+        runner.run(asyncio.sleep(10))
+        for position, workload in enumerate(chosen):
+            yield workload.name, runner.run(count(cluster, workload, position * 10_007))
+
+
+def find_excesses(totals: Mapping[str, int], recorded: Mapping[str, int]) -> list[str]:
+    """Describe each workload that needs too many calls, or has no recorded number."""
+    return [
+        f"{name} needs {total} calls; recorded: {recorded.get(name, 'none')}"
+        for name, total in totals.items()
+        if total >= recorded.get(name, 0) * GROWTH_MAX
+    ]
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    choice = parser.add_mutually_exclusive_group()
+    choice.add_argument("--only", metavar="REGEXP", default="", help="only the workloads whose names match")
+    choice.add_argument("--record", action="store_true", help=f"write the numbers to {RECORDED.name}")
+    parser.add_argument("--functions", action="store_true", help="also print the calls of each function")
+    options = parser.parse_args()
+    if not (chosen := [workload for workload in workloads() if re.search(options.only, workload.name)]):
+        parser.error(f"no workload's name matches {options.only}")
+    if os.environ.get("PYTHONHASHSEED") != "1":  # the order of sets must be the same in each run
+        os.execve(sys.executable, sys.orig_argv, {**os.environ, "PYTHONHASHSEED": "1"})
+    rows = json.loads(RECORDED.read_text())
+    released, recorded = ({name: row[column] for name, row in rows.items() if row[column]} for column in (0, 1))
+    totals = {}
+    print_header("work", "calls", "recorded", "0.3.0")
+    for name, calls in count_all(chosen):
+        totals[name] = round(calls.total())
+        print_row(f"`{name}`", totals[name], recorded.get(name, "-"), released.get(name, "-"))
+        for function, number in calls.most_common() if options.functions else ():
+            print_row(f"- {function}", f"{number:.2f}", "", "")
+    if options.only:
+        return 0
+    print_row(f"**median of {len(totals)}**", *(median(column.values()) for column in (totals, recorded, released)))
+    if options.record:
+        lines = [f"  {json.dumps(name)}: {json.dumps([released.get(name), total])}" for name, total in totals.items()]
+        RECORDED.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+    elif excesses := find_excesses(totals, recorded):
+        print(*excesses, sep="\n", file=sys.stderr)
+        return ABOVE_LIMIT
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
