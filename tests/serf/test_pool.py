@@ -91,6 +91,14 @@ class MemberTests(SerfCase):
         pool.run(60.0)
         self.assertEqual(pool.status("n4"), {MemberStatus.LEFT})
 
+    def test_lostLeaveIntent(self) -> None:
+        """A node has not failed if only its last message arrives. A server would keep its vote otherwise."""
+        pool = self.pool(3)
+        node = pool.nodes["n1"]
+        pool.do(node, lambda: node.swim.leave(pool.now, None))
+        pool.run(5.0)
+        self.assertEqual(self.events(pool, "n0", "n1"), [EventKind.JOIN, EventKind.LEAVE])
+
     def test_leaveAlone(self) -> None:
         """A single node leaves immediately."""
         pool = self.pool(1)

@@ -169,16 +169,17 @@ class MemberStates:
         self._index_role(known)
         return known.member
 
-    def mark_gone(self, name: str, now: float) -> Member | None:
+    def mark_gone(self, name: str, now: float, has_left: bool = False) -> Member | None:
         """
         Mark a member as left if it has announced that, otherwise as failed.
 
+        @param has_left: the member has declared itself dead, which shows that its leave intent was lost or is late.
         @return: the member as left or failed; None if that is not new.
         """
         known = self._known.get(name)
         if known is None or known.member.status not in (MemberStatus.LEAVING, MemberStatus.ALIVE):
             return None
-        left = known.member.status is MemberStatus.LEAVING
+        left = has_left or known.member.status is MemberStatus.LEAVING
         known.member = replace(known.member, status=MemberStatus.LEFT if left else MemberStatus.FAILED)
         known.gone_at, known.guessed = now, False
         (self.left if left else self.failed)[name] = None

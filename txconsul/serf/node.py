@@ -421,7 +421,7 @@ class SerfNode:
             if changed is not None:
                 self._emit(MemberEvent(EventKind.UPDATE, changed))
         else:
-            gone = self.members.mark_gone(member.name, now)
+            gone = self.members.mark_gone(member.name, now, has_left=member.status is MemberStatus.LEFT)
             if gone is not None:
                 kind = EventKind.LEAVE if gone.status is MemberStatus.LEFT else EventKind.FAILED
                 self._emit(MemberEvent(kind, gone))
