@@ -53,6 +53,7 @@ OPTIONAL = {
     "StoredItems._is_registered": "it chooses what is stored, once the services are loaded",
     "StoredTokens.cached": "without it, no token is stored",
     "Stores.verify_archive": "the default verifies too, in this process",
+    "TokenAuthorizer.may": "the default denies, and the constructor replaces it by that of the token's rules",
     "Watch.verify": "it belongs to the client library, which guards nothing",
     "Wire.paused": "it belongs to the network in memory",
     "context.verify_mode": "it is a number of Python's ssl module",

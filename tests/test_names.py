@@ -63,7 +63,7 @@ def wire_names() -> list[str]:
     for module in walk_packages(txconsul.__path__, "txconsul."):
         if not module.name.endswith("__main__"):
             import_module(module.name)
-    found = {f"method {method.wire or method.name}" for method in METHODS}
+    found = {f"method {method.wire_name}" for method in METHODS}
     found |= {f"{what} {one.value}: {one.name}" for what, numbers in NUMBERS.items() for one in numbers}
     for record in _records():
         # The snapshots of proxies are never sent or stored.

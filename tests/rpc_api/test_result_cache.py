@@ -18,7 +18,7 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.query import Context, QueryOptions
 from txconsul.rpc_api.bodies import IndexedReply
 from txconsul.rpc_api.methods import CALLED
-from txconsul.rpc_api.result_cache import PendingRead, ResultCache
+from txconsul.rpc_api.result_cache import PendingRead, ResultCache, cached_reply
 from txconsul.rpc_api.result_chunks import HEADER, NO_CHUNKS, encode_changes
 from txconsul.sized_cache import Budget
 from txconsul.steps import finish
@@ -57,9 +57,7 @@ class ResultCacheTests(SynchronousTestCase):
 
     def start(self, request: ServiceSpecificRequest = WEB, token: str = "a", method: str = HEALTH) -> PendingRead:
         """Start a call."""
-        read = self.cache.start(method, request, token)
-        assert read is not None
-        return read
+        return self.cache.start(cached_reply(method), method, request, token)
 
     def call(
         self,

@@ -9,7 +9,7 @@ Source: Consul's documentation of ACL rules; C{/v1/internal/acl/authorize}.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable
 from functools import cache
 
 from txconsul.acl.policy_merge import merge_policies
@@ -38,51 +38,29 @@ INSTEAD = {"mesh": "operator", "peering": "operator"}
 
 
 class _Names:
-    """The rules for one type of resource."""
+    """
+    The rules for one type of resource.
 
-    __slots__ = ("_exact", "_lengths", "_prefixes")
+    @ivar exact: the permissions by name; C{prefixes}: by prefix.
+    @ivar lengths: those of the prefixes, the longest first.
+    """
+
+    __slots__ = ("exact", "lengths", "prefixes")
 
     def __init__(
         self, exact: Iterable[ACLRule], prefixes: Iterable[ACLRule], verb_of: Callable[[ACLRule], str]
     ) -> None:
-        self._exact = {rule.name: _GRANTS[verb_of(rule).lower()] for rule in exact}
-        self._prefixes = {rule.name: _GRANTS[verb_of(rule).lower()] for rule in prefixes}
-        self._lengths = tuple(sorted({len(name) for name in self._prefixes}, reverse=True))
+        self.exact = {rule.name: _GRANTS[verb_of(rule).lower()] for rule in exact}
+        self.prefixes = {rule.name: _GRANTS[verb_of(rule).lower()] for rule in prefixes}
+        self.lengths = tuple(sorted({len(name) for name in self.prefixes}, reverse=True))
 
-    def may_name(self, verb: str, name: str, exact: bool = True) -> bool | None:
-        """
-        Return whether the rules allow this for a name; None if no rule applies.
-
-        @param exact: whether a rule for this very name counts, or only those for prefixes.
-        """
-        if exact and name in self._exact:
-            return verb in self._exact[name]
-        for length in self._lengths:
-            permission = self._prefixes.get(name[:length])
-            if permission is not None:
-                return verb in permission
-        return None
-
-    def under(self, verb: str, prefix: str) -> bool | None:
-        """Return whether the rules allow this for every name with a prefix."""
-        rule = self.may_name(verb, prefix, exact=False)
-        if rule is False or not all(verb in permission for name, permission in self._all() if name.startswith(prefix)):
-            return False
-        return rule
-
-    def any(self, verb: str, prefix: str) -> bool | None:
-        """Return whether the rules allow this for at least one name with a prefix."""
-        if any(verb in permission and name.startswith(prefix) for name, permission in self._all()):
-            return True
-        return self.may_name(verb, prefix, exact=False)
-
-    def names(self) -> tuple[Collection[str], Collection[str]]:
-        """The names that have a rule of their own, and the prefixes with a rule."""
-        return self._exact, self._prefixes
-
-    def _all(self) -> Iterator[tuple[str, frozenset[str]]]:
-        yield from self._exact.items()
-        yield from self._prefixes.items()
+    def has_rule_below(self, prefix: str, verb: str, allows: bool) -> bool:
+        """Return whether any rule whose name has a prefix allows a verb, or with C{allows=False} denies it."""
+        for rules in (self.exact, self.prefixes):
+            for name, permissions in rules.items():
+                if (verb in permissions) is allows and name.startswith(prefix):
+                    return True
+        return False
 
 
 def _access(rule: ACLRule) -> str:
@@ -126,41 +104,49 @@ class PolicyAuthorizer:
         )
         self.writes_service = self.may_some(WRITE, "service")
 
-    def may(self, verb: str, resource: str, name: str | bytes = "") -> bool:
+    def may(self, verb: str, resource: str, name: str | bytes = "", exact: bool = True) -> bool:
         """
         Return whether the token has a permission (C{verb}) for one resource, by its type and name.
 
         @param verb: C{read} or C{write}; for keys also C{list} and L{WRITE_PREFIX}.
         @param resource: the resource type: one of L{CLUSTER_WIDE} or L{NAMED}, or an C{intention}.
         @param name: the name of the resource; ignored for cluster-wide ones.
+        @param exact: whether a rule for this very name counts, or only those for its prefixes.
         @raise BadRequest: the resource type does not exist, or does not support the verb.
         """
         if isinstance(name, bytes):
             name = name.decode("utf-8", "surrogateescape")
         names = self._named.get(resource)
-        if names is not None and verb in _VERBS and name != ANY_NAME:  # the common case
-            allowed = names.may_name(verb, name)
-            return self.default if allowed is None else allowed
-        permission = verb.lower()
-        if names is None and resource not in CLUSTER_WIDE:
-            raise BadRequest(f"Invalid ACL resource requested: {quote(resource)}")
-        if permission not in (_VERBS_OF_KEYS if resource == "key" else _VERBS):
-            raise BadRequest(f"Invalid access level for {resource} resource: {verb}")
-        if names is None:
-            return self._may_cluster_wide(permission, resource)
-        if permission == WRITE_PREFIX:
-            return self.may_every(WRITE, resource, name)
-        if resource == "intention" and name == ANY_NAME:
-            return self.may_every(WRITE, resource) if permission == WRITE else self.may_some(permission, resource)
-        return self._or_default(names.may_name(permission, name))
+        if names is None or verb not in _VERBS:
+            if names is None and resource not in CLUSTER_WIDE:
+                raise BadRequest(f"Invalid ACL resource requested: {quote(resource)}")
+            if verb.lower() not in (_VERBS_OF_KEYS if resource == "key" else _VERBS):
+                raise BadRequest(f"Invalid access level for {resource} resource: {verb}")
+            verb = verb.lower()
+            if names is None:
+                return self._may_cluster_wide(verb, resource)
+            if verb == WRITE_PREFIX:
+                return self.may_every(WRITE, resource, name)
+        if exact:
+            if name == ANY_NAME and resource == "intention":
+                return self.may_every(WRITE, resource) if verb == WRITE else self.may_some(verb, resource)
+            if name in names.exact:
+                return verb in names.exact[name]
+        for length in names.lengths:
+            permissions = names.prefixes.get(name[:length])
+            if permissions is not None:
+                return verb in permissions
+        return self.default
 
     def may_every(self, verb: str, resource: str, prefix: str = "") -> bool:
         """Return whether the token has a permission for every resource of a type whose name has a prefix."""
-        return self._or_default(self._named[resource].under(verb, prefix))
+        names = self._named[resource]
+        return self.may(verb, resource, prefix, exact=False) and not names.has_rule_below(prefix, verb, allows=False)
 
     def may_some(self, verb: str, resource: str, prefix: str = "") -> bool:
         """Return whether the token has a permission for at least one resource of a type whose name has a prefix."""
-        return self._or_default(self._named[resource].any(verb, prefix))
+        names = self._named[resource]
+        return self.may(verb, resource, prefix, exact=False) or names.has_rule_below(prefix, verb, allows=True)
 
     def may_any_name(self, verb: str, resource: str, prefix: str) -> bool:
         """Like L{may}, to read or write at least one name with a prefix."""
@@ -170,10 +156,8 @@ class PolicyAuthorizer:
 
     def names_with_rules(self, resource: str) -> tuple[Collection[str], Collection[str]]:
         """The names of this type that have a rule of their own, and the prefixes with a rule."""
-        return self._named[resource].names()
-
-    def _or_default(self, allowed: bool | None) -> bool:
-        return self.default if allowed is None else allowed
+        names = self._named[resource]
+        return names.exact, names.prefixes
 
     def _may_cluster_wide(self, verb: str, resource: str) -> bool:
         permission = self._cluster.get(resource)

@@ -52,7 +52,7 @@ class ClientDelegate(ReportingMultiService):
         *,
         pools: Pools,
         routing: Routing,
-        forwarder: RequestForwarder,
+        query_forwarder: RequestForwarder,
         metrics: Metrics,
         budget: Budget,
         is_proxy_token: Callable[[str], bool],
@@ -76,7 +76,8 @@ class ClientDelegate(ReportingMultiService):
             initial_position=None if configuration.disable_coordinates else ORIGIN,
             metrics=metrics,
             budget=budget,
-            forwarder=forwarder,
+            forwarder=routing.forwarder,
+            query_forwarder=query_forwarder,
             other_datacenters=routing.other_datacenters,
             token_resolver=RemoteTokenResolver(
                 self._call_door,
@@ -97,9 +98,8 @@ class ClientDelegate(ReportingMultiService):
             acl_default_allow=configuration.acl.default_policy == "allow",
         )
         if stored_tokens is not None and isinstance(resolver := self.context.token_resolver, RemoteTokenResolver):
-            self.context.forwarder = deleted = DeletedTokens(
-                forwarder, stored_tokens, resolver.renew_stored, self._call_door, self._datacenter
-            )
+            deleted = DeletedTokens(stored_tokens, resolver.renew_stored, self._call_door, self._datacenter)
+            self.context.on_forwarded_error = deleted.on_error
             deleted.setServiceParent(self)
         self.door = Door(self.context, METHODS)
         self.rate_limiters = RateLimiters(configuration, self.door, network.clock.seconds, metrics)

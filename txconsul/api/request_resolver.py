@@ -10,7 +10,6 @@ from __future__ import annotations
 import re
 from bisect import bisect
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from urllib.parse import unquote_to_bytes
 
 from txconsul.api import responses
@@ -174,8 +173,11 @@ class RequestResolver:
             raise MethodNotAllowed(method, ("OPTIONS", *route.methods))
         if route.path.startswith(b"/v1/txconsul/"):
             target = without_false(target)
-        with suppress(BadRequest):  # only the routes that use the options refuse malformed ones
-            target = RequestTarget(target.path, target.query, read_options(target, self._settings.read_defaults))
+        try:
+            options = read_options(target, self._settings.read_defaults)
+        except BadRequest:  # only the routes that use the options refuse malformed ones
+            options = None
+        target = RequestTarget(target.path, target.query, options)
         for parameter, variant in action.variants:
             if parameter in target.query:
                 action = variant
@@ -197,6 +199,8 @@ class RequestResolver:
     def _find(self, verb: bytes, raw: bytes) -> tuple[Route, RequestTarget, bytes]:
         """Parse a target, and find its route and the rest of its path."""
         raw_path, _, query = raw.partition(b"?")
+        if raw_path in self._exact:
+            return self._exact[raw_path], RequestTarget(raw_path, parse_query(query)), b""
         try:
             keep_unprintable = self._settings.keep_unprintable or _changes_existing_object(verb, raw_path)
             target = parse_target(raw, keep_unprintable, self._ends_in_dotted_id(verb, raw_path))

@@ -248,6 +248,10 @@ def read_wait(target: RequestTarget) -> tuple[int, int]:
     return wait, index
 
 
+#: The parameters without which a read has the default options.
+_OPTIONS = frozenset({"wait", "index", "stale", "consistent", "cached", "max_stale", "filter"})
+
+
 def read_options(target: RequestTarget, defaults: ReadDefaults) -> QueryOptions:
     """
     The query options of a read.
@@ -256,7 +260,7 @@ def read_options(target: RequestTarget, defaults: ReadDefaults) -> QueryOptions:
     """
     query = target.query
     discovery = defaults.discovery_max_stale > 0 and target.path.startswith((b"/v1/catalog", b"/v1/health"))
-    if not query and not discovery:
+    if _OPTIONS.isdisjoint(query) and not discovery:
         return DEFAULT
     wait, index = read_wait(target)
     stale = "stale" in query

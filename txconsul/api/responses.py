@@ -120,12 +120,15 @@ def json_value(settings: HTTPSettings, value: object, pretty: bool, head: bytes 
     return HTTPResponse(200, settings.common_head + head + JSON, json_body(settings, value, pretty))
 
 
-def json_body(settings: HTTPSettings, value: object, pretty: bool) -> bytes | Iterator[bytes]:
+def json_body(settings: HTTPSettings, value: object, pretty: bool, is_short: bool = False) -> bytes | Iterator[bytes]:
     """
     The JSON of a value, indented if the client or the configuration asks for it. Long JSON is an iterator of parts.
+
+    @param is_short: the value is known to be short, so its size need not be estimated.
     """
-    if weigh(value) <= PIECE_BYTES:
-        return format_json(settings, json.encode(value), pretty)
+    if is_short or weigh(value) <= PIECE_BYTES:
+        data = json.encode(value)
+        return format_json(settings, data, pretty) if pretty or settings.always_pretty else data
     chunks = pieces(value, pretty or settings.always_pretty, b"\n" if pretty else b"")
     first, second = next(chunks), next(chunks, None)
     # JSON that is made in parts may still be short
@@ -158,7 +161,7 @@ def view_response(
         return cached_json_response(api, call, (to_json, value), lambda: to_json(value), head)
     head = settings.common_head + head + JSON
     form = (to_json, pretty)
-    data = view.derived.get(form) or view.rendering(form, partial(_converted_json, settings, to_json, pretty))
+    data = view.derived.get(form) or view.rendering(form, partial(_converted_json, settings, *form, view.is_short))
     if call.accepts_gzip and (type(data) is not bytes or len(data) >= GZIP_BYTES_MIN):
         data = view.rendering((to_json, pretty, GZIP), partial(_compressed_json, data))
         head += GZIP
@@ -166,9 +169,9 @@ def view_response(
 
 
 def _converted_json(
-    settings: HTTPSettings, to_json: Callable[[V], object], pretty: bool, value: V
+    settings: HTTPSettings, to_json: Callable[[V], object], pretty: bool, is_short: bool, value: V
 ) -> bytes | Iterator[bytes]:
-    return json_body(settings, to_json(value), pretty)
+    return json_body(settings, to_json(value), pretty, is_short)
 
 
 def _compressed_json(data: bytes | Iterable[bytes], value: object) -> bytes | Iterator[bytes]:

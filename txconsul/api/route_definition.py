@@ -195,7 +195,7 @@ def render_nothing(api: API, call: RouteCall, _: object) -> HTTPResponse:
 
 def render_true(api: API, call: RouteCall, _: object) -> HTTPResponse:
     """A response with C{true}, whatever the method returned."""
-    return json_value(api.settings, True, call.pretty)
+    return json_value(api.settings, True, True) if call.pretty else api.true_response
 
 
 def render_id(api: API, call: RouteCall, id: object) -> HTTPResponse:

@@ -55,7 +55,7 @@ class PlainMap(dict[str, Any]):
 
 def encode(value: object) -> bytes:
     """Encode a record, lists and maps of records, or plain values. Other iterables are lists."""
-    plain = to_plain(value)
+    plain = _writers[type(value)](value)
     try:
         return _encoder.encode(plain)
     except (UnicodeEncodeError, UnicodeDecodeError):  # text that is not UTF-8: Go writes U+FFFD
@@ -155,7 +155,7 @@ def _shape_expression(shape: Shape, expression: str) -> str:
         return expression
     if shape.kind in (Kind.LIST, Kind.MAP) and shape.of.kind is Kind.SCALAR and shape.of.of is not float:
         return expression
-    return f"_writers[type({expression})]({expression})"
+    return f"(None if {expression} is None else _writers[type({expression})]({expression}))"
 
 
 #: Converts the values of one type.
@@ -185,18 +185,23 @@ def _identity(value: object) -> object:
     return value
 
 
+#: The encoder takes values of these types as they are.
+_UNCONVERTED = frozenset({str, bytes, int, bool, type(None), msgspec.Raw})
+
+
 def _encode_list(values: Iterable[object]) -> list[object]:
     converted = []
-    for value in values:  # most lists are so short that a comprehension takes longer
-        converted.append(value if type(value) is str else _writers[type(value)](value))
+    for value in values:  # most lists and maps are so short that a comprehension takes longer
+        converted.append(value if type(value) in _UNCONVERTED else _writers[type(value)](value))
     return converted
 
 
 def _encode_map(values: dict[object, object]) -> dict[object, object]:
-    return {
-        _to_string(key) if type(key) is bytes else key: value if type(value) is str else _writers[type(value)](value)
-        for key, value in values.items()
-    }
+    converted = {}
+    for key, value in values.items():
+        name = _to_string(key) if type(key) is bytes else key
+        converted[name] = value if type(value) in _UNCONVERTED else _writers[type(value)](value)
+    return converted
 
 
 _writers = _Writers({PlainMap: _identity})

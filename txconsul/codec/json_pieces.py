@@ -15,7 +15,7 @@ import msgspec
 
 from txconsul.codec.json import PlainMap, encode, indent, to_fields
 from txconsul.records.base import Record
-from txconsul.records.field_declarations import Field, Kind, fields_of
+from txconsul.records.field_declarations import Field, Kind, Shape, fields_of
 
 T = TypeVar("T")
 U = TypeVar("U")
@@ -185,7 +185,10 @@ def _weigh_lazy(value: object) -> int:
 def _weigh_map(value: dict[object, object]) -> int:
     if len(value) > _LIST_MAX:
         return PIECE_BYTES + 1
-    return _FIELD_BYTES * len(value) + sum([_weighers[type(item)](item) for item in value.values()])
+    total = _FIELD_BYTES * len(value)
+    for item in value.values():
+        total += _weighers[type(item)](item)
+    return total
 
 
 def _weigh_list(values: Collection[object]) -> int:
@@ -229,6 +232,12 @@ def _compile_estimator(record: type[Record]) -> _Weigher:
     return compiled
 
 
+def _fixed_size(shape: Shape) -> int:
+    """The estimate for a record that has only scalars; 0 for other types."""
+    fields = fields_of(shape.of) if shape.kind is Kind.RECORD else ()
+    return _FIELD_BYTES * len(fields) if all(field.shape.kind is Kind.SCALAR for field in fields) else 0
+
+
 def _size_expression(field: Field) -> str:
     """The expression for a field's size; empty for one that is usually short."""
     kind, of, _ = field.shape
@@ -239,5 +248,9 @@ def _size_expression(field: Field) -> str:
         return f"(len({value}) if {value} else 0)"
     if kind in (Kind.LIST, Kind.MAP) and of.kind is Kind.SCALAR:
         return f"(len({value}) * {_FIELD_BYTES} if {value} else 0)"
+    if size := _fixed_size(field.shape):
+        return f"(0 if {value} == _{field.attribute} else {size})"
+    if kind is Kind.MAP and (size := _fixed_size(of)):
+        return f"(len({value}) * {_FIELD_BYTES + size} if {value} else 0)"
     empty = f"{value} == _{field.attribute}" if kind is Kind.RECORD and field.default is not None else f"not {value}"
     return f"(0 if {empty} else _weighers[type({value})]({value}))"

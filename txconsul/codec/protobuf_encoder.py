@@ -22,7 +22,8 @@ from txconsul.records.field_declarations import Field, Kind, fields_of
 
 Encoder = Callable[[Any], bytes]
 
-_SHORT_NUMBERS = [bytes((number,)) for number in range(128)]
+#: The encodings of so many small numbers are kept. They include most lengths.
+_KEPT_NUMBERS = 1024
 _INT32_MAX = (1 << 31) - 1
 #: The wire types of a number, and of content that follows its length.
 _VARINT, _LENGTH = 0, 2
@@ -35,22 +36,27 @@ def key_of(message: type[Message], name: str) -> bytes:
     return varint(field.number << 3 | (_LENGTH if has_length else _VARINT))
 
 
-def varint(number: int) -> bytes:
-    """Encode a number that is not negative."""
-    if number < 128:
-        return _SHORT_NUMBERS[number]
-    digits = []
-    while number > 127:
-        digits.append(number & 127 | 128)
-        number >>= 7
-    digits.append(number)
-    return bytes(digits)
+class _Varints(dict[int, bytes]):
+    """The encodings of numbers that are not negative."""
+
+    def __missing__(self, number: int) -> bytes:
+        digits = []
+        while number > 127:
+            digits.append(number & 127 | 128)
+            number >>= 7
+        digits.append(number)
+        return bytes(digits)
+
+
+_varints = _Varints()
+_varints.update({number: _varints[number] for number in range(_KEPT_NUMBERS)})
+#: Encodes a number that is not negative.
+varint = _varints.__getitem__
 
 
 def with_length(key: bytes, content: bytes) -> bytes:
     """Encode a field that has text or a message. @param key: see L{key_of}."""
-    length = len(content)
-    return key + (_SHORT_NUMBERS[length] if length < 128 else varint(length)) + content
+    return key + _varints[len(content)] + content
 
 
 def number_field(key: bytes, number: int) -> bytes:
@@ -71,19 +77,19 @@ def encoder(message: type[Message], record: type[Record]) -> Encoder:
     @raise KeyError: the message has a field that the record does not have.
     """
     declared = {field.wire: field for field in fields_of(record)}
-    names: dict[str, Any] = {"_indexes": _encode_indexes, "_with_length": with_length}
+    names: dict[str, Any] = {"_indexes": _encode_indexes, "_varints": _varints}
     parts = []
     fields: list[Any] = sorted(message.DESCRIPTOR.fields, key=attrgetter("number"))
     for field in fields:
         key = key_of(message, field.name)
         if field.name == "RaftIndex":
-            parts.append(f"_with_length({key!r}, _indexes(r.create_index, r.modify_index))")
+            parts.append(_with_length_source(key, "_indexes(r.create_index, r.modify_index)"))
         elif field.name == "EnterpriseMeta":
             parts.append(repr(with_length(key, b"")))
         else:
             attribute, shape = declared[field.name].attribute, declared[field.name].shape
             if field.type == field.TYPE_STRING and shape.kind is not Kind.LIST:
-                encoded = f"_with_length({key!r}, r.{attribute}.encode())"
+                encoded = _with_length_source(key, f"r.{attribute}.encode()")
             else:
                 names[f"_encode_{attribute}"] = _field_encoder(message, field, declared[field.name], key)
                 encoded = f"_encode_{attribute}(r.{attribute})"
@@ -92,6 +98,11 @@ def encoder(message: type[Message], record: type[Record]) -> Encoder:
     exec(f"def f(r): return b''.join([{', '.join(parts)}])", names)  # the source is generated only from declarations
     encode: Encoder = names["f"]
     return encode
+
+
+def _with_length_source(key: bytes, content: str) -> str:
+    """Return the source of L{with_length} for an expression."""
+    return f"{key!r} + _varints[len(data := {content})] + data"
 
 
 def _field_encoder(message: type[Message], field: Any, declared: Field, key: bytes) -> Encoder:
@@ -137,4 +148,4 @@ def _map_encoder(key: bytes, encode_value: Encoder) -> Encoder:
 
 
 def _encode_indexes(created: int, modified: int) -> bytes:
-    return number_field(b"\x08", created) + number_field(b"\x10", modified)
+    return (b"\x08" + _varints[created] if created else b"") + (b"\x10" + _varints[modified] if modified else b"")

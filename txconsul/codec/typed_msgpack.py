@@ -23,14 +23,14 @@ def _to_builtin(value: Iterable[object]) -> object:
     return dict(value) if isinstance(value, Mapping) else list(value)
 
 
-#: Maps are sorted, as in Consul's format.
-_encode = msgspec.msgpack.Encoder(enc_hook=_to_builtin, order="deterministic").encode
+#: Raises C{UnicodeEncodeError} for text that is not UTF-8. Maps are sorted, as in Consul's format.
+encode_strictly = msgspec.msgpack.Encoder(enc_hook=_to_builtin, order="deterministic").encode
 
 
 def encode(shape: Shape, value: object) -> bytes:
     """Encode a value of a declared type."""
     try:
-        return _encode(value)
+        return encode_strictly(value)
     except UnicodeEncodeError:
         return gomsgpack.pack(gomsgpack.encoder(shape)(value))
 

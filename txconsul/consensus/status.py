@@ -146,7 +146,7 @@ class ConsensusStatus:
         return (
             self.is_leader
             and self.core.lease_valid(self._seconds())
-            and (self._applier.applied >= self.core.commit_index or self._applier.keeps_state)
+            and (self._applier.applied >= self.core.log.commit or self._applier.keeps_state)
         )
 
     def has_applied(self, index: int, term: int) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
 from copy import copy
+from functools import partial
 from random import Random
 from typing import Any, TypeVar
 
@@ -322,14 +323,19 @@ class DNSServer:
         return responder.encode(reply.message, query.form)[2:]
 
 
-def _result_of(coroutine: Coroutine[Deferred[Any], Any, T]) -> T | Deferred[T]:
-    """Run a coroutine. The result is a Deferred only if it has to wait."""
+def _result_of(coroutine: Coroutine[Deferred[Any], Any, T], awaited: object = None) -> T | Deferred[T]:
+    """
+    Run a coroutine. The result is a Deferred only if it has to wait.
+
+    @param awaited: the result or failure that it has waited for.
+    """
     try:
-        coroutine.send(None)
+        error = awaited.value if isinstance(awaited, Failure) else None
+        waiting = coroutine.send(awaited) if error is None else coroutine.throw(error)
     except StopIteration as end:
         result: T = end.value
         return result
-    return Deferred.fromCoroutine(coroutine)  # resumed too early, it waits for the same Deferred again
+    return waiting.addBoth(partial(_result_of, coroutine))
 
 
 def _refuse_unsupported(query: Message) -> bytes:

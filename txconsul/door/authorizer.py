@@ -101,18 +101,21 @@ ALLOW_ALL = Authorizer()
 
 
 class TokenAuthorizer(Authorizer):
-    """The permissions of one token. It is a Struct because responses need copies; see L{for_response}."""
+    """
+    The permissions of one token. It is a Struct because responses need copies; see L{for_response}.
+
+    @ivar may: the method of C{decision} itself, since it is called for each row of a response.
+    """
 
     decision: PolicyAuthorizer = PolicyAuthorizer((), default=False)
+    may: Callable[..., bool] = decision.may
 
     def __post_init__(self) -> None:
         self.reports_filtered = self.secret not in ("", ANONYMOUS_SECRET)
+        self.may = self.decision.may
         self.default = self.decision.default
         self.reads_all = self.decision.reads_all
         self.reads_catalog = self.reads_every("node") and self.reads_every("service")
-
-    def may(self, verb: str, resource: str, name: str | bytes = "") -> bool:
-        return self.decision.may(verb, resource, name)
 
     def require(self, verb: str, resource: str, name: str | bytes = "") -> None:
         if not self.decision.may(verb, resource, name):

@@ -358,6 +358,5 @@ def without_options(request: ReadRequest) -> ReadRequest:
     return msgspec.structs.replace(request, options=QueryOptions(filter=options.filter) if options.filter else DEFAULT)
 
 
-def request_bytes(request: ReadRequest) -> bytes:
-    """A request as bytes. Clients can make its names and its filter long, so its size counts in a cache."""
-    return typed_msgpack.encode(_ANY, request)
+#: Encodes a request. Clients can make its names and its filter long, so its size counts in a cache.
+request_bytes: Callable[[ReadRequest], bytes] = partial(typed_msgpack.encode, _ANY)

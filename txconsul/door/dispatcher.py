@@ -381,16 +381,17 @@ class Door:
 
     def _run_timed(self, endpoint: ServerMethod, request: Record, authorizer: Authorizer) -> object:
         """Run a server method, and measure it if it has a timer."""
+        timer = self._timers.get(endpoint.name)
+        if timer is None:
+            return endpoint.function(self.context, request, authorizer)
         started = self._seconds()
         response = endpoint.function(self.context, request, authorizer)
-        timer = self._timers.get(endpoint.name)
         if type(response) is Deferred:
             return response.addCallback(self._record_duration, timer, started)
         return self._record_duration(response, timer, started)
 
-    def _record_duration(self, result: T, timer: Sample | None, started: float) -> T:
-        if timer is not None:
-            timer.add((self._seconds() - started) * 1000)
+    def _record_duration(self, result: T, timer: Sample, started: float) -> T:
+        timer.add((self._seconds() - started) * 1000)
         return result
 
 

@@ -14,6 +14,7 @@ from typing import Any, ClassVar, NamedTuple, Protocol
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
+from twisted.python.failure import Failure
 
 from txconsul.acl.token_uses import TokenUses
 from txconsul.door.agent_context import AgentContext, AgentIntrospection, require_part
@@ -94,6 +95,8 @@ class DoorContext:
     @ivar budget: for the agent's caches.
     @ivar primary: the name of the primary datacenter; empty in that datacenter, and for clients.
     @ivar forwarder: forwards requests to other servers; None if there are none.
+    @ivar query_forwarder: used instead for blocking queries and the cache's fetches, which can share calls.
+    @ivar on_forwarded_error: gets the last failure of a forwarded request, and returns it now or later.
     @ivar other_datacenters: returns the names of the other datacenters, the nearest first.
     @ivar token_resolver: finds the permissions of a token; None while ACLs are disabled.
     @ivar token_uses: when this server last saw each token; None in a client agent, and while ACLs are disabled.
@@ -124,6 +127,8 @@ class DoorContext:
     budget: Budget = field(default_factory=Budget)
     primary: str = ""
     forwarder: RequestForwarder | None = None
+    query_forwarder: RequestForwarder | None = None
+    on_forwarded_error: Callable[[Failure, Context], Failure | Deferred[Failure]] = lambda failure, context: failure
     other_datacenters: Callable[[], list[str]] = list
     token_resolver: TokenResolver | None
     token_uses: TokenUses | None = None

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from twisted.python.failure import Failure
 
 from txconsul.door.door_context import DoorContext, NextHop
-from txconsul.door.method_registry import Endpoint, as_server
+from txconsul.door.method_registry import Endpoint, Read, as_server
 from txconsul.door.retries import Hold, Retry, blocking_seconds, is_read, may_repeat
 from txconsul.errors import CallLost, NoKnownServers, NoPathToDatacenter, TxconsulError
 from txconsul.records.base import Record
@@ -31,7 +31,7 @@ class Forwarding:
         self._seconds = agent.clock.seconds
 
     def forward(
-        self, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None, where: NextHop
+        self, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None, where: NextHop
     ) -> object:
         """Forward a request. The caller gets the response as if the method had run here."""
         forwarder = self._agent.forwarder
@@ -51,6 +51,8 @@ class Forwarding:
         after = self._after_primary(endpoint, request) if where is _DATACENTER else None
         if after is not None:  # it needs the decoded reply
             context = Context(token=context.token, source=context.source)
+        if type(endpoint) is Read and (request.options.min_query_index or context.source == CACHE_SOURCE):
+            forwarder = self._agent.query_forwarder or forwarder
         started = self._seconds()
         try:
             response = forwarder.send(where, endpoint.name, request, context)
@@ -102,7 +104,7 @@ class Forwarding:
         if not isinstance(failure.value, TxconsulError) or not may_repeat(
             failure.value, where, is_read(endpoint, request)
         ):
-            return failure
+            return server.on_forwarded_error(failure, context)
         if retry is None:
             longest = blocking_seconds(options, server.default_query_time, server.max_query_time)
             # It takes seconds to notice a silent server, and an election may only begin then.

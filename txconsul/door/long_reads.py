@@ -55,22 +55,17 @@ def in_steps(rows: Iterable[R]) -> Iterator[list[R]]:
 def gather(rows: Iterable[R]) -> Steps[list[R]]:
     """Collect the rows of a lazy iterable in a list, in steps."""
     collected: list[R] = []
-    for batch in in_steps(rows):
+    rest = iter(rows)
+    while len(batch := [*islice(rest, STEP_ROWS)]) == STEP_ROWS:
         collected += batch
-        if len(batch) == STEP_ROWS:
-            yield
+        yield
+    collected += batch
     return collected
 
 
 def map_rows(convert: Callable[[T], R], rows: Iterable[T]) -> Steps[list[R]]:
     """Apply a function to each row, in steps, and return the results."""
-    if isinstance(rows, list) and len(rows) <= STEP_ROWS:
-        return [*map(convert, rows)]
-    results: list[R] = []
-    for batch in in_steps(rows):
-        results += map(convert, batch)
-        yield
-    return results
+    return gather(map(convert, rows))
 
 
 def sort_rows(rows: list[R], key: Callable[[R], SupportsRichComparison]) -> Steps[list[R]]:
@@ -94,14 +89,13 @@ def shuffle(rows: list[R], rng: Random) -> Steps[None]:
             yield
 
 
-def by_id(services: Range[NodeService]) -> Steps[dict[str, NodeService]]:
+def by_id(services: Iterable[NodeService]) -> Steps[dict[str, NodeService]]:
     """The services of a node by their ids."""
-    if len(services) <= STEP_ROWS:
-        return {row.id: row for row in services.rows()}
     services_by_id: dict[str, NodeService] = {}
-    for batch in in_steps(services):
-        services_by_id.update([(service.id, service) for service in batch])
-        yield
+    for service in services:
+        services_by_id[service.id] = service
+        if len(services_by_id) % STEP_ROWS == 0:
+            yield
     return services_by_id
 
 
@@ -115,12 +109,12 @@ def filter_readable(authorizer: Authorizer, rows: Iterable[R], visible: _Visible
     """Return the rows that a token may read, in their order; see L{Authorizer.filter_readable}."""
     if authorizer.reads_all:
         return rows
-    if type(rows) is list and len(rows) < STEP_ROWS:
-        return authorizer.filter_readable(rows, visible)
     readable: list[R] = []
-    for batch in in_steps(rows):
+    rest = iter(rows)
+    while len(batch := [*islice(rest, STEP_ROWS)]) == STEP_ROWS:
         readable += authorizer.filter_readable(batch, visible)
         yield
+    readable += authorizer.filter_readable(batch, visible)
     return readable
 
 

@@ -117,6 +117,7 @@ class View:
     @ivar index: the index of the state that they are from.
     @ivar derived: renderings and other things that were made from the value, by their form; see L{keep}.
     @ivar filtered: whether rows were left out for the tokens that share this view.
+    @ivar is_short: the value is known to be so short that it can be encoded in one step.
     @ivar needs: the permissions that a token needs to share it.
     @ivar size: about how many bytes it takes, with what is derived.
     @ivar waiters: the requests that wait for the value; None when it is there.
@@ -132,6 +133,7 @@ class View:
         "filtered",
         "generation",
         "index",
+        "is_short",
         "key",
         "needs",
         "on_growth",
@@ -147,7 +149,7 @@ class View:
         self.value = value
         self.index = 0
         self.derived: dict[Hashable, Any] = {}
-        self.filtered = False
+        self.filtered = self.is_short = False
         self.needs: Needs = ()
         self.size = len(value) * ROW_BYTES
         self.waiters: list[Deferred[View]] | None = None

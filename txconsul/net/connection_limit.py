@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from math import inf
+from operator import attrgetter
 
 from twisted.internet.interfaces import (
     IAddress,
@@ -235,6 +236,9 @@ class _Refusal(Protocol):
 class _Counted:
     """Unlike with Twisted's C{ProtocolWrapper}, the protocol gets the real transport, so writes cost nothing extra."""
 
+    #: The protocol's own method. It is looked up each time, since a protocol may hand the connection over.
+    dataReceived = property(attrgetter("_protocol.dataReceived"))
+
     def __init__(self, count: Callable[[int], None], protocol: IProtocol) -> None:
         self._count = count
         self._protocol = protocol
@@ -245,9 +249,6 @@ class _Counted:
 
     def connectionMade(self) -> None:
         """The protocol's C{makeConnection} calls its own."""
-
-    def dataReceived(self, data: bytes) -> None:
-        self._protocol.dataReceived(data)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self._count(-1)

@@ -110,6 +110,7 @@ class ServerState:
         self.last_contact = float("-inf")
         self.heartbeat_timeouts = 0
         self._out: list[Output] = []
+        self._emit = self._out.append
         self._now = now
         self._rng = rng
         self._timing = timing
@@ -135,9 +136,6 @@ class ServerState:
         self._election_at = now if alone else self._election_deadline(timing.heartbeat)
 
     # ---- outputs ----
-
-    def _emit(self, output: Output) -> None:
-        self._out.append(output)
 
     def _emit_persist(self) -> None:
         """Queue new entries for the disk: after the leader has sent them, and before any other output."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import islice
 from sys import getsizeof
 
@@ -29,6 +30,7 @@ LONG_BYTES, _LONG_BYTES_PER_OBJECT = 4096, 64
 LONG_FACTOR = 4
 #: Records of text rarely take more than this many times the bytes of their encoding.
 _FACTOR_MAX = 16
+_SCALARS = frozenset({str, bytes, int, float})
 
 
 def text_size(length: int) -> int:
@@ -44,15 +46,21 @@ def memory_size(value: object) -> int:
     if not value or value is True:
         return 0
     size = getsizeof(value) + _PADDING_BYTES
+    parts: Sequence[object]
     if isinstance(value, Struct):
-        return size + sum([memory_size(field) for field in astuple(value) if field])
-    if isinstance(value, dict):
-        items = [*islice(value.items(), SAMPLE_ITEMS)]
-        return size + sum([memory_size(key) + memory_size(item) for key, item in items]) * len(value) // len(items)
-    if isinstance(value, list | tuple):
-        sample = value[:: len(value) // SAMPLE_ITEMS + 1]
-        return size + sum(map(memory_size, sample)) * len(value) // len(sample)
-    return text_size(size)
+        parts = astuple(value)
+        count = len(parts)
+    elif isinstance(value, dict):
+        parts, count = [*islice(value, SAMPLE_ITEMS), *islice(value.values(), SAMPLE_ITEMS)], 2 * len(value)
+    elif isinstance(value, list | tuple):
+        parts, count = value[:: len(value) // SAMPLE_ITEMS + 1], len(value)
+    else:
+        return text_size(size)
+    content = 0
+    for part in filter(None, parts):
+        own = getsizeof(part) + _PADDING_BYTES
+        content += own if type(part) in _SCALARS and own < LONG_BYTES else memory_size(part)
+    return size + (content and content * count // len(parts))
 
 
 def decoded_size(data: bytes | memoryview, value: object) -> int:

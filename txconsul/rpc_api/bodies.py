@@ -23,6 +23,7 @@ from collections.abc import Callable, Mapping
 from functools import cached_property
 from itertools import chain
 from struct import Struct
+from types import GenericAlias
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
 import msgspec
@@ -48,7 +49,6 @@ EMPTY = b"\x80"
 TYPED_MARK = b"\xc1"
 
 #: After the mark, a typed request has the token, the validator and the record.
-_encode_typed_request = msgspec.msgpack.Encoder().encode
 _decode_typed_request = msgspec.msgpack.Decoder(tuple[bytes, bytes, msgspec.Raw]).decode
 #: The start of a typed reply: the mark, index, last contact, known leader, and filtered by ACLs. The value follows.
 _TYPED_HEADER = Struct(">cQd??")
@@ -93,10 +93,10 @@ class RequestForm:
         return any(field.wire == "Token" for field in fields_of(self._typed_shape.of))
 
     @cached_property
-    def _typed_decoder(self) -> Callable[[msgspec.Raw], Record]:
+    def _strict_decoder(self) -> Callable[[bytes], tuple[bytes, bytes, Record]]:
         if not self.is_typed:
             raise BadMessage("this request has no typed form")
-        return typed_msgpack.decoder(self._typed_shape)
+        return msgspec.msgpack.Decoder(GenericAlias(tuple, (bytes, bytes, self._typed_shape.of))).decode
 
     @cached_property
     def has_options(self) -> bool:
@@ -153,19 +153,30 @@ class RequestForm:
     def encode_typed(self, request: Record, token: str, validator: bytes = b"") -> bytes:
         """As L{encode}, if L{is_typed}."""
         secret = (token or getattr(request, "token", "")).encode("utf-8", "surrogateescape")
-        record = msgspec.Raw(typed_msgpack.encode(self._typed_shape, request))
-        return TYPED_MARK + _encode_typed_request((secret, validator, record))
+        try:
+            return TYPED_MARK + typed_msgpack.encode_strictly((secret, validator, request))
+        except UnicodeEncodeError:
+            record = msgspec.Raw(typed_msgpack.encode(self._typed_shape, request))
+            return TYPED_MARK + typed_msgpack.encode_strictly((secret, validator, record))
 
     def decode_typed(self, body: bytes) -> tuple[Record, str, bytes]:
         """As L{decode}, and the validator."""
         try:
-            secret, validator, record = _decode_typed_request(body[1:])
-        except (msgspec.DecodeError, RecursionError) as error:
-            raise BadMessage(f"malformed msgpack: {error}") from None
-        request, token = self._typed_decoder(record), secret.decode("utf-8", "surrogateescape")
+            secret, validator, request = self._strict_decoder(body[1:])
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            secret, validator, request = self._decode_leniently(body[1:])
+        token = secret.decode("utf-8", "surrogateescape")
         if self._has_token:  # some endpoints read it there, and Consul's format has only this one
             request = msgspec.structs.replace(request, token=token)
         return request, token, validator
+
+    def _decode_leniently(self, data: bytes) -> tuple[bytes, bytes, Record]:
+        """Decode a typed request with a value that msgspec refuses, such as text that is not UTF-8."""
+        try:
+            secret, validator, record = _decode_typed_request(data)
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise BadMessage(f"malformed msgpack: {error}") from None
+        return secret, validator, typed_msgpack.decoder(self._typed_shape)(record)
 
 
 def _is_undeclared(shape: Shape) -> bool:
@@ -357,6 +368,7 @@ class IndexedReply:
     @param inward: the opposite conversion.
     @param constants: other fields, with constant values.
     @param by_items: both values are lists, or both are maps, and C{inward} can convert their items in several parts.
+        Without C{long_items}, C{outward} changes only an empty value.
     @param long_items: one item may be too long to be encoded in one step.
     @ivar to_wire: C{outward}; C{from_wire}: C{inward}.
     """
@@ -405,7 +417,8 @@ class IndexedReply:
         return self._by_items and not self._long_items and self.is_typed
 
     @cached_property
-    def _typed_decoder(self) -> Callable[[bytes], object]:
+    def typed_decoder(self) -> Callable[[bytes | memoryview], object]:
+        """The function that decodes a typed value, or a chunk of it."""
         return typed_msgpack.decoder(self.shape)
 
     def encode_typed(self, response: ReadResponse) -> Body:
@@ -448,7 +461,7 @@ class IndexedReply:
     def decode(self, body: bytes, request: Record) -> ReadResponse:
         """Decode the response with its metadata."""
         if body[:1] == TYPED_MARK:
-            return _typed_response(body, self.from_wire(self._typed_decoder(body[_TYPED_HEADER.size :])))
+            return _typed_response(body, self.from_wire(self.typed_decoder(body[_TYPED_HEADER.size :])))
         fields = _require_map(unpack(body))
         return self._read_response(self.from_wire(self._decoder(fields.get(self._field))), fields)
 
@@ -470,7 +483,7 @@ class IndexedReply:
 
     def _read_response(self, value: object, fields: dict[bytes, object]) -> ReadResponse:
         contact = _int_or_zero(fields.get(b"LastContact")) / SECOND
-        known, hidden = (fields.get(name) is True for name in (b"KnownLeader", b"ResultsFilteredByACLs"))
+        known, hidden = fields.get(b"KnownLeader") is True, fields.get(b"ResultsFilteredByACLs") is True
         return ReadResponse(_int_or_zero(fields.get(b"Index")), value, contact, known, hidden=hidden)
 
 

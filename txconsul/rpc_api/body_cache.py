@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from txconsul.records.base import Record
-from txconsul.rpc_api.bodies import IndexedReply, ReplyForm, RequestForm
+from txconsul.rpc_api.bodies import IndexedReply, RequestForm
 from txconsul.sized_cache import Budget, SizedCache
 
 #: The share of the budget, and the longest body.
@@ -33,9 +33,9 @@ class BodyCache:
             self._cache.hits += 1
         return decoded
 
-    def reply(self, form: ReplyForm, body: bytes, request: Record) -> Any:
-        """See L{ReplyForm.decode}."""
-        if len(body) > BODY_BYTES_MAX or type(form) is not IndexedReply:
+    def reply(self, form: IndexedReply, body: bytes, request: Record) -> Any:
+        """See L{IndexedReply.decode}."""
+        if len(body) > BODY_BYTES_MAX:
             return form.decode(body, request)
         decoded = self._cache.get((form, body))
         if decoded is None:

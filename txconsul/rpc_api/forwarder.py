@@ -39,12 +39,12 @@ from txconsul.rpc.link import CallStalled
 from txconsul.rpc.router import RoutableServer, Router
 from txconsul.rpc.snapshot.client import RemoteArchive
 from txconsul.rpc.snapshot.messages import SIZED_SNAPSHOTS
-from txconsul.rpc_api.bodies import TYPED_MARK, LongReplyForm, RawReply, RequestForm
+from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply, LongReplyForm, RawReply, RequestForm
 from txconsul.rpc_api.body_cache import BodyCache
 from txconsul.rpc_api.methods import CALLED, SERVED, RPCMethod
 from txconsul.rpc_api.remote_errors import HOP, NO_CONNECTION, error_from_message
 from txconsul.rpc_api.remote_requests import RemoteRequest
-from txconsul.rpc_api.result_cache import PendingRead, ResultCache
+from txconsul.rpc_api.result_cache import PendingRead, ResultCache, cached_reply
 from txconsul.rpc_api.result_chunks import CHUNKS_MARK
 from txconsul.sized_cache import Budget
 from txconsul.steps import Steps, finish
@@ -125,8 +125,8 @@ class Forwarder:
         self._calls = calls
         self._router = router
         self._peer_of = peer_of
-        #: The last server that was called, its peer, and whether it has frames.
-        self._last: tuple[RoutableServer, Peer, bool] | None = None
+        #: The last server that was called, and its peer.
+        self._last: tuple[RoutableServer, Peer] | None = None
         self.leader_address = leader_address
         self._snapshot_calls: dict[str, Callable[[Peer, SnapshotRequest, str, bool], Deferred[Any]]] = {}
         if snapshots is not None:
@@ -195,7 +195,9 @@ class Forwarder:
 
     def _send_to(self, server: RoutableServer, method: str, request: Any, context: Context) -> Deferred[Any]:
         """Make one attempt. For a server of another datacenter, it may fail with L{CallStalled}."""
-        _, peer, framed = self._look_up(server)
+        if self._last is None or self._last[0] is not server:
+            self._last = server, self._peer_of(server)
+        peer, framed = self._last[1], FEATURE in server.flags
         row = CALLED.get(method)
         if row is None:
             snapshot_call = self._snapshot_calls.get(method)
@@ -217,7 +219,8 @@ class Forwarder:
                 form = SERVED[name].request
                 body = form.encode(*form.decode_typed(body)[:2])
         else:
-            read = self.results.start(method, request, context.token) if framed else None
+            if framed and (reply := cached_reply(method)):
+                read = self.results.start(reply, method, request, context.token)
             validator = b"" if read is None else read.validator
             name, body = row.wire_name, _encode_request(row.request, request, context.token, framed, validator)
         timeout = self._timeout(request)
@@ -255,7 +258,7 @@ class Forwarder:
         """
         if server.datacenter == self._router.datacenter:
             return start().addErrback(self._on_failure, server)
-        _, peer, framed = self._look_up(server)
+        peer, framed = self._peer_of(server), FEATURE in server.flags
 
         def run(_: object = None) -> Deferred[Any]:
             return self._calls.watch_during(peer, framed, start())
@@ -296,15 +299,9 @@ class Forwarder:
         return response.addCallback(self._decode_reply, row, request)
 
     def _call_once(self, server: RoutableServer, row: RPCMethod, request: Record, token: str) -> Deferred[bytes]:
-        _, peer, framed = self._look_up(server)
+        peer, framed = self._peer_of(server), FEATURE in server.flags
         body = _encode_request(row.request, request, token, framed)
         return self._calls.call(peer, row.wire_name, body, self.call_timeout, framed and len(body) <= BODY_BYTES_MAX)
-
-    def _look_up(self, server: RoutableServer) -> tuple[RoutableServer, Peer, bool]:
-        last = self._last
-        if last is None or last[0] is not server:
-            last = self._last = server, self._peer_of(server), FEATURE in server.flags
-        return last
 
     def _decode_reply(self, body: bytes, row: RPCMethod, request: Record, read: PendingRead | None = None) -> object:
         """Decode a reply. This returns a Deferred if it takes long."""
@@ -315,7 +312,9 @@ class Forwarder:
                 return decoded if isinstance(decoded, ReadResponse) else self._do_long(_checked(decoded, row))
             if len(body) > LONG_BYTES and isinstance(form, LongReplyForm):
                 return self._do_long(_checked(form.decode_in_steps(body), row))
-            return form.decode(body, request) if body[:1] == TYPED_MARK else self._bodies.reply(form, body, request)
+            if type(form) is IndexedReply and body[:1] != TYPED_MARK:
+                return self._bodies.reply(form, body, request)
+            return form.decode(body, request)
         except BadMessage as error:
             raise _unreadable_reply(row, error) from None
 
@@ -341,8 +340,9 @@ class Forwarder:
 
     def _timeout(self, request: Record) -> float:
         options = getattr(request, "options", None)
-        longest = blocking_seconds(options, self._default_query_time, self._max_query_time)
-        return longest + self._hold_timeout if longest else self.call_timeout
+        if options is None or options.min_query_index <= 0:
+            return self.call_timeout
+        return blocking_seconds(options, self._default_query_time, self._max_query_time) + self._hold_timeout
 
     def _on_failure(self, failure: Failure, server: RoutableServer) -> Failure:
         """Return a call's error with Consul's prefix. A server that does not respond moves to the end of the list."""

@@ -22,7 +22,7 @@ from twisted.python.failure import Failure
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
 from txconsul.door.door_context import DoorContext
-from txconsul.door.long_reads import in_steps
+from txconsul.door.long_reads import STEP_ROWS, in_steps
 from txconsul.door.rate_limits import SUBSCRIBE
 from txconsul.door.read_responses import ReadResponse
 from txconsul.driver import Alarm, FairQueue
@@ -388,10 +388,10 @@ class _Service:
             return
         self._version = version
         self._parts = {permissions: part for permissions, part in self._parts.items() if part[0] == before.number}
-        for subscribers in in_steps([*self._subscribers]):
-            for subscriber in subscribers:
-                self.update(subscriber)
-            yield
+        for number, subscriber in enumerate([*self._subscribers], 1):
+            self.update(subscriber)
+            if number % STEP_ROWS == 0:
+                yield
 
     def _has_valid_token(self) -> Steps[bool]:
         """Whether the query is worth starting. Subscribers with unknown tokens cause no work."""

@@ -49,7 +49,7 @@ class RPCMethod:
     The name and the encoding of one RPC method.
 
     @ivar name: the name of the endpoint's method.
-    @ivar wire: the name in Consul's protocol; empty if it is the same.
+    @ivar wire_name: the name in Consul's protocol.
     @ivar served: whether this server accepts calls with this name. If not, another method does, and this one is only
         for calls to other servers.
     """
@@ -57,13 +57,8 @@ class RPCMethod:
     name: str
     request: RequestForm
     reply: ReplyForm
-    wire: str = ""
+    wire_name: str
     served: bool = True
-
-    @property
-    def wire_name(self) -> str:
-        """The name in Consul's protocol."""
-        return self.wire or self.name
 
 
 _VALUES: dict[type, ReplyForm] = {str: replies.STRING, bool: replies.DONE, NoneType: replies.NOTHING}
@@ -90,13 +85,14 @@ def _row(
     *,
     served: bool = True,
 ) -> RPCMethod:
-    return RPCMethod(method.name, request or _request_form(ENDPOINTS[method.name].request), reply, wire, served)
+    request = request or _request_form(ENDPOINTS[method.name].request)
+    return RPCMethod(method.name, request, reply, wire or method.name, served)
 
 
 def _rows_from_declarations() -> Iterator[RPCMethod]:
     for method in ENDPOINTS.values():
         if method.reply is not None:
-            yield RPCMethod(method.name, _request_form(method.request), _reply_form(method.reply))
+            yield RPCMethod(method.name, _request_form(method.request), _reply_form(method.reply), method.name)
 
 
 #: Every row.

@@ -36,7 +36,7 @@ from txconsul.rpc.call import Body
 from txconsul.rpc_api.bodies import EmptyReply, IndexedReply, RecordReply, ValueReply
 from txconsul.steps import Steps, finish
 
-V = TypeVar("V")
+V = TypeVar("V", bound=Record)
 
 # ---- plain values ----
 
@@ -84,7 +84,7 @@ def _map_of(shape: Shape) -> Shape:
 
 def _without_nil(rows: Iterable[V | None]) -> list[V]:
     """The rows that are not nil."""
-    return [row for row in rows if row is not None]
+    return [*filter(None, rows)]
 
 
 def records(record: type[Record]) -> ValueReply:

@@ -8,14 +8,14 @@ same object as before, and so are the rows in the unchanged chunks of a changed 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import cache, partial
-from typing import Any, NamedTuple
+from typing import Any
 
+from msgspec import Struct
 from msgspec.structs import replace
 
-from txconsul.codec import typed_msgpack
 from txconsul.codec.gomsgpack import BadMessage
+from txconsul.codec.json_pieces import PIECE_BYTES
 from txconsul.door.cached_reads import VIEW_BYTES, request_bytes, without_options
 from txconsul.door.method_registry import Read
 from txconsul.door.read_responses import ReadResponse, View
@@ -26,7 +26,7 @@ from txconsul.records.memory_size import decoded_size
 from txconsul.records.query import ReadRequest
 from txconsul.rpc_api.bodies import IndexedReply
 from txconsul.rpc_api.methods import CALLED
-from txconsul.rpc_api.result_chunks import HEADER, NO_CHUNKS, entries, is_manifest, is_short, parts_of
+from txconsul.rpc_api.result_chunks import HEADER, NO_CHUNKS, SHORT_MANIFEST_BYTES, entries, is_manifest, part_at
 from txconsul.sized_cache import Budget, SizedCache
 from txconsul.steps import Steps, finish
 
@@ -37,18 +37,19 @@ _CHUNK_BYTES, _ROW_BYTES = 150, 40
 
 #: The method, the encoded request, and the token; None for a result that ACLs did not filter.
 _Key = tuple[str, bytes, str | None]
+#: Chunks by their digests: their rows, as a list or a map, and how many bytes these take.
+_Chunks = dict[bytes, tuple[Any, int]]
 
 
-class _Result(NamedTuple):
-    """@ivar chunks: by their digests: their rows, as a list or a map, and how many bytes these take."""
-
+class _Result(Struct):
     manifest: bytes
-    chunks: dict[bytes, tuple[Any, int]]
+    chunks: _Chunks
     view: View
 
 
 @cache
-def _cached_reply(method: str) -> IndexedReply | None:
+def cached_reply(method: str) -> IndexedReply | None:
+    """Return the form of a method's replies, if its results are cached."""
     form = CALLED[method].reply
     return form if type(METHODS[method]) is Read and type(form) is IndexedReply and form.has_chunks else None
 
@@ -57,30 +58,30 @@ class ResultCache:
     """
     The results of one agent. All tokens that get the whole result of a request share one entry.
 
+    @ivar drop: removes a result, if it is cached.
     @ivar waiting_bytes: the bytes of the results that blocking queries refer to. They stay in memory even if they are
         dropped here, so they have a limit of their own: half of the budget.
     """
 
     def __init__(self, budget: Budget) -> None:
         self._results: SizedCache[_Key, _Result] = SizedCache("results", budget)
+        self.drop = self._results.pop
         self._budget = budget
         self.waiting_bytes = 0
 
     def __len__(self) -> int:
         return len(self._results)
 
-    def start(self, method: str, request: ReadRequest, token: str) -> PendingRead | None:
-        """Prepare a call of a server with the last result of the same request; None if its results are not cached."""
-        form = _cached_reply(method)
-        if form is None:
-            return None
+    def start(self, form: IndexedReply, method: str, request: ReadRequest, token: str) -> PendingRead:
+        """Prepare a call of a server with the last result of the same request. @param form: see L{cached_reply}."""
         key: _Key = (method, request_bytes(without_options(request)), token)
         last = self._results.get(key) or self._results.get((method, key[1], None))
-        if last is None or not request.options.min_query_index:
-            return PendingRead(self, form, key, last)
-        if self.waiting_bytes + last.view.size > self._budget.bytes_max // 2:
-            return PendingRead(self, form, key, None)
-        return _BlockingRead(self, form, key, last)
+        if last is not None and not request.options.min_query_index:
+            return PendingRead(self, form, key, last.manifest, last.chunks)
+        if last is None or self.waiting_bytes + last.view.size > self._budget.bytes_max // 2:
+            return PendingRead(self, form, key, NO_CHUNKS, {})
+        self.waiting_bytes += last.view.size
+        return _BlockingRead(self, form, key, last.manifest, last.chunks, last.view.size)
 
     def find(self, key: _Key, manifest: bytes) -> _Result | None:
         """The cached result, if it has this manifest. It then counts as used."""
@@ -91,18 +92,20 @@ class ResultCache:
         self._results.touch(key)
         return result
 
-    def add(self, key: _Key, manifest: bytes, chunks: dict[bytes, tuple[Any, int]], value: Any) -> _Result | None:
-        """Replace the result of a request; None if the new one is too large to be cached."""
-        self.drop(key)
-        result = _Result(manifest, chunks, View(value, partial(self._on_growth, key), self._budget))
-        view = result.view
-        view.size = VIEW_BYTES + len(key[1]) + len(key[2] or "") + sum([size for _, size in chunks.values()])
-        view.size += len(chunks) * _CHUNK_BYTES + len(value) * _ROW_BYTES
-        return result if len(manifest) <= MANIFEST_BYTES_MAX and self._results.put(key, result, view.size) else None
+    def add(self, key: _Key, manifest: bytes, chunks: _Chunks, value: Any, size: int) -> View | None:
+        """
+        Replace the result of a request, and return its view; None if it is too large to be cached.
 
-    def drop(self, key: _Key) -> None:
-        """Remove a result, if it is cached."""
-        self._results.pop(key)
+        @param size: the bytes of the decoded rows.
+        """
+        if len(manifest) > MANIFEST_BYTES_MAX:
+            self.drop(key)
+            return None
+        view = View(value, partial(self._on_growth, key), self._budget)
+        view.is_short = size <= PIECE_BYTES
+        view.size = VIEW_BYTES + len(key[1]) + len(key[2] or "") + size
+        view.size += len(chunks) * _CHUNK_BYTES + len(value) * _ROW_BYTES
+        return view if self._results.put(key, _Result(manifest, chunks, view), view.size) else None
 
     def _on_growth(self, key: _Key, view: View, size: int) -> None:
         result = self._results.get(key)
@@ -111,21 +114,18 @@ class ResultCache:
             self._results.grow(key, size)
 
 
-class PendingRead:
+class PendingRead(Struct, eq=False):
     """
     One call of a server.
 
     @ivar validator: send this with the request.
     """
 
-    __slots__ = ("_cache", "_form", "_key", "_last", "validator")
-
-    def __init__(self, cache: ResultCache, form: IndexedReply, key: _Key, last: _Result | None) -> None:
-        self._cache = cache
-        self._form = form
-        self._key = key
-        self._last = last
-        self.validator = NO_CHUNKS if last is None else last.manifest
+    _cache: ResultCache
+    _form: IndexedReply
+    _key: _Key
+    validator: bytes
+    _last_chunks: _Chunks
 
     def decode(self, body: bytes) -> ReadResponse[object] | Steps[ReadResponse[object]]:
         """
@@ -142,53 +142,54 @@ class PendingRead:
         if not hidden and key[2] and key[2] != ANONYMOUS_SECRET:
             self._cache.drop(key)
             key = (key[0], key[1], None)
-        parts = None if len(body) == HEADER.size else parts_of(body)
-        manifest = self.validator if parts is None else bytes(next(parts))
+        manifest, position = self.validator, HEADER.size
+        if position < len(body):
+            part, position = part_at(body, position)
+            manifest = bytes(part)
         result = self._cache.find(key, manifest)
         if result is not None:
             return ReadResponse(index, result.view.value, contact, known, result.view, None, False, hidden)
         if not is_manifest(manifest):
             raise BadMessage("a malformed list of chunks")
-        metadata = ReadResponse(index, None, contact, known, hidden=hidden)
-        steps = self._assemble(key, manifest, parts or parts_of(body), metadata)
-        return finish(steps) if is_short(manifest) else steps
+        steps = self._assemble(key, manifest, body, position, ReadResponse(index, None, contact, known, hidden=hidden))
+        return finish(steps) if len(manifest) <= SHORT_MANIFEST_BYTES else steps
 
     def _assemble(
-        self, key: _Key, manifest: bytes, parts: Iterator[memoryview], metadata: ReadResponse[None]
+        self, key: _Key, manifest: bytes, body: bytes, position: int, metadata: ReadResponse[None]
     ) -> Steps[ReadResponse[object]]:
-        """Join the chunks of the last result and those of the reply, and cache the new result."""
-        form, last = self._form, {} if self._last is None else self._last.chunks
-        decode = typed_msgpack.decoder(form.shape)
-        chunks: dict[bytes, tuple[Any, int]] = {}
+        """
+        Join the chunks of the last result and those of the reply, and cache the new result.
+
+        @param position: of the first chunk in the body.
+        """
+        form, size, is_long = self._form, 0, len(manifest) > SHORT_MANIFEST_BYTES
+        chunks: _Chunks = {}
         value: Any = {} if form.shape.kind is Kind.MAP else []
-        add_rows = value.update if form.shape.kind is Kind.MAP else value.extend
+        add_rows = value.update if type(value) is dict else value.extend
         for digest, _ in entries(manifest):
-            chunk = chunks.get(digest) or last.get(digest)
+            chunk = chunks.get(digest) or self._last_chunks.get(digest)
             if chunk is None:
-                data = next(parts)
-                rows = form.from_wire(decode(data))
+                data, position = part_at(body, position)
+                rows = form.from_wire(form.typed_decoder(data))
                 chunk = rows, decoded_size(data, rows)
             chunks[digest] = chunk
             add_rows(chunk[0])
-            yield
-        result = self._cache.find(key, manifest) or self._cache.add(key, manifest, chunks, value)
-        if result is None:
-            while chunks:  # they may have a million rows, so they are freed in steps
-                chunks.popitem()
+            size += chunk[1]
+            if is_long:
                 yield
-            return replace(metadata, value=value)
-        return replace(metadata, value=result.view.value, view=result.view)
+        if is_long and (result := self._cache.find(key, manifest)):  # another call has added it meanwhile
+            return replace(metadata, value=result.view.value, view=result.view)
+        view = self._cache.add(key, manifest, chunks, value, size)
+        while view is None and chunks:  # they may have a million rows, so they are freed in steps
+            chunks.popitem()
+            yield
+        return replace(metadata, value=value, view=view)
 
 
 class _BlockingRead(PendingRead):
-    """A call that may wait for minutes, and counts the size of the last result meanwhile."""
+    """A call that may wait for minutes. The size of the last result counts meanwhile."""
 
-    __slots__ = ("_size",)
-
-    def __init__(self, cache: ResultCache, form: IndexedReply, key: _Key, last: _Result) -> None:
-        super().__init__(cache, form, key, last)
-        self._size = last.view.size
-        cache.waiting_bytes += self._size
+    _size: int
 
     def __del__(self) -> None:
         self._cache.waiting_bytes -= self._size

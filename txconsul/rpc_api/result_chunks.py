@@ -15,7 +15,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
-from functools import partial
 from hashlib import sha256
 from itertools import chain, islice
 from struct import Struct
@@ -40,11 +39,13 @@ HEADER = Struct(">cQd??")
 _LENGTH = Struct(">I")
 #: A chunk in a manifest: its digest and its number of rows.
 _ENTRY = Struct(">16sI")
+#: A manifest of this length has one chunk, so that its result is handled in one step.
+SHORT_MANIFEST_BYTES = len(CHUNKS_MARK) + _ENTRY.size
 
 #: A chunk ends after a row that is chosen by its content, so that an added or removed row does not move the ends of
 #: other chunks. These are the least, about the mean, and the most bytes, not counting the last row.
 _CHUNK_BYTES_MIN, _CHUNK_BYTES_MEAN, _CHUNK_BYTES_MAX = 1 << 12, 1 << 13, 1 << 15
-#: A list with at most this many rows is encoded in one call, and is one chunk if that is not too long.
+#: A result with at most this many rows is encoded in one call, and is one chunk if that is not too long.
 _FEW_ROWS = 10
 #: Chunks that are skipped in one step.
 _SKIPPED_AT_ONCE = 64
@@ -60,20 +61,24 @@ def encode_changes(form: IndexedReply, response: ReadResponse, validator: bytes)
     """
     header = HEADER.pack(CHUNKS_MARK, response.index, response.last_contact, response.known_leader, response.hidden)
     view, value = response.view, response.value
-    manifest: bytes | Iterable[bytes]
-    if view is None:
-        manifest = _manifest(form, value)
-    else:
-        manifest = view.derived.get(_manifest) or view.rendering(_manifest, partial(_manifest, form))
-        if type(manifest) is Rendering:
-            manifest = manifest.whole() or manifest
+    manifest: bytes | Iterable[bytes] | None = None if view is None else view.derived.get(_manifest)
+    chunk = b""
+    if manifest is None and (type(value) is list or type(value) is dict) and len(value) <= _FEW_ROWS:
+        chunk = typed_msgpack.encode(form.shape, value) if value else b""
+        if len(chunk) <= _CHUNK_BYTES_MAX:
+            manifest = CHUNKS_MARK + _entry(chunk, len(value)) if value else NO_CHUNKS
+            if view is not None:
+                view.keep(_manifest, manifest, len(manifest))
+    if manifest is None:
+        manifest = _manifest(value) if view is None else view.rendering(_manifest, _manifest)
+    if type(manifest) is Rendering:
+        manifest = manifest.whole() or manifest
     if manifest == validator:
         return header
-    if isinstance(manifest, bytes) and is_short(manifest):
-        if manifest == NO_CHUNKS:
-            return header + _with_length(manifest)
-        return header + _with_length(manifest) + _with_length(typed_msgpack.encode(form.shape, form.to_wire(value)))
-    return _encode_in_pieces(header, form, value, manifest, validator)
+    if not isinstance(manifest, bytes) or len(manifest) > SHORT_MANIFEST_BYTES:
+        return _encode_in_pieces(header, form, value, manifest, validator)
+    start = header + _LENGTH.pack(len(manifest)) + manifest
+    return start if manifest == NO_CHUNKS else start + _with_length(chunk or typed_msgpack.encode(form.shape, value))
 
 
 def _with_length(part: bytes) -> bytes:
@@ -96,7 +101,7 @@ def _changes(form: IndexedReply, value: object, manifest: bytes, validator: byte
     """The manifest, and its chunks that are not in the validator."""
     yield _with_length(manifest)
     known = {digest for digest, _ in entries(validator)} if is_manifest(validator) else set()
-    rows, container = _rows(form, value), dict if form.shape.kind is Kind.MAP else list
+    rows, container = _rows(value), dict if form.shape.kind is Kind.MAP else list
     for number, (digest, count) in enumerate(entries(manifest), 1):
         if digest not in known:
             known.add(digest)
@@ -107,20 +112,14 @@ def _changes(form: IndexedReply, value: object, manifest: bytes, validator: byte
                 yield b""
 
 
-def _rows(form: IndexedReply, value: object) -> Iterator[Any]:
+def _rows(value: Any) -> Iterator[Any]:
     """The rows of an endpoint's value; the items, if it is a map."""
-    rows = form.to_wire(value) or ()
-    assert isinstance(rows, Iterable)
-    return iter(rows.items() if isinstance(rows, Mapping) else rows)
+    return iter(value.items() if isinstance(value, Mapping) else value or ())
 
 
-def _manifest(form: IndexedReply, value: object) -> bytes | Iterator[bytes]:
+def _manifest(value: object) -> bytes | Iterator[bytes]:
     """The manifest of a value; in pieces if it has several chunks."""
-    if type(value) is list and 0 < len(value) <= _FEW_ROWS:
-        data = typed_msgpack.encode(form.shape, form.to_wire(value))
-        if len(data) <= _CHUNK_BYTES_MAX:
-            return CHUNKS_MARK + _entry(data, len(value))
-    chunks = _split(_rows(form, value))
+    chunks = _split(_rows(value))
     first, second = next(chunks, b""), next(chunks, None)
     return CHUNKS_MARK + first if second is None else chain((CHUNKS_MARK + first + second,), chunks)
 
@@ -129,7 +128,11 @@ def _split(rows: Iterator[object]) -> Iterator[bytes]:
     """Split rows into chunks, and yield the manifest's entry for each."""
     chunk: list[bytes] = []
     size = 0
-    for data in map(partial(typed_msgpack.encode, _ANY), rows):
+    for row in rows:
+        try:
+            data = typed_msgpack.encode_strictly(row)
+        except UnicodeEncodeError:
+            data = typed_msgpack.encode(_ANY, row)
         chunk.append(data)
         size += len(data)
         if size >= _CHUNK_BYTES_MIN and (crc32(data) % _CHUNK_BYTES_MEAN < len(data) or size >= _CHUNK_BYTES_MAX):
@@ -148,27 +151,19 @@ def is_manifest(data: bytes) -> bool:
     return data[:1] == CHUNKS_MARK and len(data) % _ENTRY.size == len(CHUNKS_MARK)
 
 
-def is_short(manifest: bytes) -> bool:
-    """Whether a result has at most one chunk, so that it can be handled in one step."""
-    return len(manifest) <= len(CHUNKS_MARK) + _ENTRY.size
-
-
 def entries(manifest: bytes) -> Iterator[tuple[bytes, int]]:
     """The digest and the number of rows of each chunk of a manifest."""
     return _ENTRY.iter_unpack(manifest[len(CHUNKS_MARK) :])
 
 
-def parts_of(body: bytes) -> Iterator[memoryview]:
+def part_at(body: bytes, start: int) -> tuple[memoryview, int]:
     """
-    What follows the header of a reply: the manifest, and then the chunks.
+    Return the manifest or a chunk of a reply, and the start of the next part. The first one follows the header.
 
-    @raise BadMessage: one more is requested than there are.
+    @raise BadMessage: the reply ends before.
     """
-    data, start = memoryview(body), HEADER.size
-    while start + _LENGTH.size <= len(data):
-        (length,) = _LENGTH.unpack_from(data, start)
-        start += _LENGTH.size + length
-        if start > len(data):
-            break
-        yield data[start - length : start]
-    raise BadMessage("a part of the result is missing")
+    content = start + _LENGTH.size
+    end = content + int.from_bytes(body[start:content])
+    if end > len(body):
+        raise BadMessage("a part of the result is missing")
+    return memoryview(body)[content:end], end

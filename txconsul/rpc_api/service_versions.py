@@ -90,18 +90,17 @@ class Version:
         version._instances = instances
         before, after = yield from _without_equal_ends(self._instances, instances)
         keys: set[Key] = set()
-        for batch in in_steps(after):
-            for instance in batch:
-                key = instance_key(instance)
-                keys.add(key)
-                row = self.rows.get(key)
-                if row is None or (row.instance is not instance and row.instance != instance):
-                    update = events.encode_update(instance)
-                    version._set(
-                        key, EncodedInstance(instance, update, int.from_bytes(blake2b(update, digest_size=8).digest()))
-                    )
-                    yield
-            yield
+        for number, instance in enumerate(after, 1):
+            key = instance_key(instance)
+            keys.add(key)
+            row = self.rows.get(key)
+            if row is None or (row.instance is not instance and row.instance != instance):
+                update = events.encode_update(instance)
+                digest = int.from_bytes(blake2b(update, digest_size=8).digest())
+                version._set(key, EncodedInstance(instance, update, digest))
+                yield
+            elif number % STEP_ROWS == 0:
+                yield
         if len(instances) < len(version.rows):
             for batch in in_steps(before):
                 for key in map(instance_key, batch):
@@ -121,11 +120,11 @@ class Version:
         part = Version(self.index)
         if earlier is not None and earlier[0] == self._previous:
             keys, part = self._changed, earlier[1]._successor(self.index, False)
-        for batch in in_steps(keys):
-            for key in batch:
-                row = self.rows.get(key)
-                part._set(key, row if row is not None and acl_filters.instance(authorizer, row.instance) else None)
-            yield
+        for number, key in enumerate(keys, 1):
+            row = self.rows.get(key)
+            part._set(key, row if row is not None and acl_filters.instance(authorizer, row.instance) else None)
+            if number % STEP_ROWS == 0:
+                yield
         part.is_filtered = len(part.rows) < len(self.rows)
         return part
 
@@ -193,13 +192,15 @@ class Version:
         single: list[bytes] = []
         for batch in in_steps(updates):
             single += events.update_events(self.index, batch)
-            yield
+            if len(batch) == STEP_ROWS:
+                yield
         if not bytes_max:
             return single
         messages = []
         for message in events.in_batches(self.index, single, bytes_max):
             messages.append(message)
-            yield
+            if len(messages) > 1:
+                yield
         return messages
 
     def _cache(self, key: tuple[int, bool], messages: list[bytes]) -> None:

@@ -89,8 +89,8 @@ class StoredTests(SynchronousTestCase):
             (ACLNotFound(), Context(token="client"), False),
             (NoLeader(), Context(token="own"), False),
         ):
-            forwarder, renew = Mock(send=Mock(return_value=fail(error))), AsyncMock()
-            self.failureResultOf(DeletedTokens(forwarder, self.tokens, renew, None, "").send(0, "", 0, context))
+            renew = AsyncMock()
+            self.failureResultOf(fail(error).addErrback(DeletedTokens(self.tokens, renew, None, "").on_error, context))
             self.assertEqual(renew.called, renews)
 
     def test_verified(self):
@@ -104,7 +104,7 @@ class StoredTests(SynchronousTestCase):
                 raise found
             return found if isinstance(found, Deferred) else ReadResponse(1, ACLTokenResponse(token=found))
 
-        deleted = DeletedTokens(None, stored, lambda secret: succeed(renewed.append(secret)), ask, "")
+        deleted = DeletedTokens(stored, lambda secret: succeed(renewed.append(secret)), ask, "")
         (verify,) = stored.on_checked
         verify()
         self.assertEqual(renewed, [])

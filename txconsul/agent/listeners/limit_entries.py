@@ -85,5 +85,5 @@ class LimitEntries:
 
 def _methods_named(names: Sequence[str]) -> frozenset[str]:
     """The methods of the door for some names. A few have another name in Consul's protocol, or are also streamed."""
-    methods = {*names, *(row.name for row in METHODS if row.wire and row.wire in names)}
+    methods = {*names, *(row.name for row in METHODS if row.wire_name in names)}
     return frozenset(methods | {SUBSCRIBE} if "Health.ServiceNodes" in methods else methods)

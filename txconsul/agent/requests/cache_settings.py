@@ -65,11 +65,11 @@ def measure(cache: AgentCache, metrics: IMetricSink) -> None:
     kinds = [kind.name for kind in CACHED.values()]
 
     def total(event: str) -> int:
-        return sum(counts[event, kind] for kind in kinds)
+        return sum([counts.get((event, kind), 0) for kind in kinds])
 
     for kind in kinds:
         for event in ("hit", "miss_new", "miss_block", "fetch_success", "fetch_error"):
-            metrics.counted(f"cache.{kind}.{event}", partial(counts.__getitem__, (event, kind)))
+            metrics.counted(f"cache.{kind}.{event}", partial(counts.get, (event, kind), 0))
     metrics.counted("cache.fetch_success", partial(total, "fetch_success"), result_not_modified="false")
     metrics.counted("cache.fetch_error", lambda: total("fetch_error") - total("fetch_refused"), fatal="false")
     metrics.counted("cache.fetch_error", partial(total, "fetch_refused"), fatal="true")
@@ -118,7 +118,7 @@ class CacheBudget(Service):
         return sorted({cache.name for cache in self.budget.caches})
 
     def _total(self, name: str, attribute: str) -> int:
-        return sum(getattr(cache, attribute) for cache in self.budget.caches if cache.name == name)
+        return sum([getattr(cache, attribute) for cache in self.budget.caches if cache.name == name])
 
     def _gauges(self) -> list[Gauge]:
         sizes = [Gauge("cache.bytes", self._total(name, "size"), (("cache", name),)) for name in self._names()]

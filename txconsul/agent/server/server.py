@@ -136,6 +136,7 @@ class ServerService(ReportingMultiService, Observer):
         budget: Budget | None = None,
         group: ServerPool | None = None,
         forwarder: RequestForwarder | None = None,
+        query_forwarder: RequestForwarder | None = None,
         leaders: Leaders | None = None,
         other_datacenters: Callable[[], list[str]] = list,
         remote_tokens: Callable[[Ask, Store], RemoteTokenResolver] | None = None,
@@ -148,7 +149,8 @@ class ServerService(ReportingMultiService, Observer):
         @param identity: returns which server this is.
         @param metrics: the agent's metrics.
         @param group: the members of the datacenter; None for this server alone.
-        @param forwarder: the way to other servers and to C{other_datacenters}.
+        @param forwarder: the way to other servers and to C{other_datacenters}; C{query_forwarder}: that of blocking
+            queries.
         @param leaders: the way to get read indexes.
         @param servers_without: see L{LeaderContext}.
         @param lan_servers: the servers of this datacenter; C{wan_servers}: those of all.
@@ -264,6 +266,7 @@ class ServerService(ReportingMultiService, Observer):
             mesh_authority=self.mesh.authority,
             peering_tokens=self.mesh.tokens,
             forwarder=forwarder,
+            query_forwarder=query_forwarder,
             other_datacenters=other_datacenters,
             token_resolver=self._make_token_resolver(environment.wall_ns, remote_tokens, acl, metrics),
             acl=acl,

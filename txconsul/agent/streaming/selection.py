@@ -98,11 +98,12 @@ class Selection:
         selected: dict[Key, CheckServiceNode] = {}
         for keys in groups:
             selected.update({key: rows[key].instance for key in keys})
-            yield
-        for keys in long_reads.in_steps(changed):
-            for key in keys:
-                self._set(key, selected.get(key))
-            yield
+            if self._filter is not None or len(changed) > long_reads.STEP_ROWS:
+                yield
+        for number, key in enumerate(changed, 1):
+            self._set(key, selected.get(key))
+            if number % long_reads.STEP_ROWS == 0:
+                yield
         if self._last_view is None:
             self._last_view = View(self._instances.copy(), partial(_on_view_growth, ref(self)), self._budget)
             self._on_growth(self._last_view.size)

@@ -12,20 +12,19 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.timers import cancel, in_background
 from txconsul.agent.tokens.stored_tokens import StoredTokens
-from txconsul.door.door_context import Ask, NextHop, RequestForwarder
+from txconsul.door.door_context import Ask
 from txconsul.door.method_registry import call_method
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.endpoints.acl import tokens
 from txconsul.errors import TxconsulError
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.acl.requests import BY_SECRET, ACLTokenGetRequest
-from txconsul.records.base import Record
 from txconsul.records.query import Context, QueryOptions
 
 
 class DeletedTokens(Service):
     """
-    A L{RequestForwarder} that sees each "ACL not found" of a server. It also asks about the tokens of idle services.
+    Handles each "ACL not found" of a server. It also asks about the tokens of idle services.
 
     That error may be about another token, or from another datacenter. So the resolver requests the token, and decides.
     """
@@ -35,18 +34,16 @@ class DeletedTokens(Service):
 
     def __init__(
         self,
-        forwarder: RequestForwarder,
         stored: StoredTokens,
         renew: Callable[[str], Coroutine[Deferred[Any], Any, None]],
         ask: Ask,
         datacenter: str,
     ) -> None:
         """
-        Wrap a forwarder, and check the stored tokens after each contact with a server.
+        Check the stored tokens after each contact with a server.
 
         @param renew: requests a token, and deletes the stored one if it is refused.
         """
-        self._forwarder = forwarder
         self._stored = stored
         self._renew = renew
         self._ask = ask
@@ -58,11 +55,8 @@ class DeletedTokens(Service):
         super().stopService()
         cancel(self._verifying)
 
-    def send(self, where: NextHop, method: str, request: Record, context: Context) -> Deferred[Any]:
-        """Forward a request. If its token was deleted, the error comes when the disk does not have that any more."""
-        return self._forwarder.send(where, method, request, context).addErrback(self._on_error, context)
-
-    def _on_error(self, failure: Failure, context: Context) -> Failure | Deferred[Failure]:
+    def on_error(self, failure: Failure, context: Context) -> Failure | Deferred[Failure]:
+        """Return the failure of a forwarded request. If its token was deleted, remove that from the disk first."""
         is_resolution = context.source == "acl"
         if is_resolution or ACLNotFound.text not in str(failure.value) or not self._stored.has(context.token):
             return failure

@@ -156,7 +156,7 @@ def _render_token(api: API, call: RouteCall, result: ReadResponse[acl_requests.A
         return _not_found_response(api, call, result, "token")
     body: object = token_response.token
     if getattr(call.prepared, "expanded", False):
-        body = json.to_json(ACLToken)(token_response.token) | {
+        body = json.to_fields(ACLToken)(token_response.token) | {
             "ExpandedPolicies": token_response.expanded_policies,
             "ExpandedRoles": token_response.expanded_roles,
             "NamespaceDefaultPolicyIDs": token_response.namespace_default_policy_ids,

@@ -61,7 +61,7 @@ def _add_family(lines: list[str], name: str, metrics: list[Exposed]) -> None:
     for metric in metrics:
         if metric.kind != kind:
             continue  # a gauge and a counter whose names differ only in punctuation
-        labels = metric.label_text or format_labels(metric.labels)
+        labels = (metric.label_text or format_labels(metric.labels)) if metric.labels else ""
         if kind != "summary":
             total = metric.value
             text = f"{total}.0" if type(total) is int and total < _EXPONENT_MIN else _format_number(total)  # faster

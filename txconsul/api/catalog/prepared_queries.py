@@ -15,7 +15,16 @@ from twisted.python.failure import Failure
 
 from txconsul.api.actions import API, IGNORED, Action, RouteCall
 from txconsul.api.request_target import RequestTarget, with_cache_control
-from txconsul.api.responses import JSON, consistency_head, consistency_mode, format_json, json_value, meta_head
+from txconsul.api.responses import (
+    JSON,
+    consistency_head,
+    consistency_mode,
+    format_json,
+    json_value,
+    meta_head,
+    unchanged,
+    view_response,
+)
 from txconsul.api.route_definition import (
     R,
     Route,
@@ -61,7 +70,7 @@ _EXECUTE, _EXPLAIN = b"/execute", b"/explain"
 
 def _render_queries(api: API, call: RouteCall, result: ReadResponse[object]) -> HTTPResponse:
     head = meta_head(result) + consistency_head(call.prepared.options, result)
-    return json_value(api.settings, result.value, call.pretty, head)
+    return view_response(api, call, result, unchanged, head)
 
 
 def _create_request(api: API, call: RouteCall, request: Request) -> PreparedQueryRequest:

@@ -15,7 +15,7 @@ from twisted.python.failure import Failure
 
 from txconsul.api.actions import API, BOTH, IGNORED, Action, RouteCall
 from txconsul.api.request_target import RequestTarget
-from txconsul.api.responses import cache_head, consistency_head, json_value, meta_head
+from txconsul.api.responses import cache_head, consistency_head, json_value, meta_head, view_response
 from txconsul.api.route_definition import (
     Route,
     calls,
@@ -155,7 +155,11 @@ def _for_json(intention: records.Intention) -> records.Intention:
 
 def render_intentions(api: API, call: RouteCall, result: ReadResponse[Iterable[records.Intention]]) -> HTTPResponse:
     """Render a list of intentions, with the query metadata as headers."""
-    return json_value(api.settings, map_rows(_for_json, result.value), call.pretty, meta_head(result))
+    return view_response(api, call, result, _list_json, meta_head(result))
+
+
+def _list_json(intentions: Iterable[records.Intention]) -> Iterable[records.Intention]:
+    return map_rows(_for_json, intentions)
 
 
 def _render_intention(api: API, call: RouteCall, result: ReadResponse[Sequence[records.Intention]]) -> HTTPResponse:

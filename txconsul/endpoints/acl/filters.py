@@ -28,6 +28,11 @@ def service_name(authorizer: Authorizer, name: str) -> bool:
     return authorizer.may("read", "service", name)
 
 
+def service(authorizer: Authorizer, row: NodeService) -> bool:
+    """Whether the token may read a service, whatever its node."""
+    return authorizer.may("read", "service", row.service)
+
+
 def service_node(authorizer: Authorizer, row: ServiceNode) -> bool:
     """Whether the token may read an instance of a service and its node."""
     return authorizer.may("read", "node", row.node) and authorizer.may("read", "service", row.service_name)

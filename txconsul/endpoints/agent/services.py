@@ -96,12 +96,9 @@ def services(
 ) -> AgentResponse[dict[str, AgentServiceResponse]]:
     """All services of the agent, by ID."""
     authorizer = authorizer.for_response()
-    readable = authorizer.filter_readable(
-        [*_local_services(server).services().items()],
-        lambda authorizer, pair: acl_filters.service_name(authorizer, pair[1].service),
-    )
+    readable = authorizer.filter_readable([*_local_services(server).services().values()], acl_filters.service)
     datacenter = server.status.datacenter
-    by_id = {id: to_agent_service(service, datacenter) for id, service in readable}
+    by_id = {service.id: to_agent_service(service, datacenter) for service in readable}
     expression = request.options.filter
     by_id = filter_for(expression, AgentServiceResponse).select_values(by_id) if expression else by_id
     return AgentResponse(by_id, authorizer.hidden)

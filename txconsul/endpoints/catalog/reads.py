@@ -281,7 +281,7 @@ def node_services(
     store: Store, request: NodeSpecificRequest, authorizer: Authorizer
 ) -> long_reads.Rows[tuple[Node, dict[str, NodeService]] | None]:
     """A node and its services by ID; None if there is no such node."""
-    return (yield from _node_with_services(store, request, authorizer))
+    return _node_with_services(store, request, authorizer)
 
 
 def _node_with_services(
@@ -291,16 +291,17 @@ def _node_with_services(
     index, node_and_services = store.catalog.services_on(request.node)
     if node_and_services is None:
         return index, None
-    node, stored = node_and_services
+    services: Iterable[NodeService]
+    node, services = node_and_services
     if request.merge_central_config:
-        index, merged = yield from with_central_config(store, index, stored)
-        services = {service.id: service for service in merged}
-    else:
-        services = yield from long_reads.by_id(stored)
-    result = (node, services) if authorizer.reads_catalog else (yield from _readable_node((node, services), authorizer))
-    if row_filter is None or result is None:
-        return index, result
-    return index, (result[0], (yield from long_reads.apply_filter_to_values(row_filter, result[1])))
+        index, services = yield from with_central_config(store, index, services)
+    if not authorizer.reads_catalog:
+        if not authorizer.filter_readable([node], acl_filters.node):
+            return index, None
+        services = yield from long_reads.filter_readable(authorizer, services, acl_filters.service)
+    if row_filter is not None:
+        services = yield from long_reads.apply_filter(row_filter, services)
+    return index, (node, (yield from long_reads.by_id(services)))
 
 
 @read("Catalog.NodeServiceList", NodeSpecificRequest, _node_watch_keys, watch_state=_entry_keys_of_node, of_peer=True)
@@ -311,20 +312,7 @@ def node_service_list(
     The same as L{node_services}. At Consul's servers they differ: only this one applies ACL rules to the names of
     services rather than their IDs, and merges config entries.
     """
-    return (yield from _node_with_services(store, request, authorizer))
-
-
-def _readable_node(
-    node_and_services: tuple[Node, dict[str, NodeService]], authorizer: Authorizer
-) -> Steps[tuple[Node, dict[str, NodeService]] | None]:
-    """A node with the services that the token may read; None if it may not read the node."""
-    node, services = node_and_services
-    if not authorizer.filter_readable([node], acl_filters.node):
-        return None
-    readable = yield from long_reads.filter_readable(
-        authorizer, services.items(), lambda authorizer, pair: acl_filters.service_name(authorizer, pair[1].service)
-    )
-    return node, dict(readable)
+    return _node_with_services(store, request, authorizer)
 
 
 @read(

@@ -78,7 +78,7 @@ def list_(store: Store, request: KeyRequest, authorizer: Authorizer) -> long_rea
     if not store.kv.is_settled:
         yield from store.kv.settle_in_steps()
     index, entries = store.kv.list(request.key)
-    if authorizer.reads_all:
+    if authorizer.reads_keys(request.key):
         return index, entries
     return index, (yield from _readable(authorizer, entries, _KEY))
 

@@ -12,8 +12,11 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator
-from itertools import accumulate
+from itertools import accumulate, chain
+from operator import itemgetter
 from typing import Any, Generic, TypeVar
+
+from msgspec import Struct
 
 from txconsul.errors import TakesTooLong
 from txconsul.steps import Steps
@@ -27,7 +30,7 @@ BLOCK_ROWS = 1000
 MANY_OF_BLOCK = 32
 
 
-class _Block(Generic[R]):
+class _Block(Struct, Generic[R], eq=False):
     """
     Consecutive rows.
 
@@ -35,13 +38,10 @@ class _Block(Generic[R]):
     @ivar shared: whether a L{Range} contains this block, so that it must not be changed any more.
     """
 
-    __slots__ = ("keys", "newest", "rows", "shared")
-
-    def __init__(self, keys: list[bytes], rows: list[R], newest: int = -1) -> None:
-        self.keys = keys
-        self.rows = rows
-        self.newest = newest
-        self.shared = False
+    keys: list[bytes]
+    rows: list[R]
+    newest: int = -1
+    shared: bool = False
 
 
 class Range(Generic[R]):
@@ -100,8 +100,9 @@ class Range(Generic[R]):
             yield
 
     def __iter__(self) -> Iterator[R]:
-        for _, rows in self.parts():
-            yield from rows
+        if len(self.blocks) == 1 and not self.bytes_replaced_max:
+            return iter(self.blocks[0].rows[self._start : self._end])
+        return chain.from_iterable(map(itemgetter(1), self.parts()))
 
     def __reversed__(self) -> Iterator[R]:
         last = len(self.blocks) - 1
@@ -119,8 +120,7 @@ class Range(Generic[R]):
 
     def keys(self) -> Iterator[bytes]:
         """The keys in order."""
-        for keys, _ in self.parts():
-            yield from keys
+        return chain.from_iterable(map(itemgetter(0), self.parts()))
 
     def next(self, key: bytes) -> bytes | None:
         """The key itself if it is here, otherwise the next one; None after the last."""

@@ -15,6 +15,8 @@ from itertools import islice
 from operator import itemgetter
 from typing import Protocol
 
+from msgspec import Struct
+
 from txconsul.steps import Steps
 
 Key = tuple[str, Hashable]
@@ -152,14 +154,11 @@ checks_in_state = _key_factory("status")
 WOKEN_AT_ONCE = 50
 
 
-class Wait:
+class Wait(Struct, eq=False):
     """A watch, to be kept for L{Watches.cancel}."""
 
-    __slots__ = ("callback", "keys")
-
-    def __init__(self, keys: tuple[Key, ...], callback: Callable[[], object]) -> None:
-        self.keys = keys
-        self.callback = callback
+    keys: tuple[Key, ...]
+    callback: Callable[[], object]
 
 
 #: One watch, or several in order. Most keys have one, which then needs no container.

@@ -209,7 +209,7 @@ class Intentions:
 
 
 def _sources(entry: ServiceIntentionsConfigEntry) -> list[SourceIntention]:
-    return [source for source in entry.sources or () if source is not None]
+    return [*filter(None, entry.sources or ())]
 
 
 def _decision(entry: ServiceIntentionsConfigEntry, source: SourceIntention, default: bool) -> IntentionDecision:

@@ -389,17 +389,19 @@ class Tables:
         yield ("node", key[0])
         yield ("node-checks", key[0])
         yield ("check", key)
+        service_ids: dict[str, None] = {}  # mostly the same before and after
         for check in (before, after):
             if check is not None:
+                service_ids[check.service_id.lower()] = None
                 yield ("status", check.status.lower())
                 if check.service_id:
                     yield ("service-checks", check.service_name.lower())
-                    instance = self.services.rows.get((key[0], check.service_id.lower()))
-                    if instance is not None:
-                        yield from self._health_keys(instance)
-                else:
-                    for service in self._services_on(key[0]):
-                        yield from self._health_keys(service)
+        for id in service_ids:
+            if not id:
+                for service in self._services_on(key[0]):
+                    yield from self._health_keys(service)
+            elif (instance := self.services.rows.get((key[0], id))) is not None:
+                yield from self._health_keys(instance)
 
     def _service_watch_keys(self, key: Pair, before: NodeService | None, after: NodeService | None) -> Iterator[Key]:
         yield ("table", "services")
