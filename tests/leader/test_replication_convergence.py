@@ -5,32 +5,37 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 from typing import Any
+from unittest.mock import Mock
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import seeds, slow
+from tests.counting import LineCounter
 from tests.endpoints.serving import Served
+from tests.leader.restricting import restrict
 from txconsul.codec.config_entry import entry_from
 from txconsul.connect.discovery_chain import Chain
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.authorizer import ALLOW_ALL
-from txconsul.errors import InvalidRequest
+from txconsul.errors import InvalidRequest, PermissionDenied, UnknownMethod
 from txconsul.language.go.time import pack_time
 from txconsul.leader.acl import replication as acl_replication
 from txconsul.leader.acl.replication import ACLReplication
 from txconsul.leader.mesh.config_entry_replication import ReplicatedConfigEntries
-from txconsul.leader.replication import PAUSE_SECONDS, ReplicationSource, Replicator
+from txconsul.leader.replication import PAUSE_SECONDS, WAIT_SECONDS, ReplicationSource, Replicator
 from txconsul.records.acl import objects as acl
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT
-from txconsul.records.acl.requests import ACLTokenListRequest
+from txconsul.records.acl.requests import HIDDEN, ACLChangesRequest, ACLTokenListRequest
 from txconsul.records.command import Command
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
 from txconsul.records.config_entry.requests import ConfigEntryRequest
-from txconsul.records.query import ITSELF, Context
+from txconsul.records.query import ITSELF, Context, QueryOptions
 from txconsul.state.acl.hashes import policy_hash, role_hash, token_hash
 from txconsul.state.commands import encode_command
+from txconsul.state.db.recent_changes import CHANGES_MAX
+from txconsul.state.store import Store
 
 SERVICES = ("web", "api", "db")
 PROTOCOLS = ("tcp", "http", "grpc")
@@ -412,3 +417,148 @@ class ACLTests(Datacenters):
         self.secondary.context.ask = ask
         self.replicate()
         self.assertEqual(acl_objects(self.secondary), acl_objects(self.primary))
+
+
+def numbered_id(number: int) -> str:
+    return f"00000000-0000-4000-8000-{number:012}"
+
+
+def write_tokens(served: Served, numbers: range, **fields: Any) -> None:
+    """Write tokens in one command."""
+    tokens = [acl.ACLToken(accessor_id=id, secret_id=id, **fields) for id in map(numbered_id, numbers)]
+    assert apply(served, Command.ACL_TOKEN_SET, acl.ACLTokenBatchSetRequest(tokens=tuple(tokens)))
+
+
+def delete_tokens(served: Served, *ids: str) -> None:
+    assert apply(served, Command.ACL_TOKEN_DELETE, acl.ACLTokenBatchDeleteRequest(token_ids=ids))
+
+
+class ACLChangeTests(Datacenters):
+    """
+    The rounds after the first.
+
+    @ivar calls: the methods that were called since then.
+    @ivar before: by method, what happens once before the primary gets it.
+    """
+
+    def start(self) -> None:
+        self.calls: list[str] = []
+        self.before: dict[str, Callable[[], object]] = {}
+        self.secondary.context.primary = "dc0"
+        replication = ACLReplication(self.secondary.context, ReplicationSource(), lambda: pack_time(0))
+        replication.startService()
+        self.addCleanup(replication.stopService)
+        self.advance(3)
+        self.calls.clear()
+
+    def ask(self, method: str, request: Any, context: Context) -> Any:
+        self.calls.append(method)
+        self.before.pop(method, list)()
+        return super().ask(method, request, context)
+
+    def advance(self, seconds: int) -> None:
+        for _ in range(4 * seconds):
+            self.primary.clock.advance(0.25)
+            self.secondary.clock.advance(0.25)
+
+    def assertCopied(self, whole_lists: int, seconds: int = 5) -> None:
+        """Assert that the copy is soon equal, and that all tokens were listed so often."""
+        self.advance(seconds)
+        self.assertEqual(acl_objects(self.secondary), acl_objects(self.primary))
+        self.assertEqual(self.calls.count("ACL.TokenList"), whole_lists)
+
+    def test_cost(self) -> None:
+        """A new token and a deleted one cost the same, however many others there are."""
+        lines = []
+        for count in (10, 300):
+            self.setUp()
+            write_tokens(self.primary, range(count))
+            self.start()
+            self.advance(2 * WAIT_SECONDS)  # the round after the first compares what that has written
+            counter = LineCounter(("tests.", "txconsul.testing"))
+            with counter.counting():
+                write_tokens(self.primary, range(1000, 1001))
+                delete_tokens(self.primary, numbered_id(1))
+                self.advance(2)
+            self.assertCopied(0)
+            lines.append(counter.lines)
+        self.assertLess(lines[1], lines[0] * 1.2)
+
+    def test_anyChanges(self) -> None:
+        """Objects are written and deleted in both datacenters, also during a round."""
+        for seed in seeds("acl-changes", 50):
+            self.setUp()
+            rng = Random(seed)
+            self.start()
+            for served in rng.choices([self.primary, self.secondary], [3, 1], k=6):
+                delete_tokens(served, rng.choice(IDS))
+                fill_acl(served, rng)
+                self.before["ACL.TokenBatchRead"] = lambda rng=rng: delete_tokens(self.primary, rng.choice(IDS))
+                self.advance(rng.randrange(2))
+            self.advance(3 * WAIT_SECONDS)
+            self.assertEqual(acl_objects(self.secondary), acl_objects(self.primary), f"seed {seed}")
+
+    def test_tooMany(self) -> None:
+        """A deletion is copied although later changes have pushed it out of the history."""
+        write_tokens(self.primary, range(2))
+        self.start()
+        write_tokens(self.primary, range(1), description="the next round begins after a pause")
+        delete_tokens(self.primary, numbered_id(1))
+        for _ in range(CHANGES_MAX // 8):
+            write_tokens(self.primary, range(2, 10))
+        self.assertCopied(1)
+
+    def test_restored(self) -> None:
+        """After a restore in either datacenter, everything is compared."""
+        for side in ("primary", "secondary"):
+            self.setUp()
+            write_tokens(self.primary, range(3))
+            self.start()
+            self.advance(2 * WAIT_SECONDS)
+            (waking, _), *_ = getattr(self, side).store.adopt(Store())
+            list(waking)
+            self.assertCopied(1, 2 * WAIT_SECONDS)
+
+    def test_failedRound(self) -> None:
+        """The changes of a round that has failed are not skipped."""
+        write_tokens(self.primary, range(2))
+        self.start()
+        self.before["ACL.TokenBatchRead"] = Mock(side_effect=PermissionDenied())
+        write_tokens(self.primary, range(2, 3))
+        self.assertCopied(1)
+
+    def test_earlierRelease(self) -> None:
+        """A primary without the method is not asked for changes again soon, and its whole list is compared."""
+        self.start()
+        self.before["ACL.ListChanges"] = Mock(side_effect=UnknownMethod("ACL.ListChanges"))
+        write_tokens(self.primary, range(2))
+        self.assertCopied(1)
+        delete_tokens(self.primary, numbered_id(1))
+        self.assertCopied(2)
+        self.assertEqual(self.calls.count("ACL.ListChanges"), 1)
+
+    def list_changes(self, **fields: Any) -> Deferred[Any]:
+        request = ACLChangesRequest(**{"kind": "tokens", **fields})
+        return maybeDeferred(self.primary.door.call, "ACL.ListChanges", request, Context(token="t"))
+
+    def test_permissions(self) -> None:
+        """Secrets need C{acl:write}, and local tokens are never listed. The permissions after the wait count."""
+        after, id = self.successResultOf(self.list_changes()).value.position, numbered_id(0)
+        write_tokens(self.primary, range(1, 2), local=True)
+        for rules, secrets in (('acl = "write"', [id]), ('acl = "read"', [HIDDEN]), ("", None)):
+            restrict(self.primary, 'acl = "write"')
+            waiting = self.list_changes(after=after, ids=(numbered_id(1),), options=QueryOptions(min_query_index=1))
+            self.assertNoResult(waiting)
+            restrict(self.primary, rules)
+            write_tokens(self.primary, range(1))
+            if secrets:
+                changes = self.successResultOf(waiting).value
+                self.assertEqual([token.secret_id for token in changes.tokens], secrets)
+                after = changes.position
+        self.failureResultOf(waiting, PermissionDenied)
+        self.failureResultOf(self.list_changes(), PermissionDenied)
+
+    def test_invalid(self) -> None:
+        """Other kinds, and too many IDs, are refused."""
+        self.failureResultOf(self.list_changes(kind="keys"), InvalidRequest)
+        self.failureResultOf(self.list_changes(ids=(IDS[0],) * (CHANGES_MAX + 1)), InvalidRequest)

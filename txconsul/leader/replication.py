@@ -40,7 +40,7 @@ from txconsul.records.query import Context, QueryOptions
 from txconsul.state.commands import encode_command
 from txconsul.steps import Steps
 
-#: The longest pause between two rounds. Each round compares all records, so the pause grows with their number.
+#: The longest pause between two rounds. It grows with the number of records that a round compares.
 PAUSE_SECONDS = 1.0
 PAUSE_SECONDS_PER_RECORD = 50e-6
 #: While the primary is written quickly, up to so much is added, so that many changes share one round.
@@ -342,7 +342,7 @@ class Replicator(Replication, Generic[Item]):
 
     async def pending_deletions(self) -> PendingDeletions:
         response = await self._type.list_remote(QueryOptions())
-        gone, _ = await self._server.slices.run(self._differences(response.value))
+        gone, _ = await self._server.slices.run(self._differences(response.value, self._type.present()))
         names = tuple(map(self._type.label, gone[:NAMES_MAX]))
         return PendingDeletions(subject=self.subject, stored=len(self._type.present()), deleted=len(gone), names=names)
 
@@ -351,13 +351,13 @@ class Replicator(Replication, Generic[Item]):
         started_at = server.clock.seconds()
         try:
             version = await self.source.before_query(min_index)
-            response = await replicated_type.list_remote(self._query_options(min_index))
+            response, present = await self._list(self._query_options(min_index))
         except ReplicationPaused:
             raise
         except TxconsulError as error:
             raise TxconsulError(f"failed to retrieve remote {replicated_type.name}: {error}") from None
         self._records = len(response.value)
-        unlisted, changed = await server.slices.run(self._differences(response.value))
+        unlisted, changed = await server.slices.run(self._differences(response.value, present))
         gone = await self._without_unreadable(unlisted) if response.hidden or is_anonymous(server) else unlisted
         self._adjust_pause(len(gone) + len(changed), server.clock.seconds() - started_at)
         self.omission = _HIDDEN_ENTRIES if response.hidden or len(gone) < len(unlisted) else ""
@@ -366,15 +366,19 @@ class Replicator(Replication, Generic[Item]):
         await self._carry_out(changes)
         return int(response.index)
 
-    def _differences(self, listed: Sequence[Item]) -> Steps[tuple[list[Item], list[Item]]]:
+    async def _list(self, options: QueryOptions) -> tuple[ReadResponse[Sequence[Item]], Sequence[Item]]:
+        """Return the records to compare: those of the primary datacenter, and those of this one."""
+        return await self._type.list_remote(options), self._type.present()
+
+    def _differences(self, listed: Sequence[Item], present: Sequence[Item]) -> Steps[tuple[list[Item], list[Item]]]:
         """
-        Compare all records. Their indexes are not enough: a restored snapshot brings back old records.
+        Compare whole records. Their indexes are not enough: a restored snapshot brings back old records.
 
         @return: the local records that are not listed, and the listed ones that differ here or are missing.
         """
         replicated_type, changed = self._type, []
         local: dict[Hashable, Item] = {}
-        for records in in_steps(replicated_type.present()):
+        for records in in_steps(present):
             local |= {replicated_type.key(record): record for record in records}
             yield
         for records in in_steps(listed):

@@ -75,6 +75,7 @@ _OURS = frozenset(
         "ACL.OIDCCallback",
         "ACL.OIDCMethodList",
         "Catalog.NameWithSuffix",
+        "ACL.ListChanges",
         "Catalog.ReverseLookup",
         "ConfigEntry.ImportedServices",
         "ConfigEntry.ResolvedExportedServices",

@@ -38,7 +38,7 @@ _OWN_TOKEN = frozenset({"ACL.PolicyResolve", "ACL.RoleResolve", "ACL.CachedToken
 _REPLICATION = frozenset(
     {
         *("ACL.PolicyList", "ACL.PolicyBatchRead", "ACL.RoleList", "ACL.RoleBatchRead"),
-        *("ACL.TokenList", "ACL.TokenBatchRead", "ConfigEntry.ListAll"),
+        *("ACL.TokenList", "ACL.TokenBatchRead", "ACL.ListChanges", "ConfigEntry.ListAll"),
         *("ConnectCA.Roots", "ConnectCA.SignIntermediate", "FederationState.List", "FederationState.Apply"),
     }
 )

@@ -1,8 +1,8 @@
 """
 ACL replication: a secondary datacenter copies the primary's policies and roles, and its tokens if configured.
 
-A blocking query returns the primary's list when something changed. Items that differ are then read by their ids, and
-written or deleted here.
+A blocking query lists the items that have changed in the primary, or all of them if it cannot tell. Items that differ
+are then read by their ids, and written or deleted here.
 
 Source: Consul's documentation of ACL replication.
 """
@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from math import inf
 from operator import attrgetter
 from typing import Any, Generic, TypeVar
 
@@ -23,14 +24,24 @@ from txconsul.door.read_responses import ReadResponse
 from txconsul.door.server_context import ServerContext
 from txconsul.endpoints.acl import objects
 from txconsul.endpoints.acl import tokens as token_methods
-from txconsul.errors import TxconsulError
+from txconsul.endpoints.acl.changes import list_changes
+from txconsul.errors import TxconsulError, UnknownMethod
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
-from txconsul.leader.replication import Change, ReplicationPaused, ReplicationSource, Replicator, call_datacenter
+from txconsul.leader.replication import (
+    Change,
+    ReplicationPaused,
+    ReplicationSource,
+    Replicator,
+    Report,
+    call_datacenter,
+)
 from txconsul.records.acl import objects as acl
 from txconsul.records.acl.builtin_policies import ANONYMOUS, MANAGEMENT
 from txconsul.records.acl.requests import (
     HIDDEN,
+    ACLChanges,
+    ACLChangesRequest,
     ACLPolicyBatchGetRequest,
     ACLPolicyListRequest,
     ACLReplicationStatus,
@@ -38,16 +49,22 @@ from txconsul.records.acl.requests import (
     ACLRoleListRequest,
     ACLTokenBatchGetRequest,
     ACLTokenListRequest,
+    ChangePosition,
 )
 from txconsul.records.base import Record
 from txconsul.records.command import Command
 from txconsul.records.query import QueryOptions
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.secrets import same_secret
+from txconsul.state.db.recent_changes import CHANGES_MAX
+from txconsul.state.db.uuid_keys import digits
 from txconsul.state.store import Store
+from txconsul.steps import Steps
 
 #: Items read or written at once.
 BATCH = 512
+#: Seconds for which a primary is not asked for changes after it lacked that method. Consul logs each such call.
+MISSING_METHOD_SECONDS = 3600.0
 #: Compared in both roles and tokens.
 _SHARED_FIELDS = ("hash", "description", "service_identities", "node_identities", "templated_policies")
 _POLICY_FIELDS = attrgetter("hash", "name", "description", "datacenters")
@@ -66,7 +83,7 @@ class _Kind(Generic[Item]):
     @ivar index_field: the field of the replication status with their index.
     @ivar key: returns the ID of an item.
     @ivar list_remote: lists all items of the primary datacenter; C{read_remote} reads whole items there, by their IDs.
-    @ivar local: returns the items of this datacenter.
+    @ivar local: returns the items of this datacenter; C{find}: one of them by its ID, as it is stored.
     @ivar is_same: C{(ours, listed) -> bool}. Equal hashes are not enough: they are of the fields joined without
         separators, and lack a token's secret and expiration time.
     """
@@ -79,6 +96,7 @@ class _Kind(Generic[Item]):
     write: tuple[Command, Callable[[tuple[Item, ...]], Record]]
     delete: tuple[Command, Callable[[tuple[str, ...]], Record]]
     local: Callable[[Store], Iterable[Item]]
+    find: Callable[[Store, str], Item | None]
     is_same: Callable[[Item, Item], bool]
 
 
@@ -140,6 +158,7 @@ _POLICIES = _Kind[acl.ACLPolicy](
     (Command.ACL_POLICY_SET, lambda rows: acl.ACLPolicyBatchSetRequest(policies=rows)),
     (Command.ACL_POLICY_DELETE, lambda ids: acl.ACLPolicyBatchDeleteRequest(policy_ids=ids)),
     lambda store: store.tables.acl.policies.rows.values(),
+    lambda store, id: store.tables.acl.policies.rows.get(digits(id)),
     _same_policy,
 )
 _ROLES = _Kind[acl.ACLRole](
@@ -153,6 +172,7 @@ _ROLES = _Kind[acl.ACLRole](
     (Command.ACL_ROLE_SET, lambda rows: acl.ACLRoleBatchSetRequest(roles=rows, allow_missing_links=True)),
     (Command.ACL_ROLE_DELETE, lambda ids: acl.ACLRoleBatchDeleteRequest(role_ids=ids)),
     lambda store: store.tables.acl.roles.rows.values(),
+    lambda store, id: store.tables.acl.roles.rows.get(digits(id)),
     _same_role,
 )
 _TOKENS = _Kind[acl.ACLToken](
@@ -171,6 +191,7 @@ _TOKENS = _Kind[acl.ACLToken](
     ),
     (Command.ACL_TOKEN_DELETE, lambda ids: acl.ACLTokenBatchDeleteRequest(token_ids=ids)),
     lambda store: store.tables.acl.global_tokens(),
+    lambda store, id: store.tables.acl.global_token(id),
     _same_token,
 )
 
@@ -269,6 +290,58 @@ def _batches(items: Sequence[Item]) -> list[Sequence[Item]]:
     return [items[start : start + BATCH] for start in range(0, len(items), BATCH)]
 
 
+class _ACLReplicator(Replicator[Item]):
+    """
+    Compares only the items that have changed since the last round, in either datacenter.
+
+    It compares all of them in its first round, after an error, and whenever one side does not know its changes.
+    """
+
+    def __init__(self, server: ServerContext, kind: _Kind[Item], source: ReplicationSource, report: Report) -> None:
+        super().__init__(server, _ReplicatedACLs(server, kind), source, report)
+        self._kind = kind
+        #: Up to which the changes were compared: the primary's, and this server's.
+        self._their_position: ChangePosition | None = None
+        self._our_position: ChangePosition | None = None
+        #: The IDs that differed in the last round. Their read may have returned nothing, so they are compared again.
+        self._differing: list[str] = []
+        self._is_missing_until = -inf
+
+    async def _list(self, options: QueryOptions) -> tuple[ReadResponse[Sequence[Item]], Sequence[Item]]:
+        kind, store = self._kind, self._server.store
+        response = await self._list_changes(options)
+        self._their_position = None if response is None else response.value.position
+        if response is None:
+            return await super()._list(options)
+        if not response.value.is_complete:
+            return await super()._list(QueryOptions())
+        present = [item for id in response.value.ids if (item := kind.find(store, id)) is not None]
+        return response.with_value(getattr(response.value, kind.name)), present
+
+    async def _list_changes(self, options: QueryOptions) -> ReadResponse[ACLChanges] | None:
+        """Ask the primary for its changes; None if it runs Consul or an earlier release."""
+        server = self._server
+        if server.clock.seconds() < self._is_missing_until:
+            return None
+        history = server.store.tables.acl.changes[self._kind.name]
+        ours, self._our_position = history.since(self._our_position), history.position(server.leader.new_id)
+        request = ACLChangesRequest(datacenter=server.primary, kind=self._kind.name)
+        if self.index and ours is not None and len(ids := {*ours, *self._differing}) <= CHANGES_MAX:
+            request = replace(request, after=self._their_position, ids=tuple(sorted(ids)), options=options)
+        try:
+            return await call_datacenter(server, list_changes, request)
+        except TxconsulError as error:
+            if not str(error).endswith(str(UnknownMethod(list_changes.name))):
+                raise
+        self._is_missing_until = server.clock.seconds() + MISSING_METHOD_SECONDS
+        return None
+
+    def _differences(self, listed: Sequence[Item], present: Sequence[Item]) -> Steps[tuple[list[Item], list[Item]]]:
+        unlisted, changed = yield from super()._differences(listed, present)
+        self._differing = [*map(self._kind.key, changed[: CHANGES_MAX + 1])]
+        return unlisted, changed
+
+
 class ACLReplication(MultiService):
     """
     While leading in a secondary datacenter: copy the primary's ACL objects.
@@ -291,7 +364,7 @@ class ACLReplication(MultiService):
 
     def _replicate(self, kind: _Kind[Item]) -> None:
         report = partial(self._update_status, kind.index_field)
-        Replicator(self._server, _ReplicatedACLs(self._server, kind), self._source, report).setServiceParent(self)
+        _ACLReplicator(self._server, kind, self._source, report).setServiceParent(self)
 
     def startService(self) -> None:
         """Leadership was gained."""

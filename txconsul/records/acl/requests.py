@@ -372,3 +372,39 @@ class LargeRequest(Record, frozen=True):
 
     datacenter: str = ""
     resources: tuple[str, ...] = ()
+
+
+class ChangePosition(Record, frozen=True):
+    """A position in one server's history of changes; see L{txconsul.state.db.recent_changes}."""
+
+    count: Uint = 0
+    history: str = ""
+
+
+class ACLChangesRequest(ReadRequest, frozen=True):
+    """
+    List what has changed after a position.
+
+    @ivar ids: these are listed even if they have not changed.
+    @ivar kind: C{policies}, C{roles} or C{tokens}.
+    """
+
+    after: ChangePosition | None = None
+    ids: tuple[str, ...] = ()
+    kind: str = ""
+
+
+class ACLChanges(QueryMeta, frozen=True):
+    """
+    The objects of one kind with certain IDs. An ID without an object was deleted.
+
+    @ivar is_complete: these are all that have changed. Otherwise the caller needs the whole list.
+    @ivar position: for the next request.
+    """
+
+    ids: tuple[str, ...] = ()
+    is_complete: bool = False
+    policies: tuple[ACLPolicy, ...] = ()
+    position: ChangePosition | None = None
+    roles: tuple[ACLRole, ...] = ()
+    tokens: tuple[ACLToken, ...] = ()

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from operator import attrgetter
 from typing import Any
 
 from txconsul.records.acl.builtin_policies import SERVICE_TEMPLATE
 from txconsul.records.acl.objects import ACLAuthMethod, ACLBindingRule, ACLLink, ACLPolicy, ACLRole, ACLToken
 from txconsul.records.raft.log import NO_TIME
+from txconsul.state.db.recent_changes import RecentChanges
 from txconsul.state.db.sorted_rows import OrderedRows
 from txconsul.state.db.table import Index, Journal, Table
 from txconsul.state.db.uuid_keys import digits
@@ -97,6 +99,14 @@ class ACLTables:
             ),
             touches=_token_watch_keys,
         )
+        #: Of the objects that secondary datacenters copy.
+        self.changes: dict[str, RecentChanges[Any]] = {
+            "policies": RecentChanges(attrgetter("id")),
+            "roles": RecentChanges(attrgetter("id")),
+            "tokens": RecentChanges(lambda token: "" if token.local else token.accessor_id),
+        }
+        for name, changes in self.changes.items():
+            getattr(self, name).follow(changes)
         self.expiring = Expiring()
         self.tokens.follow(self.expiring)
         self.auth_methods: Table[str, ACLAuthMethod] = Table(
@@ -119,6 +129,12 @@ class ACLTables:
     def global_tokens(self) -> list[ACLToken]:
         """The tokens that are not local; see L{GLOBAL_TOKENS}."""
         return [token for token in self.tokens.rows.values() if not token.local]
+
+    def global_token(self, accessor: str) -> ACLToken | None:
+        """The token with an accessor ID, unless it is local."""
+        secrets = self.tokens_by_accessor.keys(digits(accessor))
+        token = self.tokens.rows[secrets[0]] if secrets else None
+        return None if token is None or token.local else token
 
     def link_targets(self) -> tuple[dict[str, ACLPolicy], dict[str, ACLRole]]:
         """Copies of the rows of policies and of roles, only to look up the names of links; see L{LINKED_NAMES}."""
