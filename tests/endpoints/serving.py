@@ -49,6 +49,7 @@ class Committing:
 
     leader_id = "id-a"
     obstacle = ""
+    is_running = True
     term = 1
     is_restoring = False
     leader_address = "127.0.0.1:8300"

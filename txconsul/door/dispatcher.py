@@ -255,7 +255,7 @@ class Door:
         if server.closing:
             raise NoLeader()
         obstacle = self._obstacle()
-        if (obstacle or server.status.is_replica) and type(context) is Relayed:
+        if type(context) is Relayed and (obstacle or server.status.is_replica or self._is_starting()):
             raise self._no_leader_error()  # another server may be able to respond
         if now >= retry.until:
             if failure is not None and not (obstacle and failure.check(NoLeader)):
@@ -284,6 +284,11 @@ class Door:
             raise self._no_leader_error()
 
         return wakeup.addCallbacks(on_wake, on_cancel)
+
+    def _is_starting(self) -> bool:
+        """Whether this server still loads its state, which can take longer than a request is held."""
+        server = as_server(self.context)
+        return server is not None and not server.consensus.is_running
 
     def _obstacle(self) -> str:
         """Why this server can neither lead nor apply entries; empty if it can, and in a client agent."""

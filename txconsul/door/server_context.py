@@ -79,6 +79,10 @@ class RaftAccess(Protocol):
         """The newest known term."""
 
     @property
+    def is_running(self) -> bool:
+        """Whether this server takes part: it has read its stores and has not stopped."""
+
+    @property
     def is_restoring(self) -> bool:
         """Whether this leader has a user's snapshot that is not committed yet."""
 

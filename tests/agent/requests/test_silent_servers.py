@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from twisted.internet.defer import Deferred
+
 from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase
 from tests.transports.mesh_gateway.datacenters import FederationTestCase
+from txconsul.consensus.startup import Startup
 from txconsul.net.memory import Conditions
 from txconsul.rpc.frames import FEATURE
 
@@ -50,6 +53,25 @@ class SilenceTestCase(LoggingTestCase):
 
     def suspected(self):
         return {dict(one.labels)["datacenter"]: one.value for one in self.here.agent.routing.calls.monitor.gauges()}
+
+
+class StartingServerTests(SilenceTestCase):
+    """Calls to a server that has joined the gossip pool, but not Raft."""
+
+    @slow
+    def test_longRestore(self):
+        """While a server loads its snapshot, it does not hold the requests that the others can serve."""
+        cluster = self.start(3, 1)
+        client, starting = cluster["client1"], next(one for one in cluster.servers if not one.leads)
+        cluster.advance(30)
+        starting.kill()
+        self.patch(Startup, "run", lambda *_: Deferred())
+        starting.start()
+        cluster.advance(3)
+        for method, path in (("PUT", "/v1/kv/a"), ("GET", "/v1/kv/a"), ("GET", "/v1/kv/a?stale")):
+            self.prefer(starting, client)
+            self.assertServed(1, client, method, path)
+        starting.kill()
 
 
 class OtherDatacenterTests(SilenceTestCase):
