@@ -84,8 +84,8 @@ class GarbageCollector:
 
     def wrote(self, rows: int) -> None:
         """
-        Count rows written by the state store. The collector does not count them itself: they may be in a few long
-        lists.
+        Count rows written by the state store, or decoded from a long reply. The collector does not count them itself:
+        they may be in a few long lists.
         """
         self._rows += rows
         if self._rows >= ROWS:

@@ -111,6 +111,7 @@ class Forwarder:
         do_long: Callable[[Steps[object]], object] = finish,
         metrics: Metrics | None = None,
         budget: Budget | None = None,
+        count_rows: Callable[[int], object] = lambda rows: None,
     ) -> None:
         """
         @param peer_of: converts a server of the router for C{calls}.
@@ -121,6 +122,7 @@ class Forwarder:
         @param hold_timeout: seconds for which a server may hold a request while it has no leader.
         @param do_long: runs long work in steps, as L{Slices.result<txconsul.driver.TimeSlicer.result>}; without it,
             long replies are decoded at once.
+        @param count_rows: see L{ResultCache}.
         """
         self._calls = calls
         self._router = router
@@ -138,7 +140,7 @@ class Forwarder:
         self.call_timeout = call_timeout
         self._do_long = do_long
         budget = budget or Budget()
-        self.results = ResultCache(budget)
+        self.results = ResultCache(budget, count_rows)
         self._bodies = BodyCache(budget)
         #: Reads for other datacenters that wait until one of their servers is available.
         self._waiting: dict[RemoteRequest, None] = {}

@@ -8,6 +8,7 @@ same object as before, and so are the rows in the unchanged chunks of a changed 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import cache, partial
 from typing import Any
 
@@ -58,12 +59,15 @@ class ResultCache:
     """
     The results of one agent. All tokens that get the whole result of a request share one entry.
 
+    @ivar count_rows: gets the number of rows that were added to a long result. The garbage collector does not count
+        them, and would visit a million at once.
     @ivar drop: removes a result, if it is cached.
     @ivar waiting_bytes: the bytes of the results that blocking queries refer to. They stay in memory even if they are
         dropped here, so they have a limit of their own: half of the budget.
     """
 
-    def __init__(self, budget: Budget) -> None:
+    def __init__(self, budget: Budget, count_rows: Callable[[int], object] = lambda rows: None) -> None:
+        self.count_rows = count_rows
         self._results: SizedCache[_Key, _Result] = SizedCache("results", budget)
         self.drop = self._results.pop
         self._budget = budget
@@ -170,12 +174,13 @@ class PendingRead(Struct, eq=False):
             chunk = chunks.get(digest) or self._last_chunks.get(digest)
             if chunk is None:
                 data, position = part_at(body, position)
-                rows = form.from_wire(form.typed_decoder(data))
+                rows: Any = form.from_wire(form.typed_decoder(data))
                 chunk = rows, decoded_size(data, rows)
             chunks[digest] = chunk
             add_rows(chunk[0])
             size += chunk[1]
             if is_long:
+                self._cache.count_rows(len(chunk[0]))
                 yield
         if is_long and (result := self._cache.find(key, manifest)):  # another call has added it meanwhile
             return replace(metadata, value=result.view.value, view=result.view)

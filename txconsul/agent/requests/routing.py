@@ -4,6 +4,7 @@ The servers that this agent can call, as gossip knows them.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from importlib import import_module
 from random import Random
 from typing import TYPE_CHECKING
@@ -79,11 +80,13 @@ class Routing(Service):
         metrics: Metrics,
         importer: Worker,
         budget: Budget,
+        count_rows: Callable[[int], object] = lambda rows: None,
     ) -> None:
         """
         @param dialer: opens connections to server ports.
         @param pools: their member events are followed.
         @param importer: imports the modules for gRPC when they are first needed.
+        @param count_rows: see L{ResultCache<txconsul.rpc_api.result_cache.ResultCache>}.
         """
         self.refusal = dialer.refusal
         self._importer = importer
@@ -120,6 +123,7 @@ class Routing(Service):
             do_long=self._long_replies.decode,
             metrics=metrics,
             budget=budget,
+            count_rows=count_rows,
         )
         self._slices = TimeSlicer(network.clock)
         self._monitor = ServerMonitor(

@@ -97,7 +97,15 @@ class ClusterParts:
         )
         rng = environment.fork_random()
         self.routing = Routing(
-            configuration, basic.network, self.dialer, pools, rng, basic.metrics, stores.configuration, basic.budget
+            configuration,
+            basic.network,
+            self.dialer,
+            pools,
+            rng,
+            basic.metrics,
+            stores.configuration,
+            basic.budget,
+            basic.environment.wrote,
         )
         self.routing.setServiceParent(basic.parent)
         self.primaries = PrimaryComparison(pools, self.routing, basic.clock)
