@@ -21,8 +21,8 @@ _QUIET = {
     "max_query_time": "2m",
     "default_query_time": "2m",
 }
-#: Servers get their votes, and fail, sooner than by default. They are in a WAN pool. The log stays short, since each new
-#: server applies all of it.
+#: Servers get their votes, and fail, sooner than by default. They are in a WAN pool. The log stays short, since each
+#: new server applies all of it.
 _QUICK = {
     "raft_snapshot_threshold": 100,
     "raft_snapshot_interval": "20s",
