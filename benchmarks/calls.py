@@ -3,9 +3,9 @@ Python calls of all agents together, for one operation of each workload of `benc
 
     python -m benchmarks.calls [--only REGEXP] [--functions] [--record]
 
-The agents run in memory, with ACLs and without TLS, so each run gives the same numbers. Calls of libraries count, and so
-does each step of a generator. Functions in C, and the simulated network, disk and clock, do not count. A number is the
-median of three rounds, so that it does not depend on when periodic work is due.
+The agents run in memory, with ACLs and without TLS, so each run gives the same numbers. Calls of libraries count, and
+so does each step of a generator. Functions in C, and the simulated network, disk and clock, do not count. A number is
+the lower one of two rounds, since periodic work may be due in one.
 
 The exit status is 3 if a workload needs 10 % more calls than `calls.json` has recorded. Those numbers hold for
 CPython 3.11 and a run of all workloads, since earlier ones fill caches.
@@ -23,55 +23,69 @@ import re
 import sys
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from functools import cache
 from pathlib import Path
 from statistics import median
 
 from benchmarks.calls_cluster import SimulatedCluster
 from benchmarks.report import ABOVE_LIMIT, print_header, print_row
-from benchmarks.routes import TRAILING_SECONDS
 from benchmarks.routes_cluster import CONNECTIONS
 from benchmarks.routes_workloads import REPLICATION_SECONDS, Workload, workloads
 
 #: For each workload, the calls of release 0.3.0 (commit c9d6bc7f), and those of today.
 RECORDED = Path(__file__).with_name("calls.json")
-GROWTH_MAX = 1.1
-ROUNDS = 3
+GROWTH_PERCENT_MAX = 10
+ROUNDS = 2
+#: Work that follows the last response is counted for this long, unless it is replication.
+TRAILING_SECONDS = 0.002
 #: The operations of one round.
 OPERATIONS = 2 * CONNECTIONS
 #: There are enough services and copies of the samples' data that no name occurs twice in a workload.
 NAMES = CONNECTIONS + ROUNDS * OPERATIONS
+#: Its calls depend on the processors and disks of this machine, so it has no limit.
+_OF_REAL_HOST = "GET agent/host"
+#: The benchmark and the simulation, whose disk handles many paths.
 _NOT_COUNTED = re.compile(
     r"/(benchmarks/\w+|asyncio/\w+|cProfile|txconsul/(testing/\w+|\w+/memory(_ports|_stream)?))\.py$"
+    r"|^<frozen posixpath>"
 )
 
 #: The calls of each function, for one operation.
 Calls = Counter[str]
 
 
+@cache
+def _short_name(path: str) -> str:
+    """Return the name of a file with its folder; empty if its functions do not count."""
+    return "" if _NOT_COUNTED.search(path) else "/".join(path.split("/")[-2:])
+
+
 async def count_round(cluster: SimulatedCluster, workload: Workload, numbers: range) -> Calls:
     """Run one operation for each number."""
     profiler = cProfile.Profile(subcalls=False, builtins=False)
     async with workload.prepare(cluster, numbers) as run:
-        await asyncio.sleep(TRAILING_SECONDS)
+        await asyncio.sleep(0.03)  # until the work of the preparation has ended
         with cluster.profiled(profiler):
             await run()
             await asyncio.sleep(REPLICATION_SECONDS if workload.is_replicated else TRAILING_SECONDS)
     calls: Calls = Counter()
     for entry in profiler.getstats():
-        if not _NOT_COUNTED.search(file := entry.code.co_filename):
-            calls[f"{'/'.join(file.split('/')[-2:])} {entry.code.co_qualname}"] += entry.callcount / len(numbers)
+        if file := _short_name(entry.code.co_filename):
+            calls[f"{file} {entry.code.co_qualname}"] += entry.callcount / len(numbers)
     return calls
 
 
 async def count(cluster: SimulatedCluster, workload: Workload, first: int) -> Calls:
-    """Run a short round that is not counted, then the others, and return the middle one."""
-    numbers = range(first, first + min(CONNECTIONS, workload.most))
-    await count_round(cluster, workload, numbers)
+    """Run a short round that is not counted, then the others, and return the one with the fewest calls."""
+    numbers = range(first, first + CONNECTIONS)
+    async with workload.prepare(cluster, numbers) as run:
+        await run()
+        await asyncio.sleep(REPLICATION_SECONDS if workload.is_replicated else 0)
     rounds = []
     for _ in range(ROUNDS):
-        numbers = range(numbers.stop, numbers.stop + min(OPERATIONS, workload.most))
+        numbers = range(numbers.stop, numbers.stop + OPERATIONS)
         rounds.append(await count_round(cluster, workload, numbers))
-    return sorted(rounds, key=Counter.total)[ROUNDS // 2]
+    return min(rounds, key=Counter.total)
 
 
 def count_all(chosen: Sequence[Workload]) -> Iterator[tuple[str, Calls]]:
@@ -90,7 +104,7 @@ def find_excesses(totals: Mapping[str, int], recorded: Mapping[str, int]) -> lis
     return [
         f"{name} needs {total} calls; recorded: {recorded.get(name, 'none')}"
         for name, total in totals.items()
-        if total >= recorded.get(name, 0) * GROWTH_MAX
+        if name != _OF_REAL_HOST and 100 * total >= (100 + GROWTH_PERCENT_MAX) * recorded.get(name, 0)
     ]
 
 

@@ -15,7 +15,9 @@ from benchmarks.agents import DNS_PORT
 from benchmarks.routes_cluster import Cluster, Exchange, Writer, agent_settings
 from benchmarks.xds_streams import GRPC_PORT
 from txconsul.endpoints.methods import METHODS
+from txconsul.net.memory import PERFECT
 from txconsul.testing import MemoryCluster
+from txconsul.testing.cache_disk import CacheDisk
 from txconsul.testing.clock import SimulatedClock
 
 MANAGEMENT = "5ec2e700-0000-4000-8000-000000000001"
@@ -84,17 +86,22 @@ def _remove_read_checks() -> None:
 
 
 class SimulatedCluster(Cluster):
-    """A cluster in memory, without TLS. Its coroutines need the loop of L{new_loop}."""
+    """
+    A cluster in memory, without TLS. Its coroutines need the loop of L{new_loop}.
+
+    The network has no delay. With random delays, any change of the code would change which writes share a sync.
+    """
 
     def __init__(self, keys: int, services: int, copies: int) -> None:
         _remove_read_checks()
         common, of_servers = agent_settings(MANAGEMENT)
         common["ports"] = {"grpc": GRPC_PORT, "grpc_tls": GRPC_PORT + 1}
-        cluster = MemoryCluster(datacenters=("dc1", "dc2"), configuration=common)
+        cluster = MemoryCluster(datacenters=("dc1", "dc2"), conditions=PERFECT, configuration=common)
         (server, far_server), client = cluster.servers, cluster.add(server=False)
         server.configuration |= of_servers
         far_server.configuration |= {**of_servers, "node_name": "server2"}
         client.configuration["acl"] = {"enabled": True, "default_policy": "deny", "tokens": {"agent": MANAGEMENT}}
+        client.cache_disk = CacheDisk()
         cluster.start().advance(60)
         super().__init__((server.address, client.address, far_server.address), MANAGEMENT, keys, services, copies)
         self._network = cluster.client
