@@ -51,8 +51,9 @@ class Forwarding:
         after = self._after_primary(endpoint, request) if where is _DATACENTER else None
         if after is not None:  # it needs the decoded reply
             context = Context(token=context.token, source=context.source)
-        if type(endpoint) is Read and (request.options.min_query_index or context.source == CACHE_SOURCE):
-            forwarder = self._agent.query_forwarder or forwarder
+        is_query = type(endpoint) is Read and (request.options.min_query_index or context.source == CACHE_SOURCE)
+        if is_query and self._agent.query_forwarder is not None:
+            forwarder = self._agent.query_forwarder
         started = self._seconds()
         try:
             response = forwarder.send(where, endpoint.name, request, context)
