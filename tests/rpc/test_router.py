@@ -55,6 +55,13 @@ class LocalTests(SynchronousTestCase):
         router.failed(order[0])
         self.assertEqual(router.locals(), [*order[1:], order[0]])
 
+    def test_failedInWAN(self) -> None:
+        """Nothing is kept about a server that has failed in both gossip pools and is gone."""
+        router = knowing(A)
+        router.failed(Known("a.dc1", A.address))
+        router.lan_changed(A, False, 0.0)
+        self.assertEqual(router._skipped, {})
+
     def test_changed(self) -> None:
         """A server with a new address keeps its place, and is only found by the new address."""
         router = knowing(A, B)

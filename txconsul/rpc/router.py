@@ -184,7 +184,8 @@ class Router:
     def failed(self, server: RoutableServer) -> None:
         """A server did not respond, or gossip reports it as failed."""
         self._local.failed(server.name)
-        if server.address in self._by_address:
+        local = self._by_address.get(server.address)
+        if local is not None and local.name == server.name:  # its name in the WAN pool would never be removed
             self._skip(server.name)
         area = self._wide.get(server.datacenter)
         if area is not None:
