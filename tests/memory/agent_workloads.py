@@ -21,10 +21,23 @@ def _start(churn: Churn, kind: str, invitation: str = "", **configuration: objec
     agent = MemoryAgent(churn.cluster, f"{kind}-{churn.name}", address, node_id, shared | configuration)
     agent.invitation = invitation
     agent.start()
+    _keep_timers(churn, agent)
     churn.cluster.until(lambda: agent.agent is not None, 60)
     churn.departed.append(agent._service)
     churn.later(partial(_end, churn, agent))
     return agent
+
+
+def _keep_timers(churn: Churn, agent: MemoryAgent) -> None:
+    """Keep what an agent's timers refer to. After its end, that would count as the garbage of the other agents."""
+    call_later = agent._clock.callLater
+
+    def keep(delay, function, *arguments, **keywords):
+        if agent.is_up:
+            churn.departed.append((function, arguments))
+        return call_later(delay, function, *arguments, **keywords)
+
+    agent._clock.callLater = keep
 
 
 def _end(churn: Churn, agent: MemoryAgent) -> None:
@@ -41,7 +54,8 @@ def _end(churn: Churn, agent: MemoryAgent) -> None:
 
 
 def _wait_for_node(churn: Churn, agent: MemoryAgent, exists: bool = True) -> None:
-    churn.cluster.until(lambda: bool(churn.ok("GET", f"catalog/node/{agent.name}")) == exists, 60)
+    """Wait for the node's gossip check. A node that dies without one looks like an external node, and stays."""
+    churn.cluster.until(lambda: bool(churn.ok("GET", f"health/node/{agent.name}")) == exists, 60)
 
 
 def _is_in_raft(churn: Churn, agent: MemoryAgent, is_voter: bool = True) -> bool:

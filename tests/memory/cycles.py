@@ -13,6 +13,8 @@ from collections.abc import Iterator
 from traceback import walk_tb
 from types import CoroutineType, FrameType, FunctionType, GeneratorType, MethodType, TracebackType
 
+from txconsul.agent.lifecycle.agent import Agent
+
 #: Both sides of a simulated connection refer to each other, and the tests' own clients are no part of an agent.
 _IGNORED = ("tests.", "txconsul.net.memory")
 #: Small cycles of libraries. They are garbage as soon as they are made, so no part of them waits to be frozen.
@@ -42,7 +44,8 @@ def _unreachable(objects: list[object]) -> Graph:
     for targets in graph.values():
         for target in targets:
             counts[target] -= 1
-    reached = [place for place, count in enumerate(counts) if count > counts[-1]]
+    # An agent that is garbage was killed: its objects end with its process.
+    reached = [place for place, count in enumerate(counts) if count > counts[-1] or type(objects[place]) is Agent]
     while reached:
         reached += graph.pop(reached.pop(), ())
     return {place: [target for target in targets if target in graph] for place, targets in graph.items()}

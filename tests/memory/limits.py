@@ -18,6 +18,7 @@ from txconsul.serf import dedup_buffer
 from txconsul.sized_cache import ENTRY_BYTES
 from txconsul.state import store
 from txconsul.state.catalog import check_history
+from txconsul.state.db import recent_changes
 
 #: Histories drop their oldest items.
 _HISTORIES = {
@@ -25,6 +26,7 @@ _HISTORIES = {
     "FindingHistory.ended": findings.ENDED_MAX,
     "LoadHistory.points": load.POINTS,
     "MemberHistory._lost": member_history.SERVERS_MAX,
+    "RecentChanges._ids": recent_changes.CHANGES_MAX,
     "TimelineRecorder._leaders": recorder.RARE_MAX,
     "TimelineRecorder._restores": recorder.RARE_MAX,
     "TimelineRecorder._members": recorder.MEMBERS_MAX,
