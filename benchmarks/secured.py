@@ -134,6 +134,7 @@ class Datacenter:
     Servers and client agents that share a CA and a gossip key.
 
     @ivar management: the secret of a token with all permissions.
+    @ivar program: that of the next agent that is added.
     """
 
     def __init__(self, directory: Path, program: str = "", first_address: int = 1) -> None:
@@ -143,7 +144,7 @@ class Datacenter:
         """
         self.directory = directory
         self._first_address = first_address
-        self._program = program
+        self.program = program
         self.management = str(uuid.uuid4())
         self.servers: list[SecuredAgent] = []
         self.clients: list[SecuredAgent] = []
@@ -232,13 +233,13 @@ class Datacenter:
             },
             **({"server": True, "bootstrap_expect": servers} if server else {}),
         }
-        group.append(SecuredAgent(self.directory, settings | changes, self._program))
+        group.append(SecuredAgent(self.directory, settings | changes, self.program))
         return group[-1]
 
     def run_command(self, *words: str) -> None:
         """Run a command of the CLI in the datacenter's directory."""
-        command = [*program_command(self._program), *words]
-        environment = program_environment(self._program)
+        command = [*program_command(self.program), *words]
+        environment = program_environment(self.program)
         subprocess.run(command, cwd=self.directory, env=environment, check=True, capture_output=True)
 
 
