@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from base64 import b64encode
+from functools import partial
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -98,6 +99,20 @@ class MemberTests(SerfCase):
         pool.do(node, lambda: node.swim.leave(pool.now, None))
         pool.run(5.0)
         self.assertEqual(self.events(pool, "n0", "n1"), [EventKind.JOIN, EventKind.LEAVE])
+
+    def test_serverLeavesAmongDead(self) -> None:
+        """A server hears that another one leaves, even if all gossip goes to members that have just died."""
+        for seed in range(5):
+            pool = self.pool(20, seed=seed)
+            staying, leaving, *others = pool.nodes.values()
+            for node in (staying, leaving):
+                pool.do(node, partial(node.change_tags, {"role": "consul"}, pool.now))
+            pool.run(5.0)
+            for node in others:
+                pool.kill(node.name)
+            pool.do(leaving, partial(leaving.leave, pool.now))
+            pool.run(5.0)
+            self.assertEqual(self.events(pool, staying.name, leaving.name)[-1], EventKind.LEAVE, seed)
 
     def test_leaveAlone(self) -> None:
         """A single node leaves immediately."""

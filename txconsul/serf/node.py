@@ -236,11 +236,18 @@ class SerfNode:
         if self._leaving is not None:
             return
         self._leaving = PoolLeave(
-            self.settings, later=self._alarms.set, broadcast=self.swim.leave, done=lambda: self._emit(Left())
+            self.settings, later=self._alarms.set, broadcast=self._announce_left, done=lambda: self._emit(Left())
         )
         self._intents.broadcast_leave(self.name, now, token=self._leaving.intent)
         self._leaving.start(now, alone=not self._intents.has_others())
         self._handle_swim_outputs(now)
+
+    def _announce_left(self, now: float, token: object) -> None:
+        """Gossip that this node is gone. A server also tells the others directly: the leader must remove its vote."""
+        self.swim.leave(now, token)
+        servers = self.members.servers()
+        if any(server.name == self.name for server in servers):
+            self.swim.announce_to([server.address for server in servers if server.status is MemberStatus.ALIVE])
 
     def force_leave(self, name: str, now: float, *, prune: bool = False, token: object = None) -> None:
         """

@@ -209,10 +209,11 @@ class SwimNode:
         self.send(to, write_message(User(payload=payload)), name)
 
     def announce_to(self, addresses: Iterable[Address]) -> None:
-        """Send this node's alive message to some members, in packets that may be lost."""
+        """Send this node's state, alive or left, to some members, in packets that may be lost."""
         if (me := self.members.get(self.name)) is not None:
+            message = Dead(from_=me.name, incarnation=me.incarnation, node=me.name) if me.is_gone else me.alive()
             for address in addresses:
-                self.send(address, write_message(me.alive()))
+                self.send(address, write_message(message))
 
     def schedule_gossip(self, now: float) -> None:
         """Schedule the next gossip if there is something to send. Call this after adding broadcasts."""
