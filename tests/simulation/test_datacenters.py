@@ -151,8 +151,8 @@ class MistakeTests(PlantedErrorCase):
 
         differences = Replicator._differences
 
-        def only_changed(replicator, listed):
-            return [], (yield from differences(replicator, listed))[1]
+        def only_changed(replicator, listed, present):
+            return [], (yield from differences(replicator, listed, present))[1]
 
         self.patch(Replicator, "_differences", only_changed)
         self.assertFinds("federation_converges", [], "restore")
