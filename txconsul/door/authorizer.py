@@ -8,8 +8,9 @@ the list.
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cache
-from typing import Protocol, TypeVar
+from functools import cache, partial
+from itertools import filterfalse
+from typing import Any, Generic, Protocol, TypeVar
 
 from msgspec import Struct
 from twisted.internet.defer import Deferred
@@ -72,6 +73,10 @@ class Authorizer(Struct, eq=False, gc=False):
         """Whether the token may read every resource of a type that has names."""
         return self.decision is None or resource in self.decision.readable_types
 
+    def unreadable(self, resource: str, names: set[str]) -> set[str]:
+        """Return those of some names that the token may not read."""
+        return set()
+
     def reads_keys(self, prefix: bytes) -> bool:
         """Whether the token may certainly read every key with a prefix. Otherwise each key must be checked."""
         return self.reads_all
@@ -82,7 +87,12 @@ class Authorizer(Struct, eq=False, gc=False):
 
         @param visible: decides for one row; see L{txconsul.endpoints.acl.filters}.
         """
-        return rows
+        if self.reads_all:
+            return rows
+        readable = visible.select(self, rows) if type(visible) is ByNames else [r for r in rows if visible(self, r)]
+        if len(readable) != len(rows):
+            self.filtered = True
+        return readable
 
     def for_response(self) -> Authorizer:
         """An authorizer with the same permissions and its own C{filtered} flag, for one response."""
@@ -98,6 +108,43 @@ class Authorizer(Struct, eq=False, gc=False):
 
 #: The authorizer of all requests while ACLs are disabled.
 ALLOW_ALL = Authorizer()
+
+
+class ByNames(Struct, Generic[R], frozen=True):
+    """
+    Lets a token see a row if it may read each name in it. In a list, equal names are checked once.
+
+    @ivar names: for each type of resource, the function that returns its name in a row.
+    @ivar optional: the type of resource whose name is empty in the rows that have none.
+    @ivar parts: these return the parts of a row that have the names. A row that lacks one is never visible.
+    """
+
+    names: dict[str, Callable[[R], str]]
+    optional: str = ""
+    parts: tuple[Callable[[R], Any], ...] = ()
+
+    def __call__(self, authorizer: Authorizer, row: R) -> bool:
+        """Return whether the token may read one row."""
+        for part in self.parts:
+            if not part(row):
+                return False
+        for resource, name_of in self.names.items():
+            name = name_of(row)
+            if (name or resource != self.optional) and not authorizer.may("read", resource, name):
+                return False
+        return True
+
+    def select(self, authorizer: Authorizer, rows: list[R]) -> list[R]:
+        """Return the rows that the token may read."""
+        for part in self.parts:
+            rows = [*filter(part, rows)]
+        for resource, name_of in self.names.items():
+            names = {*map(name_of, rows)}
+            if resource == self.optional:
+                names.discard("")
+            if hidden := authorizer.unreadable(resource, names):
+                rows = [row for row in rows if name_of(row) not in hidden]
+        return rows
 
 
 class TokenAuthorizer(Authorizer):
@@ -121,6 +168,11 @@ class TokenAuthorizer(Authorizer):
         if not self.decision.may(verb, resource, name):
             raise self.refusal(verb, resource, name)
 
+    def unreadable(self, resource: str, names: set[str]) -> set[str]:
+        if resource in self.decision.readable_types:
+            return set()
+        return {*filterfalse(partial(self.decision.may, "read", resource), names)}
+
     def reads_keys(self, prefix: bytes) -> bool:
         if self.reads_every("key"):
             return True
@@ -130,14 +182,6 @@ class TokenAuthorizer(Authorizer):
             return False
         exact, prefixes = self.decision.names_with_rules("key")
         return len(exact) + len(prefixes) <= _KEY_RULES_MAX and self.decision.may_every("read", "key", name)
-
-    def filter_readable(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
-        if self.reads_all:
-            return rows
-        readable = [row for row in rows if visible(self, row)]
-        if len(readable) != len(rows):
-            self.filtered = True
-        return readable
 
     def for_response(self) -> Authorizer:
         if self.reads_all:

@@ -14,7 +14,7 @@ from functools import partial
 from itertools import islice
 from os.path import commonprefix
 from types import GeneratorType
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 from weakref import ref
 
 import msgspec
@@ -36,8 +36,6 @@ if TYPE_CHECKING:
     from txconsul.acl.authorizer import PolicyAuthorizer
     from txconsul.door.method_registry import Read
     from txconsul.state.store import Store
-
-R = TypeVar("R")
 
 #: Bytes for a view with its key and its watch.
 VIEW_BYTES = 1500
@@ -91,15 +89,15 @@ class _RecordingAuthorizer(Authorizer, kw_only=True):
         self._whole_types.add(resource)
         return True
 
+    def unreadable(self, resource: str, names: set[str]) -> set[str]:
+        if hidden := self.token.unreadable(resource, names):
+            self.is_limited = True
+        else:
+            self._names["read", resource] |= names
+        return hidden
+
     def for_imported(self) -> Authorizer:
         raise TypeError("a cached read of imported services is declared with of_peer")
-
-    def filter_readable(self, rows: list[R], visible: Callable[[Authorizer, R], bool]) -> list[R]:
-        authorizer = self.token if self.is_limited else self
-        readable = [row for row in rows if visible(authorizer, row)]
-        if len(readable) != len(rows):
-            self.filtered = True
-        return readable
 
     def needs(self) -> Needs:
         """The permissions that were checked."""
@@ -266,6 +264,8 @@ class Views:
                 authorizer.token = ALLOW_ALL
         view = View((), self._count_growth, self._views.budget)
         view.key, view.size = view_key, VIEW_BYTES + 2 * len(request_bytes(request))
+        if type(result) is not Deferred:
+            self._finish_view(result, view, authorizer)
         if self._views.put(view_key, view, view.size):
             view.generation = self._generation
             view.wait = self._watches.wait(keys, partial(self._drop, view_key))
@@ -274,8 +274,6 @@ class Views:
             result.addCallbacks(
                 self._finish_view, self._on_read_failed, callbackArgs=(view, authorizer), errbackArgs=(view, view_key)
             )
-        else:
-            self._finish_view(result, view, authorizer)
         return view
 
     def _finish_view(self, result: tuple[int, Sized], view: View, authorizer: Authorizer) -> None:

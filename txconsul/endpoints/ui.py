@@ -117,9 +117,7 @@ class ServiceRows(Summaries):
 
 def _visible_part(authorizer: Authorizer, info: NodeInfo) -> Steps[NodeInfo]:
     """A node with those of its services and checks that the token may read."""
-    services = yield from long_reads.filter_readable(
-        authorizer, info.services or (), lambda authorizer, row: acl_filters.service_name(authorizer, row.service)
-    )
+    services = yield from long_reads.filter_readable(authorizer, info.services or (), acl_filters.service)
     checks = yield from long_reads.filter_readable(authorizer, info.checks or (), acl_filters.check)
     yield
     return replace(info, services=tuple(services), checks=tuple(checks))
@@ -127,10 +125,11 @@ def _visible_part(authorizer: Authorizer, info: NodeInfo) -> Steps[NodeInfo]:
 
 def _is_wholly_visible(authorizer: Authorizer, info: NodeInfo) -> bool:
     """Whether the token may read a node with all its services and checks."""
+    services, checks = [*(info.services or ())], [*(info.checks or ())]
     return (
         acl_filters.node(authorizer, info)
-        and all(acl_filters.service_name(authorizer, row.service) for row in info.services or ())
-        and all(acl_filters.check(authorizer, row) for row in info.checks or ())
+        and len(acl_filters.service.select(authorizer, services)) == len(services)
+        and len(acl_filters.check.select(authorizer, checks)) == len(checks)
     )
 
 

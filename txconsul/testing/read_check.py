@@ -31,7 +31,8 @@ WITHOUT_INDEX = frozenset({"Txn.Read"})
 
 #: What the cache of views knows about a token: see L{txconsul.door.cached_reads}.
 _PERMISSIONS = frozenset(
-    {"may", "require", "require_key_list", "reads_every", "filter_readable", "default", "reads_all", "reads_catalog"}
+    {"may", "require", "require_key_list", "reads_every", "unreadable", "filter_readable"}
+    | {"default", "reads_all", "reads_catalog"}
 )
 
 

@@ -1,5 +1,6 @@
 """The exact permissions that each kind of row needs to be read or written."""
 
+from functools import partial
 from types import SimpleNamespace
 
 from msgspec.structs import replace
@@ -32,6 +33,14 @@ SERVICE_CHECK = replace(CHECK, service_id="id", service_name="s")
 PROXY = replace(SERVICE, kind="connect-proxy", proxy=ConnectProxyConfig(destination_service_name="d"))
 
 
+def _sees_alone(visible, authorizer, row):
+    return visible(authorizer, row)
+
+
+def _sees_in_list(visible, authorizer, row):
+    return authorizer.filter_readable([row], visible) == [row]
+
+
 class ReadTests(EndpointTestCase):
     """The filters of responses."""
 
@@ -56,13 +65,33 @@ class ReadTests(EndpointTestCase):
             (filters.result, TxnResult(check=CHECK), node),
             (filters.result, TxnResult(check=SERVICE_CHECK), service),
         ):
-            self.assertTrue(visible(permitted(needed), row), row)
-            self.assertEqual([word for word, others in without_each(needed) if visible(others, row)], [], row)
+            for sees in (partial(_sees_alone, visible), partial(_sees_in_list, visible)):
+                self.assertTrue(sees(permitted(needed), row), row)
+                self.assertEqual([word for word, others in without_each(needed) if sees(others, row)], [], row)
+
+    def test_mixedRows(self):
+        """In a list, each row is judged by its own names, and the order stays."""
+        rows = [HealthCheck(node=node, service_name=service) for node in "mn" for service in ("s", "", "t")]
+        for permissions, expected in (
+            ("node:read:n service:read:s", rows[3:5]),
+            ("node_prefix:read: service:read:t", [rows[1], rows[2], rows[4], rows[5]]),
+            ("node_prefix:read: service_prefix:read:", rows),
+        ):
+            authorizer = permitted(permissions)
+            self.assertEqual(authorizer.filter_readable(rows, filters.check), expected)
+            self.assertEqual(authorizer.filtered, expected != rows)
+
+    def test_emptyName(self):
+        """Only the service of a check is optional. Any other empty name needs a permission."""
+        for sees in (_sees_alone, _sees_in_list):
+            self.assertFalse(sees(filters.check, permitted("service:read:s"), HealthCheck(service_name="s")))
+            self.assertFalse(sees(filters.service_node, permitted("node:read:n"), ServiceNode(node="n")))
 
     def test_incomplete(self):
         """A row that lacks the part by which it is checked is never visible."""
         for row in (CheckServiceNode(node=NODE), CheckServiceNode(service=SERVICE)):
             self.assertFalse(filters.instance(ALLOW_ALL, row))
+            self.assertEqual(filters.instance.select(ALLOW_ALL, [row]), [])
         self.assertFalse(filters.behind_gateway(ALLOW_ALL, ServiceInfo()))
 
     def test_members(self):

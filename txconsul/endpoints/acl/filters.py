@@ -1,12 +1,14 @@
 """
-Which rows of a response a token may read: a function for each kind of row, for L{Authorizer.filter_readable}.
+Which rows of a response a token may read: a filter for each kind of row, for L{Authorizer.filter_readable}.
 
 Source: Consul's documentation of ACL rules, what each endpoint needs.
 """
 
 from __future__ import annotations
 
-from txconsul.door.authorizer import Authorizer
+from operator import attrgetter
+
+from txconsul.door.authorizer import Authorizer, ByNames
 from txconsul.records.catalog.coordinates import Coordinate
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode
 from txconsul.records.catalog.services import NodeService
@@ -17,52 +19,32 @@ from txconsul.records.mesh.gateway_service import GatewayService
 from txconsul.records.txn import TxnResult
 from txconsul.records.ui import NodeInfo, ServiceInfo
 
-
-def node(authorizer: Authorizer, row: Node | NodeInfo | Coordinate) -> bool:
-    """Whether the token may read a node."""
-    return authorizer.may("read", "node", row.node)
-
-
-def service_name(authorizer: Authorizer, name: str) -> bool:
-    """Whether the token may read the service with a name."""
-    return authorizer.may("read", "service", name)
-
-
-def service(authorizer: Authorizer, row: NodeService) -> bool:
-    """Whether the token may read a service, whatever its node."""
-    return authorizer.may("read", "service", row.service)
-
-
-def service_node(authorizer: Authorizer, row: ServiceNode) -> bool:
-    """Whether the token may read an instance of a service and its node."""
-    return authorizer.may("read", "node", row.node) and authorizer.may("read", "service", row.service_name)
+#: A node.
+node: ByNames[Node | NodeInfo | Coordinate] = ByNames({"node": attrgetter("node")})
+#: The name of a service.
+service_name: ByNames[str] = ByNames({"service": str})
+#: A service, whatever its node.
+service: ByNames[NodeService] = ByNames({"service": attrgetter("service")})
+#: An instance of a service and its node.
+service_node: ByNames[ServiceNode] = ByNames({"node": attrgetter("node"), "service": attrgetter("service_name")})
+#: A check: its node, and its service if it has one.
+check: ByNames[HealthCheck] = ByNames(
+    {"node": attrgetter("node"), "service": attrgetter("service_name")}, optional="service"
+)
+#: An instance of a service and its node, in a health response.
+instance: ByNames[CheckServiceNode] = ByNames(
+    {"node": attrgetter("node.node"), "service": attrgetter("service.service")},
+    parts=(attrgetter("node"), attrgetter("service")),
+)
+#: A service behind a gateway.
+gateway_service: ByNames[GatewayService] = ByNames({"service": attrgetter("service.name")})
+#: A session.
+session: ByNames[Session] = ByNames({"session": attrgetter("node")})
 
 
 def placed_service(authorizer: Authorizer, row: tuple[Node, NodeService]) -> bool:
     """Whether the token may read a node and a service on it."""
     return authorizer.may("read", "node", row[0].node) and authorizer.may("read", "service", row[1].service)
-
-
-def check(authorizer: Authorizer, row: HealthCheck) -> bool:
-    """Whether the token may read a check: its node, and its service if it has one."""
-    return authorizer.may("read", "node", row.node) and (
-        not row.service_name or authorizer.may("read", "service", row.service_name)
-    )
-
-
-def instance(authorizer: Authorizer, row: CheckServiceNode) -> bool:
-    """Whether the token may read an instance of a service and its node, in a health response."""
-    return (
-        row.node is not None
-        and row.service is not None
-        and authorizer.may("read", "node", row.node.node)
-        and authorizer.may("read", "service", row.service.service)
-    )
-
-
-def gateway_service(authorizer: Authorizer, row: GatewayService) -> bool:
-    """Whether the token may read a service behind a gateway."""
-    return authorizer.may("read", "service", row.service.name)
 
 
 def behind_gateway(authorizer: Authorizer, row: ServiceInfo) -> bool:
@@ -73,11 +55,6 @@ def behind_gateway(authorizer: Authorizer, row: ServiceInfo) -> bool:
         and gateway_service(authorizer, row.gateway_service)
         and (row.node is None or node(authorizer, row.node))
     )
-
-
-def session(authorizer: Authorizer, row: Session) -> bool:
-    """Whether the token may read a session."""
-    return authorizer.may("read", "session", row.node)
 
 
 def result(authorizer: Authorizer, row: TxnResult) -> bool:
