@@ -161,14 +161,11 @@ def leaf(
     @param names: its identity.
     @param issuer: the certificate of C{key}.
     """
-    usage = key_usage(digital_signature=True, key_encipherment=True, data_encipherment=True, key_agreement=True)
     builder = (
-        certificate_builder(x509.Name([]), issuer.subject, public, serial, now - DRIFT_SECONDS, lifetime)
-        .add_extension(usage, critical=True)
-        .add_extension(
-            x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH]), critical=False
-        )
-        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        certificate_builder(_NO_NAME, issuer.subject, public, serial, now - DRIFT_SECONDS, lifetime)
+        .add_extension(_LEAF_USAGE, critical=True)
+        .add_extension(_BOTH_ENDS, critical=False)
+        .add_extension(_NO_CA, critical=True)
         .add_extension(x509.SubjectKeyIdentifier(key_id(public)), critical=False)
         .add_extension(_issuer_key(issuer, key), critical=False)
         .add_extension(names, critical=True)  # critical, because the subject is empty (RFC 5280, 4.2.1.6)
@@ -185,7 +182,7 @@ def new_request(
         *(x509.IPAddress(address) for address in dict.fromkeys(addresses)),
         x509.UniformResourceIdentifier(str(id)),
     ]
-    builder = x509.CertificateSigningRequestBuilder(x509.Name([]))
+    builder = x509.CertificateSigningRequestBuilder(_NO_NAME)
     return sign(builder.add_extension(x509.SubjectAlternativeName(names), critical=True), key)
 
 
@@ -227,6 +224,13 @@ _USAGES = (
 
 def key_usage(**allowed: bool) -> x509.KeyUsage:
     return x509.KeyUsage(**{name: allowed.get(name, False) for name in _USAGES})
+
+
+#: The parts that are the same in all leaf certificates.
+_NO_NAME = x509.Name([])
+_LEAF_USAGE = key_usage(digital_signature=True, key_encipherment=True, data_encipherment=True, key_agreement=True)
+_BOTH_ENDS = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH, ExtendedKeyUsageOID.SERVER_AUTH])
+_NO_CA = x509.BasicConstraints(ca=False, path_length=None)
 
 
 def _authority_key(key: PrivateKey) -> x509.AuthorityKeyIdentifier:

@@ -25,6 +25,7 @@ DEFAULT = "default"
 
 #: Characters that Go does not escape in URL paths, except for the slash, which separates names.
 _SAFE = "$&+,:;=@~"
+_PLAIN_NAME = re.compile(r"[A-Za-z0-9_.-]*")
 
 
 class BadSpiffeID(InvalidRequest):
@@ -33,7 +34,7 @@ class BadSpiffeID(InvalidRequest):
 
 def escape_name(name: str) -> str:
     """Escape a name for the path of a SPIFFE ID."""
-    return quote(name, safe=_SAFE, errors="surrogateescape")
+    return name if _PLAIN_NAME.fullmatch(name) else quote(name, safe=_SAFE, errors="surrogateescape")
 
 
 class SpiffeID(msgspec.Struct, frozen=True):

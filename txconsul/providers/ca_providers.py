@@ -105,6 +105,8 @@ class CAProviders:
         self._verified: set[type] = set()
         #: The configuration that was validated last for each role, with its settings.
         self._validated: dict[bool, tuple[CAConfiguration, AuthoritySettings]] = {}
+        #: The same, with the built-in authority. It has no state of its own, so all operations share it.
+        self._builtin: dict[bool, tuple[CAConfiguration, ICAProvider]] = {}
 
     async def create(
         self, configuration: CAConfiguration, root: str, *, is_stored: bool, is_primary: bool | None = None
@@ -119,6 +121,8 @@ class CAProviders:
         """
         name, config = configuration.provider, configuration.config or {}
         is_primary = self.is_primary if is_primary is None else is_primary
+        if (builtin := self._builtin.get(is_primary)) and builtin[0] is configuration:
+            return builtin[1]
         factory = await self._factories.find(name)
         try:
             if factory is None:
@@ -132,6 +136,7 @@ class CAProviders:
         if type(provider) not in self._verified:
             self._verified.add(type(caller.verify(IExternalCAProvider if is_external else ICAProvider, provider)))
         if type(provider) is BuiltinCA:  # verifying its certificates would double the cost of signing
+            self._builtin[is_primary] = configuration, provider
             return provider
         return (VerifiedExternalCA if is_external else VerifiedCA)(provider, caller, context, root)
 

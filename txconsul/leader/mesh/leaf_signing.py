@@ -28,7 +28,7 @@ from txconsul.language.go.time import format_time, pack_time, unpack_time
 from txconsul.leader.mesh.ca_state import CAState
 from txconsul.leader.mesh.concurrency_limit import ConcurrencyLimit
 from txconsul.providers.verified_ca import VerifiedExternalCA
-from txconsul.records.mesh.ca import CARoot
+from txconsul.records.mesh.ca import CAConfiguration, CARoot
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.storage.disk_thread import Worker
 
@@ -76,6 +76,8 @@ class LeafSigner:
         #: When the last attempt to sign has succeeded, and whether it was for a user.
         self._signed_at, self._for_user = -inf, False
         self._rate_limit = SigningRateLimit(clock)
+        #: The configuration that was read last, and its rate limit.
+        self._configured_rate: tuple[CAConfiguration | None, float] = None, 0.0
         self._parsing = ConcurrencyLimit(SIGNING_MAX, clock)
         self._signing = ConcurrencyLimit(SIGNING_MAX, clock)
 
@@ -90,7 +92,7 @@ class LeafSigner:
 
     async def sign(self, subject: LeafSubject) -> IssuedCert:
         """Sign a leaf certificate, within the rate limit."""
-        await self._rate_limit.wait(AuthoritySettings.read(self._state.configuration().config).csr_max_per_second)
+        await self._rate_limit.wait(self._rate())
         async with self._signing:
             signed = Deferred.fromCoroutine(self._sign_despite_change(subject))
             if signed.called or self._state.configuration().provider != "consul":
@@ -99,6 +101,12 @@ class LeafSigner:
             else:  # the built-in CA has proposed a serial number, and both entries share one sync
                 pem, index = await _both(signed, Deferred.fromCoroutine(self._state.next_leaf_index(self._datacenter)))
         return issued_certificate(pem, subject, index)
+
+    def _rate(self) -> float:
+        """Return the configured limit of certificates per second."""
+        if (configuration := self._state.configuration()) is not self._configured_rate[0]:
+            self._configured_rate = configuration, AuthoritySettings.read(configuration.config).csr_max_per_second
+        return self._configured_rate[1]
 
     async def _sign_despite_change(self, subject: LeafSubject) -> str:
         root = self._state.active_root()
@@ -134,7 +142,7 @@ class LeafSigner:
         await self._state.wait_until_initialized()
         if (root := self._state.active_root()) is not None:
             check_not_expired(root, self._now())
-        rate = AuthoritySettings.read(self._state.configuration().config).csr_max_per_second
+        rate = self._rate()
         if (wait := self._rate_limit.seconds_until_turn(rate)) > REFUSING_SECONDS:
             raise Unavailable(f"the limit CSRMaxPerSecond of {rate:g} refuses all requests for the next {wait:.0f} s")
         if self._clock.seconds() - self._signed_at > seconds:
