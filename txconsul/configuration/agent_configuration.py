@@ -392,7 +392,7 @@ class AgentConfiguration(msgspec.Struct, frozen=True, kw_only=True):
     peering_enabled: bool = setting("Allow cluster peering.", "PeeringEnabled", True, key="peering.enabled")
 
     xds_updates_per_second: Rate = setting(
-        "Maximum number of configuration updates per second that this agent sends to Envoys; -1: no limit.",
+        "Maximum number of updates per second that this agent sends to Envoys after their first one; -1: no limit.",
         "XDSUpdateRateLimit",
         250.0,
         key="xds.update_max_per_second",

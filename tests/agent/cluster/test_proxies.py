@@ -170,6 +170,26 @@ class EnvoysTests(SynchronousTestCase):
         self.assertEqual(counts[1], 10)
         self.assertLessEqual(counts[0], 7)
 
+    def test_earlyCertificate(self) -> None:
+        """Each agent requests the certificate of a registered proxy before its Envoy starts."""
+        self.cluster.advance(3)
+        self.ask("server1", "kv/later", b"x")
+        (later,) = self.cluster["server1"].ask("GET", "/v1/kv/later").json()
+        for agent, service in (("server1", "api"), ("client1", "web")):
+            leaf = self.cluster[agent].ask("GET", f"/v1/agent/connect/ca/leaf/{service}").json()
+            self.assertLess(leaf["ModifyIndex"], later["ModifyIndex"], agent)
+
+    def test_firstConfiguration(self) -> None:
+        """An Envoy that starts does not wait for the limit of updates."""
+        self.cluster = MemoryCluster(1, configuration={**PORTS, "xds": {"update_max_per_second": 0.1}}).start()
+        self.addCleanup(self.cluster.stop)
+        self.cluster.advance(3)
+        for name in ("api", "web"):
+            self.register("server1", name, 80)
+        self.cluster.advance(3)
+        envoys = [self.call(f"{name}-sidecar-proxy", "server1")[0] for name in ("api", "web")]
+        self.assertEqual([bool(envoy.has[LISTENER]) for envoy in envoys], [True, True])
+
     def test_silent(self) -> None:
         """An Envoy that no longer responds is disconnected after the configured times."""
         keepalive = {"grpc_keepalive_interval": "3s", "grpc_keepalive_timeout": "2s"}

@@ -46,8 +46,8 @@ class StreamTests(SynchronousTestCase):
             sources=Mock(clock=self.clock, authorizer=self.resolve), entrance=Mock(requests=0)
         )
         context.sources.on_refused.return_value = succeed(None)
-        context.rate.request = lambda update: self.clock.callLater(0, update)
-        context.rate.slices.queue = self.run_update
+        context.first_rate.request = lambda update: self.clock.callLater(0, update)
+        context.first_rate.slices.queue = self.run_update
         context.registration_source.return_value.get.return_value = registration
         self.stream = XDSStream(Mock(id="proxy"), "secret", context, Mock(), self.refusals.append, Mock())
         self.clock.advance(0)

@@ -556,9 +556,18 @@ class PartTests(SynchronousTestCase):
         self.assertEqual([*map(tokens.has, ("old", "new", "other", "early"))], [False, True, True, False])
         registered.remove("b")
         self.assertFalse(tokens.has("other"))
-        tokens.add("c", "late")
+        for proxy in "ab":
+            tokens.service_changed(proxy)
         registered.add("b")
-        self.assertFalse(tokens.has("other"))
+        self.assertEqual([tokens.has("new"), tokens.has("other")], [True, False])
+
+    def test_manyProxies(self):
+        """The token of a new proxy costs no work for the others."""
+        is_registered = Mock(return_value=True)
+        tokens = ProxyTokens(is_registered)
+        for number in range(100):
+            tokens.add(f"proxy{number}", f"token{number}")
+        self.assertEqual(is_registered.call_count, 100)
 
     def test_useReports(self):
         """After a failure, the uses of tokens go to the next server, unless the agent stops."""

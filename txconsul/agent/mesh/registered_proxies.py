@@ -1,6 +1,6 @@
 """
-Keep the data of a client agent's proxies current for as long as they are registered, so that it is in the agent cache
-when a proxy starts while no server runs.
+Keep the data of an agent's proxies current for as long as they are registered. So a proxy that starts waits neither for
+its certificate nor for its queries. At a client agent, the data is in the agent cache even while no server runs.
 
 While Envoy is connected, its stream runs these queries. At other times they run here, with the last token of Envoy or
 of the built-in proxy. If there is none, or it is refused, they run with the token of the registration.
@@ -35,7 +35,7 @@ from txconsul.steps import Steps
 
 class RegisteredProxies(Service):
     """
-    The proxies of an agent that have no stream. A server has none here, since it has the state itself.
+    The proxies of an agent that have no stream.
 
     @ivar watches: the queries of all proxies, also of those with a stream.
     """
@@ -103,7 +103,7 @@ class RegisteredProxies(Service):
 
     def _is_kept(self, id: str) -> bool:
         service = self._local.service(id)
-        return bool(self.running) and not self._sources.is_server and service is not None and service.kind in KINDS
+        return bool(self.running) and service is not None and service.kind in KINDS
 
     def _review_all(self) -> None:
         for id in dict.fromkeys([*self._local.services, *self._running]):
@@ -111,6 +111,7 @@ class RegisteredProxies(Service):
 
     def _review(self, id: str) -> None:
         """Start, update or end the queries of a service."""
+        self._proxy_tokens.service_changed(id)
         is_kept = self._is_kept(id)
         if not is_kept:
             self._last_tokens.pop(id, None)

@@ -13,6 +13,8 @@ from txconsul.driver import TimeSlicer
 
 #: Seconds in which changes are collected before they are sent, since several often come together.
 GATHER_SECONDS = 0.1
+#: The same before a stream's first configuration, for which its Envoy waits.
+FIRST_GATHER_SECONDS = 0.005
 _STARTS_PER_TURN = 50
 #: Against the rounding of times.
 _EPSILON = 1e-6
@@ -28,8 +30,9 @@ class UpdateRate:
     @ivar slices: runs the updates of all proxies, one slice in each turn.
     """
 
-    def __init__(self, per_second: float, clock: IReactorTime) -> None:
+    def __init__(self, per_second: float, clock: IReactorTime, gather_seconds: float = GATHER_SECONDS) -> None:
         self.per_second = per_second
+        self._gather_seconds = gather_seconds
         self.slices = TimeSlicer(clock)
         self._clock = clock
         #: The requested updates, with their earliest times.
@@ -39,8 +42,8 @@ class UpdateRate:
         self._timer: IDelayedCall | None = None
 
     def request(self, update: Callable[[], object]) -> None:
-        """Call C{update} when it is its turn, at the earliest after L{GATHER_SECONDS}."""
-        self._waiting.setdefault(update, self._clock.seconds() + GATHER_SECONDS)
+        """Call C{update} when it is its turn, and changes have been collected."""
+        self._waiting.setdefault(update, self._clock.seconds() + self._gather_seconds)
         if self._timer is None:
             self._schedule()
 

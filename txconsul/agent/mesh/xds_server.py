@@ -20,7 +20,7 @@ from twisted.logger import LogLevel
 
 from txconsul.agent.mesh.proxy_registration import LocalRegistration, RegistrationSource
 from txconsul.agent.mesh.registered_proxies import RegisteredProxies
-from txconsul.agent.mesh.update_rate import UpdateRate
+from txconsul.agent.mesh.update_rate import FIRST_GATHER_SECONDS, UpdateRate
 from txconsul.agent.mesh.xds_stream import StreamContext, XDSStream
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.errors import BadRequest, PermissionDenied, TooManyRequests, TxconsulError
@@ -73,6 +73,7 @@ class XDSServer(Factory):
         self._sources = sources = registered.watches.sources
         self._context = StreamContext(
             sources,
+            UpdateRate(0, clock, FIRST_GATHER_SECONDS),
             self.rate,
             registered.watches,
             WeakValueDictionary(),

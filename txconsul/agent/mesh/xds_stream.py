@@ -45,12 +45,14 @@ class StreamContext(NamedTuple):
     """
     What all streams of an agent share.
 
+    @ivar first_rate: for the updates of a stream up to its first configuration; C{rate}: for later ones.
     @ivar registration_source: takes Envoy's C{Node}, and a callback for changes.
     @ivar registered: runs the queries of the agent's proxies while they have no stream.
     @ivar entrance: has the proxies whose configuration does not work.
     """
 
     sources: ProxySources
+    first_rate: UpdateRate
     rate: UpdateRate
     watches: SharedWatches
     parts: SharedParts
@@ -85,7 +87,7 @@ class XDSStream:
         self._id: str = node.id
         self._token = token = token if context.sources.uses_tokens else ""
         self._sources = context.sources
-        self._rate = context.rate
+        self._rate, self._later_rate = context.first_rate, context.rate
         self._parts = context.parts
         self._configured = configured
         self._refused = refused
@@ -217,6 +219,8 @@ class XDSStream:
         self._updating = None
         if not is_changed:
             self._rate.refund()
+        if self._output is not None:
+            self._rate = self._later_rate
         if self._is_outdated:
             self.schedule_update()
 

@@ -21,7 +21,8 @@ class ProxyTokens:
 
     def __init__(self, is_registered: Callable[[str], bool]) -> None:
         self._is_registered = is_registered
-        self._tokens: dict[_Use, str] = {}
+        #: By the ID of a proxy, and then by purpose.
+        self._tokens: dict[str, dict[str, str]] = {}
         self._proxies: dict[str, set[_Use]] = {}
 
     def add(self, proxy_id: str, token: str, purpose: str = "") -> None:
@@ -30,16 +31,24 @@ class ProxyTokens:
 
         @param purpose: for a token with which the agent itself reads for the proxy. It replaces only one like it.
         """
-        use = (proxy_id, purpose)
-        if self._tokens.get(use) == token or not self._is_registered(proxy_id):
+        if not self._is_registered(proxy_id):
             return
-        for old in [old for old in self._tokens if old == use or not self._is_registered(old[0])]:
-            earlier = self._tokens.pop(old)
-            self._proxies[earlier].remove(old)
-            if not self._proxies[earlier]:
-                del self._proxies[earlier]
-        self._tokens[use] = token
-        self._proxies.setdefault(token, set()).add(use)
+        tokens = self._tokens.setdefault(proxy_id, {})
+        if purpose in tokens:
+            self._remove_use(tokens[purpose], (proxy_id, purpose))
+        tokens[purpose] = token
+        self._proxies.setdefault(token, set()).add((proxy_id, purpose))
+
+    def service_changed(self, id: str) -> None:
+        """Forget the tokens of a service if it is no longer registered."""
+        if id in self._tokens and not self._is_registered(id):
+            for purpose, token in self._tokens.pop(id).items():
+                self._remove_use(token, (id, purpose))
+
+    def _remove_use(self, token: str, use: _Use) -> None:
+        self._proxies[token].remove(use)
+        if not self._proxies[token]:
+            del self._proxies[token]
 
     def has(self, token: str) -> bool:
         """Whether a registered proxy uses a token."""
