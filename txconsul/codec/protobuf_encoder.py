@@ -17,13 +17,12 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from txconsul.codec.protobuf import build_message, field_writer
+from txconsul.codec.varint import VARINTS, varint
 from txconsul.records.base import Record
 from txconsul.records.field_declarations import Field, Kind, fields_of
 
 Encoder = Callable[[Any], bytes]
 
-#: The encodings of so many small numbers are kept. They include most lengths.
-_KEPT_NUMBERS = 1024
 _INT32_MAX = (1 << 31) - 1
 #: The wire types of a number, and of content that follows its length.
 _VARINT, _LENGTH = 0, 2
@@ -36,27 +35,9 @@ def key_of(message: type[Message], name: str) -> bytes:
     return varint(field.number << 3 | (_LENGTH if has_length else _VARINT))
 
 
-class _Varints(dict[int, bytes]):
-    """The encodings of numbers that are not negative."""
-
-    def __missing__(self, number: int) -> bytes:
-        digits = []
-        while number > 127:
-            digits.append(number & 127 | 128)
-            number >>= 7
-        digits.append(number)
-        return bytes(digits)
-
-
-_varints = _Varints()
-_varints.update({number: _varints[number] for number in range(_KEPT_NUMBERS)})
-#: Encodes a number that is not negative.
-varint = _varints.__getitem__
-
-
 def with_length(key: bytes, content: bytes) -> bytes:
     """Encode a field that has text or a message. @param key: see L{key_of}."""
-    return key + _varints[len(content)] + content
+    return key + VARINTS[len(content)] + content
 
 
 def number_field(key: bytes, number: int) -> bytes:
@@ -77,7 +58,7 @@ def encoder(message: type[Message], record: type[Record]) -> Encoder:
     @raise KeyError: the message has a field that the record does not have.
     """
     declared = {field.wire: field for field in fields_of(record)}
-    names: dict[str, Any] = {"_indexes": _encode_indexes, "_varints": _varints}
+    names: dict[str, Any] = {"_indexes": _encode_indexes, "VARINTS": VARINTS}
     parts = []
     fields: list[Any] = sorted(message.DESCRIPTOR.fields, key=attrgetter("number"))
     for field in fields:
@@ -102,7 +83,7 @@ def encoder(message: type[Message], record: type[Record]) -> Encoder:
 
 def _with_length_source(key: bytes, content: str) -> str:
     """Return the source of L{with_length} for an expression."""
-    return f"{key!r} + _varints[len(data := {content})] + data"
+    return f"{key!r} + VARINTS[len(data := {content})] + data"
 
 
 def _field_encoder(message: type[Message], field: Any, declared: Field, key: bytes) -> Encoder:
@@ -148,4 +129,4 @@ def _map_encoder(key: bytes, encode_value: Encoder) -> Encoder:
 
 
 def _encode_indexes(created: int, modified: int) -> bytes:
-    return (b"\x08" + _varints[created] if created else b"") + (b"\x10" + _varints[modified] if modified else b"")
+    return (b"\x08" + VARINTS[created] if created else b"") + (b"\x10" + VARINTS[modified] if modified else b"")

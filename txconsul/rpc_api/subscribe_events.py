@@ -15,8 +15,9 @@ from typing import Any, NamedTuple
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.protobuf import build_message, declare_messages, parse_message, reader
-from txconsul.codec.protobuf_encoder import encoder, key_of, number_field, text_field, varint, with_length
+from txconsul.codec.protobuf_encoder import encoder, key_of, number_field, text_field, with_length
 from txconsul.codec.service_instances import INSTANCE
+from txconsul.codec.varint import varint
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 

@@ -21,6 +21,7 @@ from functools import partial
 from struct import pack
 from typing import Any, NamedTuple
 
+from txconsul.codec.varint import varint
 from txconsul.language.duration import SECOND
 from txconsul.xds.envoy_messages import TABLE
 from txconsul.xds.errors import BadSetting, parsed
@@ -50,7 +51,6 @@ INTEGERS = {
 _URL_PREFIX = "type.googleapis.com/"
 #: Protobuf's wire types.
 _VARINT, _FIXED64, _DELIMITED, _FIXED32 = 0, 1, 2, 5
-_SHORT_VARINTS = [bytes([number]) for number in range(0x80)]
 
 
 class Prebuilt(Message):
@@ -211,24 +211,24 @@ _WRITERS: dict[str, _Writers] = {}
 
 def _writer(number: int, kind: str) -> _Writer:
     if kind in INTEGERS:
-        return partial(_write_integer, _varint(number << 3 | _VARINT), INTEGERS[kind])
+        return partial(_write_integer, varint(number << 3 | _VARINT), INTEGERS[kind])
     if kind in ENUMS:
-        return partial(_write_enum, _varint(number << 3 | _VARINT), kind)
+        return partial(_write_enum, varint(number << 3 | _VARINT), kind)
     if kind == "double":
-        return lambda value: _varint(number << 3 | _FIXED64) + pack("<d", value)
+        return lambda value: varint(number << 3 | _FIXED64) + pack("<d", value)
     content = _writer(1, WRAPPERS[kind]) if kind in WRAPPERS else _CONTENTS.get(kind) or partial(encode, kind)
-    tag = _varint(number << 3 | _DELIMITED)
+    tag = varint(number << 3 | _DELIMITED)
 
     def write(value: object) -> bytes:
         data = content(value)
-        return tag + _varint(len(data)) + data
+        return tag + varint(len(data)) + data
 
     return write
 
 
 def delimited(number: int, data: bytes) -> bytes:
     """A field with an encoded message. Protobuf reads concatenated fields as one message."""
-    return _varint(number << 3 | _DELIMITED) + _varint(len(data)) + data
+    return varint(number << 3 | _DELIMITED) + varint(len(data)) + data
 
 
 def split_fields(message: bytes) -> Iterator[tuple[int, bytes, bytes]]:
@@ -255,30 +255,19 @@ def _read_varint(data: bytes, at: int) -> tuple[int, int]:
 
 def integer_field(number: int, value: int) -> bytes:
     """A field with a number that is not negative."""
-    return _varint(number << 3 | _VARINT) + _varint(value)
-
-
-def _varint(number: int) -> bytes:
-    if number < 0x80:
-        return _SHORT_VARINTS[number]
-    data = bytearray()
-    while number >= 0x80:
-        data.append(number & 0x7F | 0x80)
-        number >>= 7
-    data.append(number)
-    return bytes(data)
+    return varint(number << 3 | _VARINT) + varint(value)
 
 
 def _write_integer(tag: bytes, limits: range, value: int) -> bytes:
     if not limits.start <= value < limits.stop:
         raise BadSetting(f"{value} is out of range")
-    return tag + _varint(value & 0xFFFF_FFFF_FFFF_FFFF)
+    return tag + varint(value & 0xFFFF_FFFF_FFFF_FFFF)
 
 
 def _write_enum(tag: bytes, enum: str, value: str) -> bytes:
     if value not in ENUMS[enum]:
         raise BadSetting(f"{value!r} is no {enum}")
-    return tag + _varint(ENUMS[enum][value])
+    return tag + varint(ENUMS[enum][value])
 
 
 def _write_list(write: _Writer, values: list[object]) -> bytes:
@@ -309,7 +298,7 @@ def _json_value(value: object) -> bytes:
     if value is None:
         return b"\x08\x00"
     if isinstance(value, bool):
-        return b"\x20" + _varint(value)
+        return b"\x20" + varint(value)
     if isinstance(value, str):
         return delimited(3, value.encode())
     if isinstance(value, Mapping):

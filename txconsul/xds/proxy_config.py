@@ -200,6 +200,10 @@ def _gateway_settings(reader: _Reader) -> GatewaySettings:
 
 def upstream_settings(config: Mapping[str, object] | None) -> UpstreamSettings:
     """Read the C{Config} of an upstream."""
+    return _read_upstream(config) if config else _DEFAULT_UPSTREAM
+
+
+def _read_upstream(config: Mapping[str, object] | None) -> UpstreamSettings:
     reader = _Reader(settings(config), [])
     limits, health = reader.block("limits"), reader.block("passive_health_check")
     if health.is_empty:
@@ -375,3 +379,5 @@ def _one_of(*choices: str) -> Callable[[object], str]:
 
 _read_protocol = _one_of("tcp", "http", "http2", "grpc")
 _read_balance = _one_of("exact_balance")
+#: Most upstreams have no settings.
+_DEFAULT_UPSTREAM = _read_upstream(None)
