@@ -58,9 +58,9 @@ class Tenancy(NamedTuple):
 
     def check_query(self, target: RequestTarget) -> None:
         """@raise BadRequest: the query names a namespace or partition."""
-        if self.namespace and target.get("ns"):
+        if "ns" in target.query and self.namespace and target.get("ns"):
             raise BadRequest('Invalid query parameter: "ns" - Namespaces are a Consul Enterprise feature')
-        if self.partition and target.get("partition"):
+        if "partition" in target.query and self.partition and target.get("partition"):
             raise BadRequest('Invalid query parameter: "partition" - Partitions are a Consul Enterprise feature')
 
     def check_headers(self, request: Request) -> None:
@@ -102,7 +102,7 @@ class Action(NamedTuple):
     @ivar prepare: C{(api, target, path_suffix) -> anything}, cached for the target.
     @ivar meta_on_error: whether errors have the headers of an index, too, as some of Consul's do.
     @ivar render: makes the response if C{serve} returns the result of a method.
-    @ivar rename: a faster C{prepare}, from its result for the same query and another name. Neither name is empty.
+    @ivar rename: a faster C{prepare}, from its result for the same query and another name. Both are ASCII, not empty.
     @ivar variants: actions that replace this one if the query has their parameter. The first counts.
     """
 

@@ -125,7 +125,7 @@ class APIDispatcher(API):
         call: RouteCall | None = head.prepared if head is not None and head.prepared_by is self._anonymous else None
         try:
             if call is None:
-                headers = _read_headers(request)
+                headers = (head and head.block.prepared) or _read_headers(request)
                 resolved = self._resolve(request.method, request.target, headers.context or self._anonymous)
                 if isinstance(resolved, HTTPResponse):
                     return resolved
@@ -239,20 +239,17 @@ class APIDispatcher(API):
 
 
 def _read_headers(request: Request) -> _Headers:
-    """Interpret the headers of a request, once for all requests with the same lines."""
-    block = None if request.head is None else request.head.block
-    result: _Headers | None = None if block is None else block.prepared
-    if result is None:
-        headers = request.headers
-        token = headers.get(b"x-consul-token", b"").decode("latin-1") or _bearer_token(headers.get(b"authorization"))
-        result = _Headers(
-            Context(token=token) if token else None,
-            headers.get(b"cache-control", b"").decode("latin-1"),
-            b"accept-encoding" in headers and responses.accepts_gzip(headers[b"accept-encoding"]),
-            b"x-consul-namespace" in headers or b"x-consul-partition" in headers,
-        )
-        if block is not None:
-            block.prepared = result
+    """Interpret the headers of a request, and keep the result for all requests with the same lines."""
+    headers = request.headers
+    token = headers.get(b"x-consul-token", b"").decode("latin-1") or _bearer_token(headers.get(b"authorization"))
+    result = _Headers(
+        Context(token=token) if token else None,
+        headers.get(b"cache-control", b"").decode("latin-1"),
+        b"accept-encoding" in headers and responses.accepts_gzip(headers[b"accept-encoding"]),
+        b"x-consul-namespace" in headers or b"x-consul-partition" in headers,
+    )
+    if request.head is not None:
+        request.head.block.prepared = result
     return result
 
 

@@ -279,7 +279,7 @@ def _has_literal_slashes(route: Route, raw_path: bytes) -> bool:
     """
     Whether the slashes of the route's path are unescaped in the request. An escaped slash does not separate segments.
     """
-    if b"%" not in raw_path or raw_path[:1] != b"/":
+    if raw_path.startswith(route.path) or raw_path[:1] != b"/":
         return True
     segments = route.path.rstrip(b"/").split(b"/")
     parts = raw_path[: 3 * len(route.path) + 3].split(b"/")  # an escape has three bytes

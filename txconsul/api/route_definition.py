@@ -69,12 +69,12 @@ def of_node(api: API, target: RequestTarget, path_suffix: bytes) -> NodeSpecific
 
 def rename_node(request: NodeSpecificRequest, name: bytes) -> NodeSpecificRequest:
     """The same request for another node."""
-    return replace(request, node=decode_path(name))
+    return replace(request, node=name.decode())
 
 
 def rename_service(request: ServiceSpecificRequest, name: bytes) -> ServiceSpecificRequest:
     """The same request for another service."""
-    return replace(request, service_name=decode_path(name))
+    return replace(request, service_name=name.decode())
 
 
 def of_nothing(api: API, target: RequestTarget, path_suffix: bytes) -> DCSpecificRequest:

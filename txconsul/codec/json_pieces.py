@@ -36,6 +36,8 @@ _JOINED_BYTES_MAX = 6 * 1024
 #: The minimum estimate for a list item, which is the cost of an empty one.
 _ITEM_BYTES = 40
 _INDENT = b"    "
+#: The types of values that L{_FIELD_BYTES} includes.
+_SHORT = frozenset({int, float, bool, type(None)})
 
 
 def map_rows(make: Callable[[T], U], rows: Iterable[T]) -> Iterable[U]:
@@ -187,7 +189,8 @@ def _weigh_map(value: dict[object, object]) -> int:
         return PIECE_BYTES + 1
     total = _FIELD_BYTES * len(value)
     for item in value.values():
-        total += _weighers[type(item)](item)
+        if type(item) not in _SHORT:
+            total += _weighers[type(item)](item)
     return total
 
 
@@ -250,7 +253,7 @@ def _size_expression(field: Field) -> str:
         return f"(len({value}) * {_FIELD_BYTES} if {value} else 0)"
     if size := _fixed_size(field.shape):
         return f"(0 if {value} == _{field.attribute} else {size})"
-    if kind is Kind.MAP and (size := _fixed_size(of)):
+    if kind in (Kind.LIST, Kind.MAP) and (size := _fixed_size(of)):
         return f"(len({value}) * {_FIELD_BYTES + size} if {value} else 0)"
     empty = f"{value} == _{field.attribute}" if kind is Kind.RECORD and field.default is not None else f"not {value}"
     return f"(0 if {empty} else _weighers[type({value})]({value}))"

@@ -115,7 +115,7 @@ class _Write(msgspec.Struct, eq=False):
                 result = writes.slicer_for(self.context).result(endpoint.visible(result, self.authorizer))
         except Exception:
             result = fail()
-        if isinstance(result, Deferred):
+        if type(result) is Deferred:
             self._reply_after(result)
         else:
             self._reply(result)

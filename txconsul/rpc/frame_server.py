@@ -97,10 +97,8 @@ class _ServerConnection(FrameConnection):
         self._silence.start(SILENT_SECONDS_MAX)
         self.send(frames.READY, 0)
 
-    def on_frame(self, kind: int, number: int, payload: bytes) -> None:
-        if kind == CALL:
-            self._on_call(number, payload)
-        elif kind == frames.CANCEL:
+    def _on_control(self, kind: int, number: int) -> None:
+        if kind == frames.CANCEL:
             self._cancel(number)
         elif kind == frames.MORE:
             reply = self._calls.get(number)
@@ -143,7 +141,10 @@ class _ServerConnection(FrameConnection):
 
     # ---- calls ----
 
-    def _on_call(self, number: int, payload: bytes) -> None:
+    def on_frame(self, kind: int, number: int, payload: bytes) -> None:
+        if kind != CALL:
+            self._on_control(kind, number)
+            return
         calls = self._calls
         name, _, body = payload.partition(b" ")
         if number in calls:

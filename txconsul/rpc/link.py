@@ -146,8 +146,8 @@ class LinkPool(Protocol):
     reply_bytes_max: int
     monitor: LinkMonitor | None
 
-    def send(self, peer: Peer, framed: bool, pending_call: PendingCall) -> None:
-        """Send a call, on a connection that accepts new ones."""
+    def link(self, key: LinkKey) -> Link:
+        """Return the connection that accepts new calls."""
 
     def mark_retired(self, link: Link) -> None:
         """Send no new calls on a connection."""
@@ -275,7 +275,7 @@ class Link(ABC):
         self.retire()
         for pending_call in waiting:
             if resends and not pending_call.over:
-                self._pool.send(self.peer, self.key[1], pending_call)
+                self._pool.link(self.key).send(pending_call)
             else:
                 pending_call.fail(ServerUnreachable(_NOT_CONNECTED))
 

@@ -100,7 +100,10 @@ class ConnectionPool:
             pending_call.fail(ServerUnreachable("rpc error: shutdown"))
             return pending_call.response
         self.deadlines.add(pending_call, timeout)
-        self.send(peer, framed, pending_call)
+        link = self._links.get((peer, framed, False)) or self.link((peer, framed, False))
+        if link.active >= CROWDED_CALLS and method in self._urgent_methods:
+            link = self.link((peer, framed, True))
+        link.send(pending_call)
         return pending_call.response
 
     def watch_during(self, peer: Peer, framed: bool, operation: Deferred[T]) -> Deferred[T]:
@@ -111,12 +114,12 @@ class ConnectionPool:
         """
         if self._stopping is not None:
             return operation
-        return self._link((peer, framed, False)).watch_during(operation)
+        return self.link((peer, framed, False)).watch_during(operation)
 
     def probe(self, key: LinkKey) -> None:
         """Send a ping on a connection, which is opened if necessary. The monitor gets the result."""
         if self._stopping is None:
-            self._link(key).probe()
+            self.link(key).probe()
 
     def probe_all(self) -> None:
         """Send a ping on each connection."""
@@ -163,16 +166,8 @@ class ConnectionPool:
             self._abort_retired()
         return stopped
 
-    def send(self, peer: Peer, framed: bool, pending_call: PendingCall) -> None:
-        """Send a call, on a connection that accepts new ones."""
-        key = (peer, framed, False)
-        link = self._links.get(key)
-        if link is not None and link.active >= CROWDED_CALLS and pending_call.method in self._urgent_methods:
-            key = (peer, framed, True)
-            link = self._links.get(key)
-        (link or self._link(key)).send(pending_call)
-
-    def _link(self, key: LinkKey) -> Link:
+    def link(self, key: LinkKey) -> Link:
+        """Return the connection that accepts new calls. It is opened if necessary."""
         link = self._links.get(key)
         if link is None:
             link = self._links[key] = (FrameLink if key[1] else StreamLink)(self, key)

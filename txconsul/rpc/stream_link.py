@@ -36,7 +36,7 @@ class StreamLink(Link):
             stream = idle.pop() if idle else _CallStream(self, self._multiplex, self._pool.reply_bytes_max)
         except SessionOver:
             self.retire()
-            self._pool.send(self.peer, False, pending_call)
+            self._pool.link(self.key).send(pending_call)
             return
         self.active += 1
         stream.send(pending_call)

@@ -38,6 +38,7 @@ from txconsul.records.base import Record
 from txconsul.records.field_declarations import Kind, Shape, fields_of
 from txconsul.records.query import DEFAULT, QueryOptions
 from txconsul.rpc.call import Body
+from txconsul.rpc.frames import BODY_BYTES_MAX
 from txconsul.steps import Steps
 
 Request = TypeVar("Request", bound=Record)
@@ -151,13 +152,16 @@ class RequestForm:
         return request, token.decode("utf-8", "surrogateescape") if type(token) is bytes else ""
 
     def encode_typed(self, request: Record, token: str, validator: bytes = b"") -> bytes:
-        """As L{encode}, if L{is_typed}."""
+        """Encode a request for a frame. Without a typed form, or if that does not fit, this is L{encode}."""
+        if not self.is_typed:
+            return self.encode(request, token)
         secret = (token or getattr(request, "token", "")).encode("utf-8", "surrogateescape")
         try:
-            return TYPED_MARK + typed_msgpack.encode_strictly((secret, validator, request))
+            body = TYPED_MARK + typed_msgpack.encode_strictly((secret, validator, request))
         except UnicodeEncodeError:
             record = msgspec.Raw(typed_msgpack.encode(self._typed_shape, request))
-            return TYPED_MARK + typed_msgpack.encode_strictly((secret, validator, record))
+            body = TYPED_MARK + typed_msgpack.encode_strictly((secret, validator, record))
+        return body if len(body) <= BODY_BYTES_MAX else self.encode(request, token)
 
     def decode_typed(self, body: bytes) -> tuple[Record, str, bytes]:
         """As L{decode}, and the validator."""

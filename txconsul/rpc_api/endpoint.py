@@ -56,12 +56,13 @@ class RPCEndpoint:
         self._served = served
         self._services = frozenset(name.partition(".")[0] for name in served)
 
-    def serve(self, method: str, body: bytes, source: str = "") -> Body | Deferred[Body]:
+    def serve(self, method: str, body: bytes, source: str = "", is_checked: bool = False) -> Body | Deferred[Body]:
         """
         Handle one call.
 
         @param method: its name in Consul's protocol.
         @param source: the address of the caller, C{host:port}.
+        @param is_checked: the token may send this body, although it is large.
         @return: the reply's body, or a Deferred of it, which may be cancelled when the connection is lost.
         @raise UnknownMethod: there is no such method. The caller then closes the stream, as Consul's servers do.
         @raise TxconsulError: as C{door} does, or the Deferred fails with it. Its text is sent to the caller.
@@ -69,26 +70,8 @@ class RPCEndpoint:
         row = self._served.get(method)
         if row is None:
             raise (UnknownMethod if method.partition(".")[0] in self._services else UnknownService)(method)
-        if len(body) > UNCHECKED_BYTES_MAX and not is_small(method, row.request, body):
+        if len(body) > UNCHECKED_BYTES_MAX and not (is_checked or is_small(method, row.request, body)):
             return Deferred.fromCoroutine(self._serve_large(row, method, body, source))
-        return self._call(row, method, body, source)
-
-    async def _serve_large(self, row: RPCMethod, method: str, body: bytes, source: str) -> Body:
-        """Check the token before the body is decoded."""
-        try:
-            token = self._do_long(find_token(row.request, body))
-            context = Context(token=await token if isinstance(token, Deferred) else token, source=source)
-            await maybeDeferred(self._door.call, authorize_large.name, LargeRequest(), context)
-            if needs_administration(row.request, body):
-                check_large(row.request, body)
-                request = LargeRequest(resources=ADMINISTRATION)
-                await maybeDeferred(self._door.call, authorize_large.name, request, context)
-        except BadMessage as error:
-            raise BadRequest(str(error)) from None
-        reply = self._call(row, method, body, source)
-        return await reply if isinstance(reply, Deferred) else reply
-
-    def _call(self, row: RPCMethod, method: str, body: bytes, source: str) -> Body | Deferred[Body]:
         typed, validator = body[:1] == TYPED_MARK, b""
         try:
             if typed:
@@ -102,6 +85,21 @@ class RPCEndpoint:
         if type(response) is Deferred:
             return response.addCallback(_encode_reply, row, request, context)
         return _encode_reply(response, row, request, context)
+
+    async def _serve_large(self, row: RPCMethod, method: str, body: bytes, source: str) -> Body:
+        """Check the token before the body is decoded."""
+        try:
+            token = self._do_long(find_token(row.request, body))
+            context = Context(token=await token if isinstance(token, Deferred) else token, source=source)
+            await maybeDeferred(self._door.call, authorize_large.name, LargeRequest(), context)
+            if needs_administration(row.request, body):
+                check_large(row.request, body)
+                request = LargeRequest(resources=ADMINISTRATION)
+                await maybeDeferred(self._door.call, authorize_large.name, request, context)
+        except BadMessage as error:
+            raise BadRequest(str(error)) from None
+        reply = self.serve(method, body, source, is_checked=True)
+        return await reply if isinstance(reply, Deferred) else reply
 
 
 def _encode_reply(response: Any, row: RPCMethod, request: Record, context: Relayed) -> Body:

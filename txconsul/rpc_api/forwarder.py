@@ -39,7 +39,7 @@ from txconsul.rpc.link import CallStalled
 from txconsul.rpc.router import RoutableServer, Router
 from txconsul.rpc.snapshot.client import RemoteArchive
 from txconsul.rpc.snapshot.messages import SIZED_SNAPSHOTS
-from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply, LongReplyForm, RawReply, RequestForm
+from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply, LongReplyForm, RawReply
 from txconsul.rpc_api.body_cache import BodyCache
 from txconsul.rpc_api.methods import CALLED, SERVED, RPCMethod
 from txconsul.rpc_api.remote_errors import HOP, NO_CONNECTION, error_from_message
@@ -214,17 +214,18 @@ class Forwarder:
             return sent if archive is None else sent.addErrback(_rewind, archive, position)
         if not framed and self._call_by_grpc is not None and method in _BY_GRPC:
             return self._send_by_grpc(server, method, request, context)
-        read = None
+        name, read = row.wire_name, None
         if type(context) is Relayed:
             name, body = context.method, context.body
             if context.typed and not (framed and len(body) <= BODY_BYTES_MAX):
                 form = SERVED[name].request
                 body = form.encode(*form.decode_typed(body)[:2])
-        else:
-            if framed and (reply := cached_reply(method)):
+        elif framed:
+            if reply := cached_reply(method):
                 read = self.results.start(reply, method, request, context.token)
-            validator = b"" if read is None else read.validator
-            name, body = row.wire_name, _encode_request(row.request, request, context.token, framed, validator)
+            body = row.request.encode_typed(request, context.token, b"" if read is None else read.validator)
+        else:
+            body = row.request.encode(request, context.token)
         timeout = self._timeout(request)
         response = self._calls.call(peer, name, body, timeout, framed and len(body) <= BODY_BYTES_MAX)
         decode, arguments = _raw_reply if type(context) is Relayed else self._decode_reply, (row, request, read)
@@ -302,7 +303,7 @@ class Forwarder:
 
     def _call_once(self, server: RoutableServer, row: RPCMethod, request: Record, token: str) -> Deferred[bytes]:
         peer, framed = self._peer_of(server), FEATURE in server.flags
-        body = _encode_request(row.request, request, token, framed)
+        body = (row.request.encode_typed if framed else row.request.encode)(request, token)
         return self._calls.call(peer, row.wire_name, body, self.call_timeout, framed and len(body) <= BODY_BYTES_MAX)
 
     def _decode_reply(self, body: bytes, row: RPCMethod, request: Record, read: PendingRead | None = None) -> object:
@@ -388,15 +389,6 @@ def _rewind(failure: Failure, archive: BinaryIO, position: int) -> Failure:
     elif not archive.closed:
         archive.seek(position)
     return failure
-
-
-def _encode_request(form: RequestForm, request: Record, token: str, framed: bool, validator: bytes = b"") -> bytes:
-    """A typed body if it can be sent in a frame, otherwise Consul's."""
-    if framed and form.is_typed:
-        body = form.encode_typed(request, token, validator)
-        if len(body) <= BODY_BYTES_MAX:
-            return body
-    return form.encode(request, token)
 
 
 def _unreadable_reply(row: RPCMethod, error: Exception) -> errors.PeerMisbehaved:

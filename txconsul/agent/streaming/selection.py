@@ -14,9 +14,10 @@ from msgspec import Struct
 from txconsul.door import long_reads
 from txconsul.door.cached_reads import request_bytes
 from txconsul.door.read_responses import View
+from txconsul.endpoints.catalog.reads import is_passing
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
-from txconsul.records.health import CRITICAL, PASSING
+from txconsul.records.health import CRITICAL
 from txconsul.sized_cache import Budget
 from txconsul.steps import Steps
 
@@ -101,7 +102,8 @@ class Selection:
             if self._filter is not None or len(changed) > long_reads.STEP_ROWS:
                 yield
         for number, key in enumerate(changed, 1):
-            self._set(key, selected.get(key))
+            if self._set(key, selected.get(key)) and self._last_view is not None:
+                self.drop_view()
             if number % long_reads.STEP_ROWS == 0:
                 yield
         if self._last_view is None:
@@ -124,16 +126,16 @@ class Selection:
         if request.node_meta_filters and not request.node_meta_filters.items() <= (instance.node.meta or {}).items():
             return False
         if request.must_be_passing:
-            return all(check.status == PASSING for check in instance.checks or ())
+            return is_passing(instance)
         return not (request.exclude_critical and any(check.status == CRITICAL for check in instance.checks or ()))
 
-    def _set(self, key: Key, instance: CheckServiceNode | None) -> None:
+    def _set(self, key: Key, instance: CheckServiceNode | None) -> bool:
+        """Add, replace or remove an instance, and return whether that changes the selection."""
         start = bisect_left(self._keys, key)
         end = start + (self._keys[start : start + 1] == [key])
-        if instance is not None or end > start:
-            self._keys[start:end] = [] if instance is None else [key]
-            self._instances[start:end] = [] if instance is None else [instance]
-            self.drop_view()
+        self._keys[start:end] = [] if instance is None else [key]
+        self._instances[start:end] = [] if instance is None else [instance]
+        return instance is not None or end > start
 
 
 def _on_view_growth(selection_ref: ref[Selection], view: View, size: int) -> None:

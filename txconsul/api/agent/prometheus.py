@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Iterable
+from functools import lru_cache
 from itertools import groupby
 from operator import attrgetter
 
@@ -18,6 +19,8 @@ from txconsul.metrics.metrics import Exposed
 CONTENT_TYPE = b"Content-Type: text/plain; version=0.0.4; charset=utf-8\r\n"
 
 _NOT_IN_NAMES = re.compile(r"^[0-9]|[^a-zA-Z0-9_:]")
+#: More than an agent has.
+_NAMES_MAX = 2048
 _NOT_FINITE = {"inf": "+Inf", "-inf": "-Inf", "nan": "NaN"}
 #: Smaller numbers are written without an exponent.
 _EXPONENT_MIN = 1_000_000
@@ -47,11 +50,16 @@ def render(exposed: Iterable[Exposed]) -> bytes:
     """Render the result of C{Agent.ExposedMetrics} as text. As in Consul, counters have no suffix C{_total}."""
     families: defaultdict[str, list[Exposed]] = defaultdict(list)
     for name, metrics in groupby(exposed, attrgetter("name")):
-        families[_NOT_IN_NAMES.sub("_", name)] += metrics
+        families[_valid_name(name)] += metrics
     lines: list[str] = []
     for name in sorted(families):
         _add_family(lines, name, families[name])
     return "".join(lines).encode("utf-8", "replace")
+
+
+@lru_cache(_NAMES_MAX)
+def _valid_name(name: str) -> str:
+    return _NOT_IN_NAMES.sub("_", name)
 
 
 def _add_family(lines: list[str], name: str, metrics: list[Exposed]) -> None:

@@ -270,8 +270,7 @@ def _meta_filters(target: RequestTarget) -> dict[str, str] | None:
     parameters = target.query.get("node-meta")
     if not parameters:
         return None
-    pairs = (pair.partition(":") for pair in parameters)
-    return {name: value for name, _, value in pairs}
+    return dict([pair.partition(":")[::2] for pair in parameters])
 
 
 def _of_dc(api: API, target: RequestTarget, rest: bytes) -> DCSpecificRequest:

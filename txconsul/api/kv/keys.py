@@ -147,13 +147,13 @@ def prepare_put(api: API, target: RequestTarget, key: bytes) -> KeyWrite:
     if not key:
         raise BadRequest("Missing key name")
     _refuse_conflict(target, "cas", "acquire", "release")
-    op, session, index = "set", "", 0
-    flags = _parse_uint(target, "flags") if target.has("flags") else 0
-    if target.has("cas"):
+    query, op, session, index = target.query, "set", "", 0
+    flags = _parse_uint(target, "flags") if "flags" in query else 0
+    if "cas" in query:
         op, index = "cas", _parse_uint(target, "cas")
-    if target.has("acquire"):
+    if "acquire" in query:
         op, session = "lock", target.get("acquire")
-    if target.has("release"):
+    if "release" in query:
         op, session = "unlock", target.get("release")
     return KeyWrite(datacenter(api, target), key, op, flags, session, index)
 

@@ -442,7 +442,7 @@ def health_service_nodes(
     if not authorizer.reads_catalog:
         instances = yield from long_reads.filter_readable(authorizer, instances, acl_filters.instance)
     if request.must_be_passing:
-        instances = [*filter(_is_passing, instances)]
+        instances = [*filter(is_passing, instances)]
     elif request.exclude_critical:
         instances = [row for row in instances if all(check.status != CRITICAL for check in row.checks or ())]
     return index, (yield from long_reads.filter_and_sort(store, request, row_filter, instances, instance_node))
@@ -457,7 +457,8 @@ def _health_instances(store: Store, request: ServiceSpecificRequest) -> tuple[in
     return store.catalog.check_service_nodes(request.service_name, request.service_tags)
 
 
-def _is_passing(instance: CheckServiceNode) -> bool:
+def is_passing(instance: CheckServiceNode) -> bool:
+    """Return whether all checks of an instance and its node pass."""
     for check in instance.checks or ():  # noqa: SIM110 all() takes four times as long
         if check.status != PASSING:
             return False

@@ -7,6 +7,7 @@ Source: Consul's documentation of the catalog and health HTTP APIs and of blocki
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 
 from txconsul.language.ip_addresses import canonical_address
 from txconsul.records.catalog.nodes import CheckServiceNode, Node, ServiceNode, with_node
@@ -46,6 +47,7 @@ class Catalog:
     def __init__(self, tables: Tables) -> None:
         self._tables = tables
         self._instances = InstanceCache(tables)
+        self._index = partial(tables.index, least=1)
 
     def everything_index(self) -> int:
         """The index of a response about the whole catalog."""
@@ -305,9 +307,6 @@ class Catalog:
         return self.checks_index(), [tables.checks.rows[key] for key in keys]
 
     # ---- helpers ----
-
-    def _index(self, *names: str) -> int:
-        return self._tables.index(*names) or 1
 
     def _service_index(self, name: str, *otherwise: str) -> int:
         """

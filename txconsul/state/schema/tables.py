@@ -330,9 +330,9 @@ class Tables:
         names = [services[by_kind.keys(("typical", name))[0]].service for name in tables.names_of_kind("typical")]
         return tables.index(PEER + "services"), names
 
-    def index(self, *names: str) -> int:
-        """The highest of these index table entries; 0 if there is none."""
-        rows, highest = self.indexes.rows, 0
+    def index(self, *names: str, least: int = 0) -> int:
+        """The highest of these index table entries; C{least} if there is none."""
+        rows, highest = self.indexes.rows, least
         for name in names:  # max() takes twice as long
             if (index := rows.get(name, 0)) > highest:
                 highest = index
