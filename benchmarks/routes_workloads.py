@@ -13,6 +13,7 @@ from benchmarks.routes_cluster import CONNECTIONS, INSTANCES, Client, Cluster, O
 from benchmarks.secured import RequestFailed
 from benchmarks.xds_streams import GRPC_PORT, SidecarProtocol
 from tests.api.route_samples import SAMPLES, Sample
+from txconsul.http.server import HALF_CLOSED_SECONDS_MAX
 
 #: Blocking queries that are open at once.
 WATCHES = 1000
@@ -176,6 +177,7 @@ def _watches(name: str, target: str, change: Callable[[Cluster, int, int], objec
         finally:
             for client in watches + writers:
                 client.close()
+            await asyncio.sleep(HALF_CLOSED_SECONDS_MAX)  # or the next round would pay for the end of these queries
 
     return Workload(name, prepare)
 
