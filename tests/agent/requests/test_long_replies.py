@@ -40,16 +40,18 @@ class FreeingTests(SynchronousTestCase):
 
         return [Row() for _ in range(LONG_ROWS)]
 
-    def decoded(self) -> list[Any]:
-        """Return the rows of a long reply."""
-        rows: list[Any] = self.replies.decode(steps_of(ReadResponse(1, self.rows()))).value
-        return rows
+    def decoded(self, response: ReadResponse | None = None) -> list[Any]:
+        """Return the rows of a long reply. Its two copies are made in different turns."""
+        reply = self.replies.decode(steps_of(response or ReadResponse(1, self.rows())))
+        self.assertNoResult(reply)
+        self.clock.advance(0)
+        return self.successResultOf(reply).value
 
     def test_cached(self) -> None:
         """The rows of a cached result stay as long as its view, also if two replies return them."""
         view = View(self.rows(), lambda *_: None, Budget(1 << 20))
-        for _ in range(2):
-            self.replies.decode(steps_of(ReadResponse(1, view.value, view=view)))
+        self.decoded(ReadResponse(1, view.value, view=view))
+        self.replies.decode(steps_of(ReadResponse(1, view.value, view=view)))
         self.clock.pump([LOOK_SECONDS] * 2)
         self.assertEqual((len(view.value), self.freed), (LONG_ROWS, 0))
         del view
@@ -60,7 +62,7 @@ class FreeingTests(SynchronousTestCase):
     def test_decodedListIsKept(self) -> None:
         """Only the own copy is emptied, not the list that the steps have returned."""
         rows = self.rows()
-        self.replies.decode(steps_of(ReadResponse(1, rows)))
+        self.decoded(ReadResponse(1, rows))
         self.clock.advance(LOOK_SECONDS)
         self.assertEqual((len(rows), self.clock.calls), (LONG_ROWS, []))
 
@@ -85,6 +87,13 @@ class FreeingTests(SynchronousTestCase):
         self.assertEqual((len(rows), self.freed), (LONG_ROWS, LONG_ROWS))
         self.replies.stop()
         self.assertEqual(self.clock.calls, [])
+
+    def test_stoppedBetweenCopies(self) -> None:
+        """A reply that is complete only after the stop starts no timer."""
+        reply = self.replies.decode(steps_of(ReadResponse(1, self.rows())))
+        self.replies.stop()
+        self.clock.advance(0)
+        self.assertEqual((len(self.successResultOf(reply).value), self.clock.calls), (LONG_ROWS, []))
 
 
 class ClusterTests(SynchronousTestCase):

@@ -50,8 +50,7 @@ class LongReplies:
 
         @return: their result, or a Deferred of it.
         """
-        reply = self._slices.result(steps)
-        return reply.addCallback(self._keep_copy) if isinstance(reply, Deferred) else self._keep_copy(reply)
+        return self._slices.result(self._decode_and_copy(steps))
 
     def stop(self) -> None:
         """Release all copies, and keep no new ones."""
@@ -59,9 +58,10 @@ class LongReplies:
         self._alarm.cancel()
         self._lists = []
 
-    def _keep_copy(self, reply: T) -> T:
+    def _decode_and_copy(self, steps: Steps[T]) -> Steps[T]:
         """Return the reply for the readers, and keep a copy of its list if that is long and has none yet."""
-        if not isinstance(reply, ReadResponse) or self._is_stopped:
+        reply = yield from steps
+        if not isinstance(reply, ReadResponse):
             return reply
         rows = reply.value
         if type(rows) is not list or len(rows) < LONG_ROWS:
@@ -69,9 +69,11 @@ class LongReplies:
         shared = _SharedRows(rows)
         if reply.view is not None:  # later replies get this list from the cache
             reply.view.value = shared
-        if not self._lists:
-            self._alarm.start(LOOK_SECONDS)
-        self._lists.append((ref(shared), rows.copy()))
+        yield  # each copy of a million rows takes 10 ms
+        if not self._is_stopped:
+            if not self._lists:
+                self._alarm.start(LOOK_SECONDS)
+            self._lists.append((ref(shared), rows.copy()))
         return replace(reply, value=shared)
 
     def _free_unused_lists(self) -> None:
