@@ -16,6 +16,7 @@ from tests.counting import LineCounter
 from tests.endpoints.serving import Served
 from tests.leader.restricting import restrict
 from txconsul.codec.config_entry import entry_from
+from txconsul.connect.chain_config_entries import CHAIN_KINDS
 from txconsul.connect.discovery_chain import Chain
 from txconsul.door.acl_context import ACLContext
 from txconsul.door.authorizer import ALLOW_ALL
@@ -144,6 +145,20 @@ def is_inconsistent(served: Served) -> bool:
     )
 
 
+def has_rules_that_need_routes(served: Served) -> bool:
+    """Whether intentions have rules for HTTP at a service that only its routes give that protocol: these must stay."""
+    stored = served.store.config_entries
+
+    def without_routes(kind: str, name: str) -> Any:
+        return None if kind in CHAIN_KINDS else stored.get(kind, name)
+
+    return any(
+        Chain(entry.name, without_routes).protocol == "tcp"
+        for entry in stored.list("service-intentions")
+        if entry.name != "*" and any(source.permissions for source in entry.sources)
+    )
+
+
 def defaults(name: str, protocol: str) -> dict[str, Any]:
     """The protocol of a service."""
     return {"Kind": "service-defaults", "Name": name, "Protocol": protocol}
@@ -225,7 +240,7 @@ class OlderServerTests(ConfigEntryTestCase):
         for seed in (3232734051, *seeds("entry-replication", 200)):
             self.fill(seed)
             commands = self.replicate()
-            if is_inconsistent(self.primary):
+            if is_inconsistent(self.primary) or has_rules_that_need_routes(self.primary):
                 self.assertEqual(bool(self.errors), entries(self.secondary) != entries(self.primary), f"seed {seed}")
                 intentions = [entries(served, "service-intentions") for served in (self.primary, self.secondary)]
                 # Rules for HTTP are refused if the entry with their service's protocol was.

@@ -154,11 +154,7 @@ class LocalPermissions(Protocol):
     """
 
     def register_service(
-        self,
-        definition: ServiceDefinition,
-        replace_checks: bool,
-        authorizer: Authorizer,
-        resolve: Callable[[str], Authorizer],
+        self, definition: ServiceDefinition, authorizer: Authorizer, resolve: Callable[[str], Authorizer]
     ) -> None:
         """@param resolve: returns the permissions of a sidecar's token."""
 

@@ -54,7 +54,7 @@ class PermissionsTests(SynchronousTestCase):
 
     def assertRegistrationNeeds(self, names: str, definition: ServiceDefinition) -> None:
         """As L{assertNeeds}. The text of a sidecar's token lists its permissions."""
-        self.assertNeeds(names, Permissions.register_service, definition, False, resolve=token)
+        self.assertNeeds(names, Permissions.register_service, definition, resolve=token)
 
     def test_replacedService(self) -> None:
         """An ID in any letter case needs the permission for the service that has it."""
@@ -90,7 +90,7 @@ class PermissionsTests(SynchronousTestCase):
         self.assertRegistrationNeeds("web web-sidecar-proxy db", with_sidecar(proxy=proxy))
         self.assertRegistrationNeeds("web", with_sidecar(proxy=proxy, token="web-sidecar-proxy db"))
         weak = with_sidecar(proxy=proxy, token="web web-sidecar-proxy")
-        self.assertRaises(PermissionDenied, self.own.permissions.register_service, weak, False, token("web db"), token)
+        self.assertRaises(PermissionDenied, self.own.permissions.register_service, weak, token("web db"), token)
         self.own.register_service(ServiceDefinition(name="db", id="WEB-sidecar-proxy"), "", False)
         self.assertRegistrationNeeds("web web-sidecar-proxy db", with_sidecar())
 

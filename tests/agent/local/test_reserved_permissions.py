@@ -28,7 +28,7 @@ class ReservedTests(EndpointTestCase):
         for one in (gateway, replace(gateway, kind="connect-proxy", proxy=proxy)):
             self.assertNeeds(
                 "service:write:a mesh:write",
-                lambda token, one=one: self.permissions.register_service(one, False, token, None),
+                lambda token, one=one: self.permissions.register_service(one, token, None),
             )
 
     def test_checkIDs(self):
@@ -46,10 +46,15 @@ class ReservedTests(EndpointTestCase):
             )
 
     def test_checksOfService(self):
-        """Removing a service needs its checks: one with the ID of gossip's is the node's in the catalog."""
+        """Removing or replacing a service needs its checks: one with the ID of gossip's is the node's in the catalog."""
         self.local.add_check(HealthCheck(check_id=SERF_HEALTH, service_id="web", service_name="web"), 0.0)
         self.assertNeeds(
             "service:write:web node:write:n", lambda token: self.permissions.deregister_service("web", token)
+        )
+        renamed = ServiceDefinition(name="shop", id="web")
+        self.assertNeeds(
+            "service:write:web service:write:shop node:write:n",
+            lambda token: self.permissions.register_service(renamed, token, None),
         )
 
     def test_missing(self):

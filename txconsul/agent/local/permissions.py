@@ -36,22 +36,18 @@ class Permissions:
         self._local = local
 
     def register_service(
-        self,
-        definition: ServiceDefinition,
-        replace_checks: bool,
-        authorizer: Authorizer,
-        resolve: Callable[[str], Authorizer],
+        self, definition: ServiceDefinition, authorizer: Authorizer, resolve: Callable[[str], Authorizer]
     ) -> None:
         """Authorize the registration of a service. A sidecar with its own token is authorized by that token."""
         registration = plan_registration(definition)
-        self._require_registration(registration, replace_checks, authorizer)
+        self._require_registration(registration, authorizer)
         if registration.sidecar is not None:
             # Every sidecar gets a port, and the IDs of its default checks depend on that.
             sidecar = complete_sidecar(registration.sidecar, port=1)
             token = sidecar.definition.token
-            self._require_registration(sidecar, replace_checks, resolve(token) if token else authorizer)
+            self._require_registration(sidecar, resolve(token) if token else authorizer)
 
-    def _require_registration(self, registration: ServicePlan, replace_checks: bool, authorizer: Authorizer) -> None:
+    def _require_registration(self, registration: ServicePlan, authorizer: Authorizer) -> None:
         service = registration.service
         require_service_write(authorizer, service)
         self._require_services(service.id, authorizer)
@@ -59,8 +55,8 @@ class Permissions:
         require_for_service(authorizer, service, [self._local.service(service.id), self._unmerged(service.id)])
         ids = ids_of(service.id, registration.checks)
         self._require_reserved(ids, service.id, authorizer)
-        if replace_checks:
-            ids += [check.check_id for check in self._local.checks_of(service.id)]
+        # The service's other checks are removed, or get its new name and tags.
+        ids += [check.check_id for check in self._local.checks_of(service.id)]
         self._require_checks(ids, authorizer)
 
     def deregister_service(self, id: str, authorizer: Authorizer) -> None:

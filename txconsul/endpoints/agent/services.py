@@ -241,9 +241,9 @@ def _wait_for_sync(server: DoorContext, stored: Stored) -> Stored:
 @server("Agent.RegisterService", RegisterServiceRequest, Rule.AGENT)
 def register_service(server: DoorContext, request: RegisterServiceRequest, authorizer: Authorizer) -> Stored:
     """Register a service."""
-    local, definition, replace_checks = _local_services(server), request.definition, request.replace_existing_checks
-    local.permissions.register_service(definition, replace_checks, authorizer, server.authorizer)
-    return _wait_for_sync(server, local.register_service(definition, request.token, replace_checks))
+    local, definition = _local_services(server), request.definition
+    local.permissions.register_service(definition, authorizer, server.authorizer)
+    return _wait_for_sync(server, local.register_service(definition, request.token, request.replace_existing_checks))
 
 
 @server("Agent.DeregisterService", LocalRequest, Rule.AGENT)
