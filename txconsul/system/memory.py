@@ -7,8 +7,28 @@ import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+_c_library = ctypes.CDLL(None)
 #: Only glibc has it. Other allocators return free pages by themselves.
-_malloc_trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+_malloc_trim = getattr(_c_library, "malloc_trim", None)
+
+#: Parameters of glibc's C{mallopt}.
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
+#: A block of this size gets pages of its own.
+_LARGE_BLOCK_BYTES = 1 << 20
+#: Free bytes that stay at the end of the heap. With the default of 128 KiB, each busy turn would request them again.
+_KEPT_BYTES = 8 << 20
+
+
+def map_large_blocks() -> None:
+    """
+    Keep large blocks out of the C heap, so that they grow without a copy.
+
+    By default, glibc moves blocks of up to 32 MB into the heap once it has freed one. Adding a piece to a long reply
+    can then copy all of it in one turn.
+    """
+    if _malloc_trim is not None:
+        _c_library.mallopt(_M_MMAP_THRESHOLD, _LARGE_BLOCK_BYTES)
+        _c_library.mallopt(_M_TRIM_THRESHOLD, _KEPT_BYTES)
 
 
 def release_free_memory() -> None:
