@@ -47,6 +47,10 @@ class ConditionTests(SynchronousTestCase):
         source = "def f(a):\n if a:\n  with b:\n   require(a)"
         self.assertEqual([one.line for one in Probed("a.py", source, only_permissions=True).mutants], [2, 2, 4])
 
+    def test_methodNamedAll(self) -> None:
+        """A method may be named C{all} and have no argument."""
+        self.assertEqual(len(Probed("a.py", "def f(a):\n return a.all()", only_permissions=False).mutants), 2)
+
     def test_probes(self) -> None:
         """A probe can skip a call, and replace the value of a condition."""
         module = Probed("a.py", SOURCE, only_permissions=False)

@@ -57,6 +57,10 @@ def _called(node: ast.AST) -> str:
     return getattr(node.func, "attr", getattr(node.func, "id", "")) if isinstance(node, ast.Call) else ""
 
 
+def _first_argument(call: ast.expr) -> ast.expr | None:
+    return next(iter(getattr(call, "args", ())), None)
+
+
 def _is_boolean(node: ast.expr) -> bool:
     if isinstance(node, ast.BoolOp):
         return _is_boolean(node.values[-1]) and (isinstance(node.op, ast.And) or _is_boolean(node.values[0]))
@@ -111,7 +115,7 @@ class Probed(ast.NodeTransformer):
         if isinstance(inner, ast.BoolOp):
             # A false operand of "and" is the same mutant as a false result, and so is a true operand of "or".
             inner.values = [self._condition(one, (isinstance(inner.op, ast.And),)) for one in inner.values]
-        elif _called(inner) in ("any", "all") and isinstance(each := getattr(inner, "args", [0])[0], ast.GeneratorExp):
+        elif _called(inner) in ("any", "all") and isinstance(each := _first_argument(inner), ast.GeneratorExp):
             if isinstance(each.elt, ast.BoolOp):
                 each.elt = self._condition(each.elt, ())
             each.generators = [self.visit(one) for one in each.generators]
