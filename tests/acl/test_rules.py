@@ -34,6 +34,11 @@ class ReadingTests(SynchronousTestCase):
         text = 'service "web" { policy = "write" intentions = "read" }'
         self.assertEqual(read_rules(text).rules, {"service": (ACLRule("web", "write", "read"),)})
 
+    def test_storedHCL(self) -> None:
+        """The error of a stored policy in HCL is not that of JSON."""
+        errors = [str(self.assertRaises(InvalidRequest, read, 'key "a" {')) for read in (read_rules, rules.read_stored)]
+        self.assertEqual(*errors)
+
     def test_longGap(self) -> None:
         """A long gap that no usual rule follows is parsed. With quadratic time, this test would run for hours."""
         self.assertEqual(read_rules(" " * 3_000_000 + 'ACL = "read"').cluster, {"acl": "read"})

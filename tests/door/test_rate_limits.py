@@ -41,6 +41,15 @@ class GateTests(SynchronousTestCase):
         self.requests.change(mode, read_rate, write_rate)
         self.gate.update()
 
+    def test_refusingAll(self) -> None:
+        """A limit into which no request fits is described, but only while it is enforced."""
+        for rate, burst, count in ((0.0, 0, 0), (1.0, 1, 0), (1.0, 0, 1)):
+            self.calls.change(rate, burst)
+            self.assertEqual(len(self.calls.refusing_all()), count)
+        for mode, rate, count in (("permissive", 0.01, 0), ("enforcing", 1.0, 0), ("enforcing", 0.01, 1)):
+            self.change(mode, write_rate=rate)
+            self.assertEqual(len(self.requests.refusing_all()), count)
+
     def refused(self, asked: tuple[str, Any], times: int) -> list[type[Exception]]:
         """Repeat a request, and return the errors."""
         errors: list[type[Exception]] = []

@@ -573,6 +573,28 @@ class ACLChangeTests(Datacenters):
         self.failureResultOf(waiting, PermissionDenied)
         self.failureResultOf(self.list_changes(), PermissionDenied)
 
+    def test_noWait(self) -> None:
+        """Only a blocking query waits, and not at a server that stops."""
+        after = self.successResultOf(self.list_changes()).value.position
+        self.successResultOf(self.list_changes(after=after))
+        self.primary.context.closing = True
+        self.successResultOf(self.list_changes(after=after, options=QueryOptions(min_query_index=1)))
+
+    def test_otherKinds(self) -> None:
+        """A token with C{acl:read} gets roles, and policies without their rules, as in the whole lists."""
+        restrict(self.primary, 'acl = "read"')
+        after = {
+            kind: self.successResultOf(self.list_changes(kind=kind)).value.position for kind in ("policies", "roles")
+        }
+        policy, role = acl.ACLPolicy(id=IDS[0], name="p", rules='acl = "read"'), acl.ACLRole(id=IDS[1], name="r")
+        assert apply(self.primary, Command.ACL_POLICY_SET, acl.ACLPolicyBatchSetRequest(policies=(policy,)))
+        assert apply(self.primary, Command.ACL_ROLE_SET, acl.ACLRoleBatchSetRequest(roles=(role,)))
+        policies, roles = (
+            self.successResultOf(self.list_changes(kind=kind, after=after[kind])).value for kind in after
+        )
+        self.assertEqual([(one.name, one.rules) for one in policies.policies], [("p", "")])
+        self.assertEqual([one.name for one in roles.roles], ["r"])
+
     def test_invalid(self) -> None:
         """Other kinds, and too many IDs, are refused."""
         self.failureResultOf(self.list_changes(kind="keys"), InvalidRequest)

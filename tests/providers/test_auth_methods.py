@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from typing import Any
+from unittest import mock
 
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from hypothesis import given
@@ -68,6 +69,15 @@ class JWTTests(SynchronousTestCase):
     def refused(self, done: Deferred[Any], words: str) -> None:
         """Check the error message."""
         self.assertIn(words, str(self.failureResultOf(done, InvalidRequest).value))
+
+    def test_cached(self) -> None:
+        """A stored method is made only once, also if others are used in between."""
+        stored = [replace(self.method(), name=name) for name in "ab"]
+        self.methods = AuthMethods(MemoryCluster(0).client, lambda: NOW, Inline(), stored=lambda: stored)
+        with mock.patch.object(self.methods, "_create_method", wraps=self.methods._create_method) as create:
+            for method in stored * 2:
+                self.successResultOf(self.shown(method))
+        self.assertEqual(create.call_count, 2)
 
     def test_claims(self) -> None:
         """Claims are mapped to the configured names."""

@@ -97,6 +97,7 @@ class JWTTests(_ProviderTestCase):
         jwt_keys.read_public_key(PUBLIC)
         metadata = {"id_token_signing_alg_values_supported": ["none", "HS256", "RS256"]}
         self.assertEqual(jwt_keys.supported_algorithms(metadata, with_secret=False), ("RS256",))
+        self.assertEqual({*jwt_keys.supported_algorithms(metadata, with_secret=True)}, {"HS256", "RS256"})
         fetcher = Fetcher(self.context.network)
         self.documents += [{"issuer": "i", "jwks_uri": 1}, {"issuer": "i", "jwks_uri": ""}, {}]
         for _ in range(2):

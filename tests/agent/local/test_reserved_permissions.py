@@ -46,7 +46,7 @@ class ReservedTests(EndpointTestCase):
             )
 
     def test_checksOfService(self):
-        """Removing or replacing a service needs its checks: one with the ID of gossip's is the node's in the catalog."""
+        """Removing or replacing a service needs its checks. In the catalog, C{serfHealth} is the node's check."""
         self.local.add_check(HealthCheck(check_id=SERF_HEALTH, service_id="web", service_name="web"), 0.0)
         self.assertNeeds(
             "service:write:web node:write:n", lambda token: self.permissions.deregister_service("web", token)

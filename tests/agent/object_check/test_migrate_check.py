@@ -50,10 +50,10 @@ def many_services(state, count):
     return state
 
 
-def with_token(state, *services):
+def with_token(state, *services, policy="write"):
     token = ACLToken(accessor_id=ID, secret_id=SECRET, policies=(ACLLink(id=ID),))
     state.tables.acl.tokens.put(SECRET, token)
-    rules = "\n".join(f'service "{name}" {{ policy = "write" }}' for name in services)
+    rules = "\n".join(f'service "{name}" {{ policy = "{policy}" }}' for name in services)
     return state.policy(rules).sidecar("web1-sidecar-proxy", destination_service_id="web1")
 
 
@@ -116,6 +116,7 @@ CASES = {
     "lostMethod": (lambda s: s.binding_rule(bind_name="web"), "fails auth method m: Only its binding rules"),
     "token": (lambda s: with_token(s, "web", "web-proxy"),),
     "tokenOfSidecar": (lambda s: with_token(s, "web-proxy"),),
+    "tokenThatReads": (lambda s: with_token(s, "web", policy="read"),),
     "tokenWithoutSidecar": (lambda s: with_token(s, "web"), f"differs token {ID}: It cannot deregister"),
     "keys": (
         lambda s: with_keys(s, b"a.b/..c", b"b/../c", b"c\a", b"d" * 60_000, b"e" * 70_000),

@@ -23,6 +23,7 @@ from txconsul.records.raft.status import ServerIdentity
 from txconsul.records.secure.cluster import CLIENT, CLOSE_SECONDS, SERVER, KnownDatacenter, ServerAddresses
 from txconsul.records.secure.setup import SetupRefused, SetupRequest, SetupResponse
 from txconsul.serf.messages import MemberStatus
+from txconsul.serf.outputs import EventKind, MemberEvent
 
 
 class TrustTests(SynchronousTestCase):
@@ -104,6 +105,19 @@ class AddressTests(FoundedTestCase):
             self.assertEqual(asked, questions)
             self.clock.advance(RETRY_SECONDS)
 
+    def test_forgotten(self):
+        """The address of a server outside of Raft is forgotten, but only after the pause between two questions."""
+        self.set_group("s1", "s2")
+        self.identities = {f"new-{name}": ServerIdentity(id=id_of(name)) for name in ("s2", "s3", "s4", "s5")}
+        asked = []
+        addresses = ConfirmedAddresses(lambda at: asked.append(at) or self.identify(at), self.consensus, self.clock)
+        for names, questions in ((("s2", "s3", "s4", "s3"), ["s2", "s3", "s4"]), (("s5", "s2", "s3"), ["s5", "s3"])):
+            asked.clear()
+            for name in names:
+                addresses.address_for_raft(id_of(name), f"new-{name}")
+            self.assertEqual(asked, [f"new-{name}" for name in questions])
+            self.clock.advance(RETRY_SECONDS)
+
     def test_warning(self):
         """An address that is not confirmed is logged, unless the agent has stopped."""
         addresses = ConfirmedAddresses(self.identify, self.consensus, self.clock)
@@ -118,6 +132,33 @@ class AddressTests(FoundedTestCase):
         pools = SimpleNamespace(lan=SimpleNamespace(node=object(), core=SimpleNamespace(members=members)))
         admission = SimpleNamespace(is_admitted=lambda one: one.name != "forged")
         self.assertEqual(operator_parts._outdated_agents(pools, admission, 2), ["late"])
+
+
+class UnadmittedMemberTests(SynchronousTestCase):
+    """The failed members that the leader marks as left. This object stands for the LAN pool."""
+
+    def setUp(self):
+        self.expelled = []
+        self.node = SimpleNamespace(expel=lambda name, now: self.expelled.append(name))
+        self.core = SimpleNamespace(members=SimpleNamespace(failed=["known", "early"], get=member))
+        self.duty = operator_parts.UnadmittedMembers(self, SimpleNamespace(is_admitted=lambda one: one.name == "known"))
+
+    def do(self, action):
+        action(self.node, 0.0)
+
+    def test_onlyLeaderAndLAN(self):
+        """Only the leader acts, on earlier and new failures in the LAN pool."""
+        self.duty.on_event(self, MemberEvent(EventKind.FAILED, member("before")))
+        self.duty.startService()
+        self.duty.on_event(object(), MemberEvent(EventKind.FAILED, member("wan")))
+        self.duty.on_event(self, MemberEvent(EventKind.FAILED, member("late")))
+        self.assertEqual(self.expelled, ["early", "late"])
+
+    def test_closedPool(self):
+        """A pool that is not open has no members."""
+        self.node = None
+        self.duty.startService()
+        self.assertEqual(self.expelled, [])
 
 
 class ExchangeTests(FoundedTestCase):

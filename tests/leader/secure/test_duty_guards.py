@@ -8,7 +8,7 @@ from txconsul.connect.agents_authority import ROOT_SECONDS
 from txconsul.connect.root_lifetimes import LAST_CERTIFICATE_SECONDS
 from txconsul.endpoints.secure.errors import AgentNotFound, RemovalRefused, RotationRefused
 from txconsul.errors import NoLeader
-from txconsul.leader.secure import root_rotation
+from txconsul.leader.secure import removal, root_rotation
 from txconsul.leader.secure.founding import FoundingDuty
 from txconsul.leader.secure.removal import DEREGISTER_SECONDS, AgentRemoval, removed_key
 from txconsul.leader.secure.replication_token import ReplicationTokenDuty
@@ -54,6 +54,17 @@ class RemovalTests(FoundedTestCase):
         self.assertEqual(self.state.invitations["a"].used, 1)
         self.assertEqual(self.remove("C1").name, "c1")
         self.assertFails(AgentNotFound, "'c2'", self.remove, "c2")
+
+    def test_gone(self):
+        """Only client agents without a node count as gone, and one search handles only some of them."""
+        self.patch(removal, "FOUND_MAX", 1)
+        for name in ("c1", "c2", "c3"):
+            self.admit(name)
+        self.register("c1")
+        self.start(self.removal)
+        for seconds, gone in ((removal.SEARCH_SECONDS, ["c2"]), (1, ["c2", "c3"]), (1, ["c2", "c3"])):
+            self.clock.advance(seconds)
+            self.assertEqual([name for name, agent in self.state.agents.items() if agent.gone_since], gone)
 
     def test_server(self):
         """One server at a time leaves Raft, and loses its key. Then the roots are replaced."""
