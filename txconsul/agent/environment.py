@@ -23,7 +23,6 @@ from txconsul.agent.garbage_collector import GarbageCollector, configure_collect
 from txconsul.agent.pools.dns_over_tcp import Nameserver, system_nameserver
 from txconsul.language.duration import SECOND
 from txconsul.process import notify, raise_file_limit
-from txconsul.system.memory import map_large_blocks
 from txconsul.system.processes import usable_file_limit
 
 
@@ -95,7 +94,6 @@ def this_process() -> Environment:
 
     def begin() -> int:
         configure_collector(freezer)
-        map_large_blocks()
         return raise_file_limit()
 
     return replace(shared_process(), begin=begin, notify=notify, collector_callbacks=gc.callbacks, wrote=freezer.wrote)

@@ -29,7 +29,7 @@ from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import IReactor
 from txconsul.process import stop_once
 from txconsul.system.host import ID_FILES, machine_id
-from txconsul.system.memory import release_free_memory
+from txconsul.system.memory import map_large_blocks, release_free_memory
 
 if TYPE_CHECKING:
     from txconsul.agent.lifecycle.pending_agent import PendingAgent, Preparation
@@ -207,6 +207,8 @@ def assemble(
         release = (lambda: None) if configuration.server else release_free_memory
         PeriodicFreezer(reactor, release=release).setServiceParent(agent)
 
+    if not configuration.server:  # the large tables of a server can reuse the free pages of its heap
+        map_large_blocks()
     network = DirectNetwork(reactor, early=early)
     return open_agent(
         configuration, reactor, network, this_process(), on_failure, on_left, on_made, reread, change_log_level
