@@ -84,6 +84,16 @@ class CopyTests(OperatedTestCase):
         cluster["client2"].start()
         self.assertEqual(self.findings(cluster["server1"], 0), [])
 
+    def test_ownID(self):
+        """A copy with another name is none after it has started again with a node ID of its own."""
+        cluster = self.start_open(1, 1)
+        copy = self.copy(cluster["client1"], node_name="other")
+        self.assertEqual(len(self.findings(cluster["server1"])), 1)
+        copy.kill()
+        copy.rebuild("11111111-1111-4111-8111-111111111111")
+        copy.start()
+        self.assertEqual(self.findings(cluster["server1"], 10), [])
+
     def test_twoAddresses(self):
         """An agent that advertises a new address is no copy, also if it still responds at the old one."""
         cluster = self.start_open(1, 1)

@@ -231,6 +231,7 @@ class RulesTests(SynchronousTestCase):
             ([member("b", MemberStatus.LEFT, id="own")], ""),
             ([member("b"), member("c")], f"Member 'c' has conflicting node ID '{ID}' with member 'b'"),
             ([member("b", MemberStatus.LEFT), member("c")], ""),
+            ([member("me"), member("c")], ""),
             ([member("b", build="0.8.4"), member("c")], ""),
             ([member("b", id=""), member("c", id="")], ""),
             ([member(dc="dc2")], "Member 'a' part of wrong datacenter 'dc2'"),

@@ -123,6 +123,7 @@ class CopyFinder:
         """Return one address for each agent that responds as a member."""
         member = self._pool.core.members.get(name)
         known = [] if member is None else [(member.address, name)]
+        self._claims[name] = {claim: None for claim in self._claims[name] if not self._has_own_id(claim, member)}
         asked = [*dict.fromkeys([*known, *self._claims[name]])]
 
         def on_responses(located: list[Address | None]) -> list[str]:
@@ -135,6 +136,11 @@ class CopyFinder:
             return sorted(join_address(host_of(addr), port) for addr, port in set(filter(None, located)))
 
         return gatherResults([self._pool.locate(*claim, PING_SECONDS) for claim in asked]).addCallback(on_responses)
+
+    def _has_own_id(self, claim: _Claim, member: Member | None) -> bool:
+        """Whether a claim is of another member that no longer has the node ID of C{member}."""
+        other = self._pool.core.members.get(claim[1])
+        return member is not None and other is not None and other.tags.get("id") != member.tags.get("id")
 
     def _is_living(self, claim: _Claim) -> bool:
         """Whether a claim is of a living member. That does not join again after a quick restart."""

@@ -166,6 +166,8 @@ class LANRules:
         node_id = member.tags.get("id", "")
         if not node_id or member.status is MemberStatus.LEFT:
             return ""
+        if member.name == self._node_name and node_id != self._node_id:
+            return ""  # this agent's former ID, which it can correct only after it has joined
         clash = f"Member '{member.name}' has conflicting node ID '{node_id}' with "
         if node_id == self._node_id and member.name.casefold() != self._node_name.casefold():
             return f"{clash}this agent's ID"
