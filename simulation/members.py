@@ -6,12 +6,21 @@ from collections.abc import Iterable
 from socket import inet_aton
 
 from txconsul.serf.messages import MemberStatus
+from txconsul.swim.messages import MemberState
 from txconsul.testing.memory_agent import MemoryAgent
 
 
 def datacenter_of(agent: MemoryAgent) -> str:
     """The datacenter of an agent."""
     return str(agent.configuration["datacenter"])
+
+
+def suspected_members(agent: MemoryAgent, expected: Iterable[MemoryAgent]) -> list[str]:
+    """The names of the expected agents that an agent suspects in one of its pools. They still count as alive."""
+    pools = () if agent.agent is None else (agent.agent.pools.lan, agent.agent.pools.wan)
+    members = [member for pool in pools if pool is not None and pool.running for member in pool.core.swim.members]
+    suspected = {member.name.partition(".")[0] for member in members if member.state is MemberState.SUSPECT}
+    return [other.name for other in expected if other.name in suspected]
 
 
 def missing_members(agent: MemoryAgent, expected: Iterable[MemoryAgent], *, wan: bool = False) -> list[str]:

@@ -11,7 +11,7 @@ from twisted.python.failure import Failure
 
 from simulation.failure_report import Transcript, as_violation
 from simulation.invariants import InvariantViolated
-from simulation.members import datacenter_of, missing_members
+from simulation.members import datacenter_of, missing_members, suspected_members
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.net.http.http1 import Response
 from txconsul.serf.messages import MemberStatus
@@ -203,6 +203,8 @@ class SecuredDeployment:
                 yield f"{agent.name} has no valid certificate"
             if missing := self._missing_at(agent, agents):
                 yield f"{agent.name} misses {missing}"
+            if suspected := suspected_members(agent, agents):  # a suspicion from the fault may still time out
+                yield f"{agent.name} suspects {', '.join(suspected)}"
         for agent in agents:
             for dc in self.working():
                 if problem := _problem_of(self.send(agent, "PUT", f"/v1/kv/simulated?dc={dc}")):
