@@ -1,1 +1,0 @@
-ACL replication compares only the policies, roles and tokens that have changed, if both datacenters run this release. A primary with Consul or 0.3.0 gets calls of the unknown method `ACL.ListChanges` once an hour, and may log them.

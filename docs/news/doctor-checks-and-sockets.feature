@@ -1,1 +1,0 @@
-The doctor reports a script check whose program cannot be started, a damaged file of a service or check, a deleted Unix socket, an upstream without an instance in the mesh, and requests that a setting or the DNS token refuses.

@@ -1,1 +1,0 @@
-The doctor names the agents and datacenters that have not been seen since a start or a restore, `operator list-agents` shows such agents as `unseen`, and `operator doctor` no longer says "Nothing is wrong" if its examination is incomplete.

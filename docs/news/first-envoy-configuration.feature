@@ -1,1 +1,0 @@
-An Envoy gets its first configuration sooner: `xds.update_max_per_second` limits only later updates, and a server requests the certificate and the data of its own proxies at their registration, as client agents do.
