@@ -168,11 +168,12 @@ class MemberTests(SerfCase):
         self.assertEqual(pool.status("n4"), {MemberStatus.ALIVE})
 
     def test_rumour(self) -> None:
-        """A node that is leaving only for some others learns this, and refutes it."""
+        """A node that is leaving only for some others learns this, and refutes it. That is an event for them."""
         pool = self.pool()
         pool.nodes["n1"].members.receive_leave("n4", 50, pool.now, staying=True)
         self.assertEqual(pool.status("n4"), {MemberStatus.ALIVE, MemberStatus.LEAVING})
         self.assertTrue(pool.until(lambda: pool.status("n4") == {MemberStatus.ALIVE}, 300.0))
+        self.assertEqual(self.events(pool, "n1", "n4"), [EventKind.JOIN, EventKind.UPDATE])
 
     @slow
     def test_comesBack(self) -> None:

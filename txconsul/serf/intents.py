@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
+from msgspec.structs import replace
+
 from txconsul.language.duration import parse_duration
 from txconsul.serf.lamport import LTIME_MAX, LamportClock
 from txconsul.serf.members import IntentOutcome, Member, MemberStates
@@ -77,12 +79,18 @@ class Intents:
 
     def receive_join(self, name: str, l_time: int, now: float) -> bool:
         """
-        Handle a join intent.
+        Handle a join intent. If it ends the status leaving, that is an event: the member may have joined with this
+        status, because of the leave intent of its last run.
 
         @return: whether to send it on.
         """
         self.clock.witness(l_time)
-        return self._members.receive_join(name, l_time, now) is not IntentOutcome.OLD
+        before = self._members.get(name)
+        if self._members.receive_join(name, l_time, now) is IntentOutcome.OLD:
+            return False
+        if before is not None and before.status is MemberStatus.LEAVING:
+            self._emit(MemberEvent(EventKind.UPDATE, replace(before, status=MemberStatus.ALIVE)))
+        return True
 
     def receive_leave(self, intent: LeaveIntent, now: float, *, guessed: bool = False) -> bool:
         """
