@@ -523,6 +523,29 @@ class ACLChangeTests(Datacenters):
             write_tokens(self.primary, range(2, 10))
         self.assertCopied(1)
 
+    def test_returnedLinks(self) -> None:
+        """Links that were left out of the copies are added when their policy or role exists again."""
+        links = (acl.ACLLink(id=IDS[0]),)
+        policy = (Command.ACL_POLICY_SET, acl.ACLPolicyBatchSetRequest(policies=(acl.ACLPolicy(id=IDS[0], name="p"),)))
+        role = acl.ACLRole(id=IDS[1], name="r", policies=links)
+        roles = (Command.ACL_ROLE_SET, acl.ACLRoleBatchSetRequest(roles=(role,), allow_missing_links=True))
+        for count, whole_lists in ((1, 0), (CHANGES_MAX + 1, 1)):
+            for field, id, linked in (("policies", IDS[0], policy), ("roles", IDS[1], roles)):
+                self.setUp()
+                ids = map(numbered_id, range(count))
+                tokens = [acl.ACLToken(accessor_id=one, secret_id=one, **{field: (acl.ACLLink(id=id),)}) for one in ids]
+                request = acl.ACLTokenBatchSetRequest(tokens=tuple(tokens), allow_missing_links=True)
+                assert apply(self.primary, Command.ACL_TOKEN_SET, request)
+                if linked is policy:
+                    assert apply(self.primary, *roles)
+                self.start()
+                self.advance(2 * WAIT_SECONDS)
+                self.calls.clear()
+                assert apply(self.primary, *linked)
+                self.advance(5)
+                self.assertEqual(acl_objects(self.secondary), acl_objects(self.primary))
+                self.assertEqual(min(self.calls.count("ACL.TokenList"), 1), whole_lists)
+
     def test_restored(self) -> None:
         """After a restore in either datacenter, everything is compared."""
         for side in ("primary", "secondary"):

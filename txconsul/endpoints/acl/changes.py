@@ -20,7 +20,7 @@ from txconsul.records.acl.objects import ACLToken
 from txconsul.records.acl.requests import HIDDEN, ACLChanges, ACLChangesRequest
 from txconsul.state.db.recent_changes import CHANGES_MAX
 from txconsul.state.db.uuid_keys import digits
-from txconsul.state.db.watches import GLOBAL_TOKENS, Key, table
+from txconsul.state.db.watches import GLOBAL_TOKENS, LINKED_NAMES, Key, table
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -60,7 +60,7 @@ async def list_changes(
     if changed == [] and options.min_query_index and not server.closing:
         seconds = wait_seconds(options.max_query_time, server.default_query_time, server.max_query_time, server.rng)
         with suppress(TimeoutError):
-            await server.next_change([kind.watch_key]).addTimeout(seconds, server.clock)
+            await server.next_change([kind.watch_key, LINKED_NAMES]).addTimeout(seconds, server.clock)
         authorizer = server.renewed(authorizer)
         authorizer.require("read", "acl")
         changed = store.tables.acl.changes[request.kind].since(request.after)  # a restore replaces the tables

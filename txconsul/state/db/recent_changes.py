@@ -8,6 +8,7 @@ from itertools import islice
 from typing import Generic, TypeVar
 
 from txconsul.records.acl.requests import ChangePosition
+from txconsul.state.db.table import Index, Table
 
 R = TypeVar("R")
 
@@ -38,6 +39,10 @@ class RecentChanges(Generic[R]):
                     self._ids.append(id)
                     self._count += 1
 
+    def forget(self) -> None:
+        """Make all earlier positions unknown."""
+        self._name = ""
+
     def position(self, new_id: Callable[[], str]) -> ChangePosition:
         """Return the present position. @param new_id: returns a random name."""
         self._name = self._name or new_id()
@@ -49,3 +54,26 @@ class RecentChanges(Generic[R]):
             return None
         missed = self._count - position.count
         return [*islice(reversed(self._ids), missed)] if 0 <= missed <= len(self._ids) else None
+
+
+class ReturningLinks(Generic[R]):
+    """
+    Follows the targets of links. Reads leave out a link without a target, so adding the target changes all rows that
+    already link to it.
+    """
+
+    def __init__(self, table: Table[str, R], by_target: Index[str, R], changes: RecentChanges[R]) -> None:
+        """@param table: has the rows with the links; C{by_target} and C{changes} belong to it."""
+        self._table = table
+        self._by_target = by_target
+        self._changes = changes
+
+    def move(self, key: str, before: object, after: object) -> None:
+        """Handle the change of a target."""
+        if before is not None:
+            return
+        if self._by_target.count(key) > CHANGES_MAX:
+            self._changes.forget()
+            return
+        for linking in self._by_target.unsorted_keys(key):
+            self._changes.move(linking, None, self._table.rows[linking])

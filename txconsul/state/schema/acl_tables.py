@@ -9,7 +9,7 @@ from typing import Any
 from txconsul.records.acl.builtin_policies import SERVICE_TEMPLATE
 from txconsul.records.acl.objects import ACLAuthMethod, ACLBindingRule, ACLLink, ACLPolicy, ACLRole, ACLToken
 from txconsul.records.raft.log import NO_TIME
-from txconsul.state.db.recent_changes import RecentChanges
+from txconsul.state.db.recent_changes import RecentChanges, ReturningLinks
 from txconsul.state.db.sorted_rows import OrderedRows
 from txconsul.state.db.table import Index, Journal, Table
 from txconsul.state.db.uuid_keys import digits
@@ -107,6 +107,9 @@ class ACLTables:
         }
         for name, changes in self.changes.items():
             getattr(self, name).follow(changes)
+        self.policies.follow(ReturningLinks(self.roles, self.roles_by_policy, self.changes["roles"]))
+        self.policies.follow(ReturningLinks(self.tokens, self.tokens_by_policy, self.changes["tokens"]))
+        self.roles.follow(ReturningLinks(self.tokens, self.tokens_by_role, self.changes["tokens"]))
         self.expiring = Expiring()
         self.tokens.follow(self.expiring)
         self.auth_methods: Table[str, ACLAuthMethod] = Table(
