@@ -90,6 +90,8 @@ main() {
     flock "$work/stages" sh -c 'printf "\n==== %s\n" "$1"; cat "$2"' sh "$1" "$work/$1.log"
     exit 0
   fi
+  local is_all=
+  [ "$*" != all ] || { is_all=true; shift; }
   for name; do
     declare -F "stage_$name" >/dev/null && continue
     echo "There is no stage '$name'. Choose from:" $(compgen -A function stage_ | cut -d _ -f 2) >&2
@@ -97,7 +99,8 @@ main() {
   done
   work=$(mktemp -d) || exit
   trap 'rm -rf "$work"' EXIT
-  [ $# -gt 0 ] || all_stages 3>&1
+  [ $# -gt 0 ] || usual_stages 3>&1
+  [ -z "$is_all" ] || release_stages 3>&1
   for name; do
     echo "$name" >>"$work/stages"
     printf '\n==== %s\n' "$name"

@@ -43,6 +43,12 @@ def long_search(test: Test) -> Test:
     return test
 
 
+def planted_error(test: Test) -> Test:
+    """Decorate a long search that only shows that a simulation finds an error which the test has planted."""
+    long_search(test).suite = "planted"  # type: ignore[attr-defined]
+    return test
+
+
 def slow(test: Test) -> Test:
     """Decorate a test or a class that is too slow for README's command. It runs in the stage C{slow} instead."""
     test.suite = "slow"  # type: ignore[attr-defined]

@@ -2,6 +2,7 @@
 The tests that need no other program, in suites for trial: C{trial -j3 tests.suites.basic}.
 
   - C{slow} and C{searches} have the tests that are marked with L{tests.slow} and L{tests.long_search}.
+  - C{planted} has those with L{tests.planted_error}.
   - C{basic} has all others.
   - C{changed} has the rules for the whole project, and the basic tests of the packages that have changed.
 """
@@ -64,7 +65,7 @@ def suite_of(test: TestCase) -> str:
     """Return the suite that the mark of a test or of its class names. A module that failed to load is C{basic}."""
     method = getattr(test, getattr(test, "_testMethodName", ""), None)
     marks = {getattr(marked, "suite", None) for marked in (method, test)}
-    return next((name for name in ("searches", "slow") if name in marks), "basic")
+    return next((name for name in ("planted", "searches", "slow") if name in marks), "basic")
 
 
 def _tests(suite: Iterable[TestCase]) -> Iterator[TestCase]:
@@ -80,7 +81,7 @@ def _load(modules: set[Path], suite: str) -> TestSuite:
 
 def __getattr__(name: str) -> TestSuite:
     """Load a suite when trial asks for it."""
-    if name in ("basic", "slow", "searches"):
+    if name in ("basic", "slow", "searches", "planted"):
         return _load(modules_in(Path("tests")), name)
     if name == "changed":
         rules = {Path(f"tests/test_{rule}.py") for rule in RULES}

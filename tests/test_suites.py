@@ -10,7 +10,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import ROOT, long_search, slow
+from tests import ROOT, long_search, planted_error, slow
 from tests.suites import OWN_STAGES, modules_in, nearest_modules, suite_of
 
 LOG = """
@@ -37,11 +37,14 @@ class SelectionTests(SynchronousTestCase):
             @long_search
             def test_long(self) -> None: ...
 
+            @planted_error
+            def test_planted(self) -> None: ...
+
         @slow
         class Slow(Plain): ...
 
-        found = [suite_of(case(name)) for case in (Plain, Slow) for name in ("test_plain", "test_long")]
-        self.assertEqual(found, ["basic", "searches", "slow", "searches"])
+        found = [suite_of(case(name)) for case in (Plain, Slow) for name in ("test_plain", "test_long", "test_planted")]
+        self.assertEqual(found, ["basic", "searches", "planted", "slow", "searches", "planted"])
 
     def test_changed(self) -> None:
         """A changed file selects the tests of its package, but none with a stage of their own."""
@@ -66,7 +69,7 @@ class StageTests(SynchronousTestCase):
             self.skipTest("there is no .ci beside the tests")
 
     def test_complete(self) -> None:
-        """Each folder has its stage. Each stage is documented, and all but C{quick} are in a whole run."""
+        """Each folder has its stage. Each stage is documented, and all but C{quick} are in C{.ci/run all}."""
         script = (ROOT / ".ci/run").read_text()
         stages = re.findall(r"^stage_([\w-]+)\(\)", script, re.M)
         self.assertLessEqual(set(OWN_STAGES), set(stages))

@@ -12,7 +12,7 @@ from simulation import agents
 from simulation.agents import AgentsWorld
 from simulation.agents_workloads import Registers
 from simulation.seeds import simulate
-from tests import long_search, seeds, slow
+from tests import planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.local.antientropy import AntiEntropy
 from txconsul.consensus.read_indexes import ReadIndexes
@@ -83,7 +83,7 @@ class MistakeTests(PlantedErrorCase):
         with patch.object(Registers, "model_state", late):
             self.assertIn("registers: r", self.found(range(40)))
 
-    @long_search
+    @planted_error
     def test_skippedReadIndex(self) -> None:
         """Read replicas, and followers with C{follower_reads}, that read without a read index."""
         for replicas, followers in ((1.0, 0.0), (0.0, 1.0)):
@@ -94,13 +94,13 @@ class MistakeTests(PlantedErrorCase):
                 reports = (simulate(seed, 3, kind="agents") or "" for seed in range(40))
                 self.assertTrue(any("histories_are_linearizable" in report for report in reports))
 
-    @long_search
+    @planted_error
     def test_answersTooSoon(self) -> None:
         """Servers that return their own state as soon as they have a leader."""
         with patch.object(RaftCore, "has_caught_up", lambda core: bool(core.leader)):
             self.assertIn("no_response_from_before", self.found(range(1000, 1040), servers=3))
 
-    @long_search
+    @planted_error
     def test_untrueCatalog(self) -> None:
         """Agents that send changes, but never compare the catalog."""
 
@@ -110,7 +110,7 @@ class MistakeTests(PlantedErrorCase):
         with patch.object(AntiEntropy, "_compare_with_catalog", compare):
             self.assertIn("running0 does not see everything right in 180.0 s", self.found(range(55, 400)))
 
-    @long_search
+    @planted_error
     def test_lostEvents(self) -> None:
         """Servers that keep no events of transactions."""
 

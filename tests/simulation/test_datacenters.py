@@ -12,7 +12,7 @@ from simulation.datacenters.mesh import MeshClient
 from simulation.datacenters.replication import ReplicatedWriter
 from simulation.invariants import InvariantViolated
 from simulation.seeds import simulate, simulate_all
-from tests import long_search, seeds, slow
+from tests import long_search, planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.tokens import remote_token_resolver
 from txconsul.door import token_resolver
@@ -89,39 +89,39 @@ class MistakeTests(PlantedErrorCase):
         self.patch(replicated_writes, "WAIT_SECONDS", 0.0)
         self.assertFinds("writes_are_usable_at_once", [ReplicatedWriter])
 
-    @long_search
+    @planted_error
     def test_tokensFromPrimary(self) -> None:
         """A secondary that asks the primary about tokens although it replicates them."""
         self.patch(token_resolver, "has_replicated_tokens", lambda store: False)
         self.assertFinds("datacenters_are_isolated", [LocalClient], fault="silent_datacenter")
 
-    @long_search
+    @planted_error
     def test_latePings(self) -> None:
         """Links that wait too long before a ping."""
         self.patch(silence, "QUIET_SECONDS", 3.0)
         self.assertFinds("silent_datacenters_fail_fast", [RemoteClient], fault="silent_link")
         self.assertFinds("silent_servers_are_avoided", [RemoteClient], fault="silent_server", servers=3)
 
-    @long_search
+    @planted_error
     def test_unlimitedRenewal(self) -> None:
         """Agents that wait for a silent primary without a limit before they use a cached token."""
         self.patch(silence, "QUIET_SECONDS", 60.0)
         self.patch(remote_token_resolver, "RENEWAL_SECONDS", 60.0)
         self.assertFinds("cached_tokens_wait_once", [LocalClient], fault="silent_datacenter", TOKEN_REPLICATION_SHARE=0)
 
-    @long_search
+    @planted_error
     def test_impatientPings(self) -> None:
         """Links that take a slow server for a silent one."""
         with patch.multiple(silence, QUIET_SECONDS=0.1, SLOW_SECONDS=0.1, STALLED_SECONDS=0.1, STALLED_ROUND_TRIPS=0):
             self.assertFinds("remote_requests_succeed", [RemoteClient])
 
-    @long_search
+    @planted_error
     def test_forgottenSuspicion(self) -> None:
         """Servers that send new calls to a suspected server."""
         self.patch(Router, "is_suspected", lambda router, server: False)
         self.assertFinds("silent_datacenters_fail_fast", [RemoteClient], fault="silent_link")
 
-    @long_search
+    @planted_error
     def test_repeatedWrite(self) -> None:
         """Servers that send a write to another server when the first one is silent."""
         on_failure = RemoteRequest.on_failure
@@ -133,19 +133,19 @@ class MistakeTests(PlantedErrorCase):
         self.patch(RemoteRequest, "on_failure", repeat)
         self.assertFinds("writes_are_applied_once", [RemoteClient] * 3, fault="silent_server", servers=3)
 
-    @long_search
+    @planted_error
     def test_serialFailover(self) -> None:
         """Prepared queries that wait for each datacenter in turn."""
         with patch.multiple(failover_race, HEAD_START_SECONDS=60.0, PREFERENCE_SECONDS=60.0):
             self.assertFinds("queries_fail_over", [FailoverClient], fault="silent_datacenter")
 
-    @long_search
+    @planted_error
     def test_refusedAddress(self) -> None:
         """Servers that take a member's new address for a conflict."""
         self.patch(MoveChecks, "start", lambda checks, known, other, now: False)
         self.assertFinds("federation_converges", [], "new_addresses")
 
-    @long_search
+    @planted_error
     def test_noDeletions(self) -> None:
         """Secondaries that keep what a restore has removed from the primary."""
 
@@ -157,7 +157,7 @@ class MistakeTests(PlantedErrorCase):
         self.patch(Replicator, "_differences", only_changed)
         self.assertFinds("federation_converges", [], "restore")
 
-    @long_search
+    @planted_error
     def test_anyPrimary(self) -> None:
         """Secondaries that replicate from any cluster with the primary's name."""
 
@@ -168,7 +168,7 @@ class MistakeTests(PlantedErrorCase):
         self.assertFinds("empty_primary_wipes_nothing", [], "empty_primary")
         self.assertFinds("trust_domain_is_kept", [MeshClient], "empty_primary", ACL_SHARE=0.0)
 
-    @long_search
+    @planted_error
     def test_undistributedRoot(self) -> None:
         """A new primary that signs with its root before the others have it."""
 
@@ -178,7 +178,7 @@ class MistakeTests(PlantedErrorCase):
         self.patch(PrimaryAuthority, "_is_distributed", is_distributed)
         self.assertFinds("certificates_are_trusted", [MeshClient] * 3, "promotion")
 
-    @long_search
+    @planted_error
     def test_noTakeover(self) -> None:
         """A new primary that never activates a root of its own."""
 

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation.seeds import WORLDS, simulate
 from simulation.single_faults.expectations import EXPECTATIONS
 from simulation.single_faults.world import FAULTS, SOURCES, DoctorWorld, seed_of
-from tests import SEED_BASE, long_search, slow
+from tests import SEED_BASE, long_search, planted_error, slow
 from txconsul.endpoints.operator.doctor import agents, diagnosis
 from txconsul.endpoints.operator.doctor.grouping import group_by_cause
 
@@ -78,7 +78,7 @@ for _source in SOURCES:
     setattr(EveryFaultTests, f"test_{_source}", lambda self, source=_source: self.assertHolds(source))
 
 
-@long_search
+@planted_error
 class MistakeTests(SynchronousTestCase):
     """Each rule finds a planted error."""
 

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation import agents
 from simulation.agents_workloads import Registers
 from simulation.seeds import simulate
-from tests import long_search, seeds, slow
+from tests import planted_error, seeds, slow
 from tests.simulation.planted_errors import leave_out_doctor
 from txconsul.leader.kv import expiry as key_expiry
 from txconsul.leader.kv.expiry import KeyExpiry
@@ -39,7 +39,7 @@ class ExpiryTests(SynchronousTestCase):
         reports = (simulate(seed, kind="agents") for seed in tried)
         self.assertIn(law, next(filter(None, reports), "nothing was found"))
 
-    @long_search
+    @planted_error
     def test_early(self) -> None:
         """A leader that deletes keys a third of a second before their time."""
         make = KeyExpiry.__init__
@@ -50,13 +50,13 @@ class ExpiryTests(SynchronousTestCase):
         self.patch(KeyExpiry, "__init__", hasty)
         self.assertFound("nothing_expires_early")
 
-    @long_search
+    @planted_error
     def test_renewedMeanwhile(self) -> None:
         """A leader that does not see that a key is just being renewed: about one cluster of fifty shows it."""
         self.patch(key_expiry, "_may_renew", lambda *write: False)
         self.assertFound("nothing_expires_early", range(61, 461))  # the first one did, unless the agents have changed
 
-    @long_search
+    @planted_error
     def test_late(self) -> None:
         """A leader that looks at the keys too rarely."""
         self.patch(KeyExpiry, "_check_in", lambda expiry, seconds: StateWatcher._check_in(expiry, seconds + 2.5))

@@ -7,7 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.seeds import simulate
-from tests import long_search, seeds, slow
+from tests import planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.leader.catalog import member_registration
 
@@ -32,14 +32,14 @@ class MistakeTests(PlantedErrorCase):
         reports = (simulate(seed, 1, kind="nodes") for seed in range(60))
         return next(filter(None, reports), "nothing was found")
 
-    @long_search
+    @planted_error
     def test_reservedName(self) -> None:
         """A leader that does not fail the check of a rebuilt node's predecessor."""
         alive = member_registration.writes_for_alive
         self.patch(member_registration, "writes_for_alive", lambda *arguments: alive(*arguments)[-1:])
         self.assertIn("catalog_equals_agents", self.first_report())
 
-    @long_search
+    @planted_error
     def test_otherCase(self) -> None:
         """A leader that applies the status of a member to the node with its name in any case."""
 

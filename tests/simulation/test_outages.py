@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.outages import datacenter, world
 from simulation.seeds import simulate
-from tests import long_search, seeds, slow
+from tests import long_search, planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.mesh import blocking_watch
 from txconsul.agent.stored import files, items, lazy_writes, write_queue
@@ -97,7 +97,7 @@ class MistakeTests(PlantedErrorCase):
         self.patch(StoredFileQueue, "write_now", lambda queue, *names: write_now(queue, *names) and succeed(None))
         self.assertFinds("denials_are_kept", SUDDEN_SHARE=1)
 
-    @long_search
+    @planted_error
     def test_noSync(self) -> None:
         """An agent that does not make the new name of a file durable."""
         sync = FakeDisk.sync_directory
@@ -110,7 +110,7 @@ class MistakeTests(PlantedErrorCase):
         self.patch(FakeDisk, "sync_directory", only_new_files)
         self.assertFinds("denials_are_kept", SUDDEN_SHARE=1)
 
-    @long_search
+    @planted_error
     def test_oldFileOnFullDisk(self) -> None:
         """An agent that keeps the old file when it cannot write the new one."""
         write = CacheDirectory._write
@@ -123,13 +123,13 @@ class MistakeTests(PlantedErrorCase):
         self.patch(CacheDirectory, "_write", ignore_errors)
         self.assertFinds("denials_are_kept", disk="full", SUDDEN_SHARE=1)
 
-    @long_search
+    @planted_error
     def test_longWaitForDisk(self) -> None:
         """An agent whose denials wait for a hanging disk."""
         self.patch(write_queue, "DISK_SECONDS", 5.0)
         self.assertFinds("denials_are_prompt", disk="hanging")
 
-    @long_search
+    @planted_error
     def test_nothingLoaded(self) -> None:
         """An agent that ignores its files."""
         self.patch(StoredItems, "_load", lambda stored, found: None)
@@ -137,20 +137,20 @@ class MistakeTests(PlantedErrorCase):
         self.assertFinds("agents_start", settings={"auto_encrypt": True})
         self.assertFinds("proxies_need_no_signing", outage="cannot_sign", RESTARTS={"stop": 1})
 
-    @long_search
+    @planted_error
     def test_lostServers(self) -> None:
         """Queries of proxies that pause for long after an error."""
         self.patch(blocking_watch, "RETRY", Backoff(100.0, 100.0))
         self.patch(ServersBack, "listen", lambda back, callback: None)
         self.assertFinds("agents_catch_up", SUDDEN_SHARE=1, DAMAGE_SHARE=1)
 
-    @long_search
+    @planted_error
     def test_unreported(self) -> None:
         """An agent that does not say that it uses stored data."""
         self.patch(StoredItems, "set_in_use", lambda *arguments: None)
         self.assertFinds("stored_data_is_reported")
 
-    @long_search
+    @planted_error
     def test_ignoredSetting(self) -> None:
         """An agent that answers DNS queries from its cache without C{use_cache}."""
         configure = datacenter.OutageDatacenter._configure
@@ -162,7 +162,7 @@ class MistakeTests(PlantedErrorCase):
         self.patch(datacenter.OutageDatacenter, "_configure", always_cache)
         self.assertFinds("only_cached_reads_use_stored_data", settings={"dns_cache": False})
 
-    @long_search
+    @planted_error
     def test_noMaximumAge(self) -> None:
         """An agent that uses data of any age."""
         start = StoredItems.startService
@@ -174,44 +174,44 @@ class MistakeTests(PlantedErrorCase):
         self.patch(StoredItems, "startService", without_limit)
         self.assertFinds("nothing_expired_is_used", settings={"max_age": 40.0})
 
-    @long_search
+    @planted_error
     def test_anyCluster(self) -> None:
         """An agent that takes each cluster for its own."""
         self.patch(ClusterMarks, "is_same_cluster", lambda marks, other: True)
         self.assertFinds("other_clusters_are_forgotten", outage="replaced")
 
-    @long_search
+    @planted_error
     def test_silentDamage(self) -> None:
         """An agent that drops a damaged file without a warning."""
         self.patch(StoredItems, "_warn_damaged", lambda *arguments: None)
         self.assertFinds("damage_is_logged", DAMAGE_SHARE=1)
 
-    @long_search
+    @planted_error
     def test_filesStay(self) -> None:
         """An agent that keeps the files of a deregistered service."""
         self.patch(StoredItems, "_delete_ownerless", lambda stored: None)
         self.assertFinds("unused_files_are_deleted", change="deregister")
 
-    @long_search
+    @planted_error
     def test_storedSecret(self) -> None:
         """An agent whose files have a token."""
         encode = files.encode_file
         self.patch(files, "encode_file", lambda content: encode(content) + datacenter.SECRETS["web"].encode())
         self.assertFinds("files_have_no_tokens")
 
-    @long_search
+    @planted_error
     def test_eagerWrites(self) -> None:
         """An agent that writes each change of instances."""
         self.patch(lazy_writes, "LAZY_SECONDS", 0.1)
         self.assertFinds("writes_are_rare", change="churn")
 
-    @long_search
+    @planted_error
     def test_eagerContact(self) -> None:
         """An agent that notes each contact."""
         self.patch(items, "CONTACT_SECONDS", 1.0)
         self.assertFinds("writes_are_rare", change="idle")
 
-    @long_search
+    @planted_error
     def test_writesInReactor(self) -> None:
         """An agent without a thread for its files."""
         mount = CacheDisk.mount

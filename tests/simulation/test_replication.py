@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation import agents
 from simulation.agents_workloads import Registers
 from simulation.seeds import simulate
-from tests import long_search, seeds, slow
+from tests import planted_error, seeds, slow
 from tests.simulation.planted_errors import leave_out_doctor
 from txconsul.leader.kv import replication as key_replication
 from txconsul.leader.kv.replication import differences
@@ -42,7 +42,7 @@ class ReplicationTests(SynchronousTestCase):
         reports = (simulate(seed, kind="agents") for seed in range(40))
         self.assertIn(law, next(filter(None, reports), "nothing was found"))
 
-    @long_search
+    @planted_error
     def test_kept(self) -> None:
         """A leader that deletes no copies."""
 
@@ -53,7 +53,7 @@ class ReplicationTests(SynchronousTestCase):
         self.patch(key_replication, "differences", keeping)
         self.assertFound("replicated0 does not see everything right")
 
-    @long_search
+    @planted_error
     def test_old(self) -> None:
         """A leader that sometimes sees an earlier state of the source."""
         lists: list[Any] = []

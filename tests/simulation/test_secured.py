@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation.secured import world
 from simulation.secured.deployment import DAY
 from simulation.seeds import simulate
-from tests import long_search, seeds, slow
+from tests import long_search, planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.secure import secured_agent
@@ -41,7 +41,7 @@ class SecuredTests(SynchronousTestCase):
                 self.fail("\n" + report)
 
 
-@long_search
+@planted_error
 class MistakeTests(PlantedErrorCase):
     """Each rule finds a planted error. The worlds are short, and have only what matters for it."""
 

@@ -7,7 +7,7 @@ from functools import partial
 from twisted.internet.defer import gatherResults
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import SEED_BASE, long_search, slow
+from tests import SEED_BASE, long_search, planted_error, slow
 from tests.simulation.random_writes import RULE_SETS
 from tests.simulation.truth import TruthWorld
 from txconsul.agent.requests import agent_cache
@@ -101,7 +101,7 @@ class MistakeTests(SynchronousTestCase):
         self.assertIn("settled: GET /v1/health/service/web?cached at server1", found)
         self.assertIn("still waiting: GET /v1/health/service/web?index=0 at server1", found)
 
-    @long_search
+    @planted_error
     def test_otherToken(self):
         """DNS watches the entry of the request without a token."""
         self.patch(DefaultToken, "watch", lambda self, calls, callback: self._door.watch(calls, callback))
@@ -113,7 +113,7 @@ class MistakeTests(SynchronousTestCase):
         found = self.findings("^web.service.consul", set_tokens(""), set_tokens("app"), *moves)
         self.assertRegex(found, "DNS web.service.consul A at .* with use_cache")
 
-    @long_search
+    @planted_error
     def test_datacenters(self):
         """DNS keeps the empty result of a prepared query until the state changes."""
         query = Lookups.query
@@ -126,21 +126,21 @@ class MistakeTests(SynchronousTestCase):
         self.patch(Lookups, "query", cacheable)
         self.assertIn("DNS far.query.consul", self.findings("^far.query", TruthWorld.join_or_leave))
 
-    @long_search
+    @planted_error
     def test_watchKeys(self):
         """A prepared query lacks the watch keys of its instances."""
         self.patch(query_execution, "_watch_keys", lambda server, request: (table("prepared-queries"),))
         found = self.findings("^imported.query", TruthWorld.import_from_peer, TruthWorld.import_from_peer)
         self.assertIn("DNS imported.query.consul", found)
 
-    @long_search
+    @planted_error
     def test_anyAge(self):
         """A cached prepared query is never executed again."""
         self.patch(agent_cache, "DEFAULT_MAX_AGE_SECONDS", 1e9)
         found = self.findings("^query/imported", TruthWorld.import_from_peer)
         self.assertIn("settled: GET /v1/query/imported/execute?cached", found)
 
-    @long_search
+    @planted_error
     def test_pauses(self):
         """Long reads share a list across their pauses."""
         shared = []

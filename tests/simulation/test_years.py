@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation.seeds import simulate
 from simulation.years import world
 from simulation.years.world import YEAR, YearsWorld
-from tests import SEED_BASE, long_search, slow, tries
+from tests import SEED_BASE, long_search, planted_error, slow, tries
 from txconsul.agent.secure import secured_agent
 from txconsul.connect import agents_authority, root_records
 from txconsul.connect.leaf_renewal import Leaf
@@ -46,7 +46,7 @@ class YearsTests(SynchronousTestCase):
                 self.fail("\n" + report)
 
 
-@long_search
+@planted_error
 class MissingRenewalTests(SynchronousTestCase):
     """The simulation fails without each renewal."""
 

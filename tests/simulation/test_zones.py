@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.seeds import simulate
-from tests import long_search, seeds, slow
+from tests import planted_error, seeds, slow
 from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.leader.autopilot_zones import ZoneVoters
 from txconsul.raft import autopilot_zones
@@ -27,7 +27,7 @@ class MistakeTests(PlantedErrorCase):
     def first_report(self):
         return next(filter(None, (simulate(seed, kind="zones") for seed in range(5, 45))), "nothing was found")
 
-    @long_search
+    @planted_error
     def test_noSuccessor(self):
         """A leader that removes a leaving voter before a standby has a vote."""
 
@@ -37,7 +37,7 @@ class MistakeTests(PlantedErrorCase):
         self.patch(ZoneVoters, "replace", replace)
         self.assertIn("enough_voters_remain", self.first_report())
 
-    @long_search
+    @planted_error
     def test_noExtraVoter(self):
         """A leader that gives no zone a second voter."""
         wanted = autopilot_zones._wanted_voters

@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests import long_search, seeds, slow
+from tests import planted_error, seeds, slow
 from tests.endpoints.write_model import Caller, Permission, State, changed, violations
 from tests.endpoints.write_samples import FIELDS, KEYS, NODES, PEER, QUERIES, SERVICES, Samples
 from tests.providers.sample_plugins import Believing
@@ -297,7 +297,7 @@ class RandomWriteTests(SynchronousTestCase):
             effective += datacenter.effective
         self.assertEqual(FIELDS.keys() - effective.keys(), UNCHANGING)
 
-    @long_search
+    @planted_error
     def test_findsFaults(self) -> None:
         """The search notices if any part of the rule is left out."""
         faults: list[tuple[type, str, Any]] = [
