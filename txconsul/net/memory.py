@@ -5,15 +5,16 @@ A simulated network: hosts on one wire, in one process, on any clock.
     >>> a, b = wire.host("a", "10.0.0.1"), wire.host("b", "10.0.0.2")
 
 Each host is an L{INetwork}. Between hosts, packets are delayed, and can be lost, duplicated and reordered; a direction
-can be cut. Within a host (127.0.0.1), nothing is delayed or lost. Streams behave like TCP: data arrives in order, or
-the connection is lost. All randomness comes from one C{Random}, so with a simulated clock the same seed gives the same
-run.
+can be cut, and a link can have a rate. Within a host (127.0.0.1), nothing is delayed or lost. Streams behave like TCP:
+data arrives in order, or the connection is lost. All randomness comes from one C{Random}, so with a simulated clock the
+same seed gives the same run.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from ipaddress import ip_address
+from itertools import product
 from random import Random
 
 import msgspec
@@ -27,6 +28,7 @@ from zope.interface import implementer
 from txconsul.deprecation import FormerName
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import PORT_MAX
+from txconsul.net.memory_link import LinkQueue
 from txconsul.net.memory_ports import DatagramPort, MemoryConnectionAttempt, Port, StreamPort, is_loopback
 from txconsul.net.memory_stream import RETRY, MemoryStream
 from txconsul.net.reactor import parse_datagrams, parse_description
@@ -67,6 +69,7 @@ class Wire:
     @ivar conditions: the default for all pairs of hosts; see L{between}.
     @ivar cuts: pairs (from, to) of host names between which no packet arrives.
     @ivar blocked: what firewalls drop; see L{block}.
+    @ivar queues: of the pairs (from, to) with a limited rate; see L{limit}.
     @ivar hosts: the running hosts, by name.
     """
 
@@ -76,6 +79,7 @@ class Wire:
         self.conditions = conditions or Conditions()
         self.cuts: set[tuple[str, str]] = set()
         self.blocked: set[tuple[str, str, str, int]] = set()
+        self.queues: dict[tuple[str, str], LinkQueue] = {}
         self.hosts: dict[str, MemoryNetwork] = {}
         self._between: dict[tuple[str, str], Conditions] = {}
         self._addresses: dict[str, str] = {}
@@ -122,6 +126,29 @@ class Wire:
     def between(self, first: str, other: str, conditions: Conditions) -> None:
         """Set the conditions between two hosts, in both directions."""
         self._between[first, other] = self._between[other, first] = conditions
+
+    def limit(
+        self, near: Iterable[str], far: Iterable[str], mbit: float, round_trip: float = 0.0, depth: float = 0.1
+    ) -> LinkQueue:
+        """
+        Put one link with a limited rate between two groups of hosts.
+
+        @param round_trip: seconds in addition to those of the conditions.
+        @param depth: seconds of data that its queue takes.
+        @return: the direction from C{near} to C{far}.
+        """
+        there, back = (LinkQueue(mbit * 125_000, round_trip / 2, depth) for _ in range(2))
+        for one, other in product(near, far):
+            self.queues[one, other], self.queues[other, one] = there, back
+        return there
+
+    def forget(self, near: Iterable[str], far: Iterable[str]) -> None:
+        """Drop all further packets of the open connections between two groups of hosts. New connections work."""
+        far = set(far)
+        for name in filter(self.is_up, near):
+            for stream in self.hosts[name].streams:
+                if name != stream.other.network.name in far:
+                    stream.is_forgotten = stream.other.is_forgotten = True
 
     def cut(self, from_: Iterable[str], to: Iterable[str]) -> None:
         """Drop all packets from some hosts to others, but not in the other direction."""
@@ -174,7 +201,11 @@ class Wire:
             seconds *= 1 + 9 * random.random()
         return seconds
 
-    def stream_delay(self, from_: str, to: str) -> float:
+    def _queue_delay(self, from_: str, to: str, size: int) -> float:
+        queue = self.queues.get((from_, to))
+        return 0.0 if queue is None else queue.add(size, self.clock.seconds())
+
+    def stream_delay(self, from_: str, to: str, size: int = 0) -> float:
         """Seconds until a stream's packet arrives, including retransmissions."""
         conditions = self.conditions_between(from_, to)
         seconds = self._delay(conditions)
@@ -183,9 +214,9 @@ class Wire:
             while losses < LOSSES_MAX and self._random.random() < conditions.loss:
                 losses += 1
                 seconds += RETRY.pause(losses)
-        return seconds
+        return seconds + self._queue_delay(from_, to, size) if self.queues else seconds
 
-    def datagram_delays(self, from_: str, to: str) -> list[float]:
+    def datagram_delays(self, from_: str, to: str, size: int = 0) -> list[float]:
         """Seconds until a datagram arrives: empty if it is lost, two numbers if it arrives twice."""
         conditions = self.conditions_between(from_, to)
         delays = []
@@ -193,7 +224,7 @@ class Wire:
             delays.append(self._delay(conditions))
         if conditions.double and self._random.random() < conditions.double:
             delays.append(self._delay(conditions))
-        return delays
+        return [seconds + self._queue_delay(from_, to, size) for seconds in delays] if self.queues else delays
 
 
 @implementer(INetwork)

@@ -144,7 +144,7 @@ class DatagramPort(Port):
             self.lost += 1
             return
         sender = (network.own_address(host, self.interface), self.number)
-        for seconds in wire.datagram_delays(network.name, name):
+        for seconds in wire.datagram_delays(network.name, name, len(data)):
             wire.clock.callLater(seconds, self._arrive, bytes(data), sender, name, host, port)
 
     def _arrive(self, data: bytes, sender: tuple[str, int], name: str, host: str, port: int) -> None:

@@ -25,6 +25,7 @@ from zope.interface import implementer
 
 from txconsul.backoff import Backoff
 from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.memory_link import PACKET_BYTES
 
 if TYPE_CHECKING:
     from txconsul.net.memory import MemoryNetwork, Wire
@@ -59,13 +60,14 @@ class MemoryStream:
     @ivar disconnecting: whether it is closing.
     @ivar ended: called after the protocol's C{connectionLost}.
     @ivar network: of its host.
+    @ivar is_forgotten: a firewall drops its packets.
     """
 
     def __init__(self, wire: Wire, network: MemoryNetwork, host: IAddress, peer: IAddress) -> None:
         """@param host: this side's address as a Twisted object; C{peer}: the other side's."""
         self.other: MemoryStream
         self.network = network
-        self.disconnecting = False
+        self.disconnecting = self.is_forgotten = False
         self.ended: Callable[[], object] = lambda: None
         self._wire = wire
         self._host = host
@@ -79,6 +81,8 @@ class MemoryStream:
         self._unsent_bytes = 0
         self._unread = 0
         self._transit: deque[list[bytes] | _End] = deque()
+        self._held: deque[list[bytes] | _End] = deque()  # waits for room in the queue of a link
+        self._held_until = 0.0
         self._segment: list[bytes] | None = None
         self._segment_created_at = -1.0
         self._arrives = 0.0
@@ -138,6 +142,9 @@ class MemoryStream:
     def _emit(self, data: bytes) -> None:
         """Send data; writes at the same time share a segment."""
         self._unread += len(data)
+        if self._held or (self.network.name, self.other.network.name) in self._wire.queues:
+            self._hold([data[start : start + PACKET_BYTES]] for start in range(0, len(data), PACKET_BYTES))
+            return
         now = self._wire.clock.seconds()
         if self._segment is not None and self._segment_created_at == now:
             self._segment.append(data)
@@ -145,12 +152,36 @@ class MemoryStream:
         self._segment, self._segment_created_at = [data], now
         self._send_segment(self._segment)
 
-    def _send_segment(self, segment: list[bytes] | _End) -> None:
+    def _hold(self, segments: Iterable[list[bytes] | _End]) -> None:
+        """Send segments as the queue of the link takes them."""
+        is_first = not self._held
+        self._held.extend(segments)
+        if is_first:
+            self._schedule_held()
+
+    def _schedule_held(self) -> None:
+        if self._held:
+            self._wire.clock.callLater(max(0.0, self._held_until - self._wire.clock.seconds()), self._send_held)
+
+    def _send_held(self) -> None:
+        if self._held:
+            segment = self._held.popleft()
+            self._send_segment(segment, 0 if isinstance(segment, _End) else len(segment[0]))
+            queue = self._wire.queues.get((self.network.name, self.other.network.name))
+            self._held_until = 0.0 if queue is None else queue.free_at - queue.depth
+            self._schedule_held()
+
+    def _send_segment(self, segment: list[bytes] | _End, size: int = 0) -> None:
+        if segment is _RST:
+            self._held.clear()
+        elif segment is _FIN and self._held:
+            self._held.append(segment)
+            return
         if segment is not self._segment:
             self._segment = None
         self._transit.append(segment)
         now = self._wire.clock.seconds()
-        seconds = self._wire.stream_delay(self.network.name, self.other.network.name)
+        seconds = self._wire.stream_delay(self.network.name, self.other.network.name, size)
         self._arrives = max(self._arrives, now + seconds)
         self._wire.clock.callLater(self._arrives - now, self._arrive)
 
@@ -184,7 +215,8 @@ class MemoryStream:
         wire, other = self._wire, self.other
         while self._due and self._transit:
             item = self._transit[0]
-            if not wire.can_reach(self.network.name, other.network.name) or not wire.is_up(other.network.name):
+            is_cut = self.is_forgotten or not wire.can_reach(self.network.name, other.network.name)
+            if is_cut or not wire.is_up(other.network.name):
                 if item is not _RST:
                     self._retry()
                     return
@@ -377,6 +409,7 @@ class MemoryStream:
         self._producer = self._protocol = None
         self.ended = lambda: None
         if silent:
+            self._held.clear()
             self._transit.clear()
         else:
             self._send_segment(_RST)
