@@ -78,7 +78,6 @@ OWNERS = {
     "http.connection": "http.streaming",
     "http.parser": "http.request",
     "http.server": "http.connection http.connection_time_limits",
-    "net.memory": "net.memory_ports net.memory_stream",
     "rpc.raft.transport": "rpc.raft.responder",
     "serf.node": "serf.swim_delegate",
     "simulation.datacenters.world": " ".join(

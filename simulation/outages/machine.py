@@ -23,7 +23,7 @@ from simulation.outages.datacenter import EXPIRING, FRIEND, SECRETS, OutageDatac
 from simulation.outages.envoy import SimulatedEnvoy
 from txconsul.dns import message
 from txconsul.net.http.http1 import Response
-from txconsul.net.memory_ports import DatagramPort
+from txconsul.net.memory.ports import DatagramPort
 from txconsul.testing.memory_agent import Body
 from txconsul.xds.envoy_protobuf import ENDPOINT, LISTENER, SECRET
 

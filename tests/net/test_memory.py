@@ -27,7 +27,7 @@ from zope.interface.verify import verifyObject
 
 from tests.net.protocols import HalfSide, Side, Sides
 from txconsul.net.memory import Conditions, MemoryNetwork, Wire
-from txconsul.net.memory_stream import GIVE_UP_SECONDS, WINDOW_BYTES
+from txconsul.net.memory.stream import GIVE_UP_SECONDS, WINDOW_BYTES
 from txconsul.testing.clock import ProcessClock, SimulatedClock
 
 

@@ -28,9 +28,9 @@ from zope.interface import implementer
 from txconsul.deprecation import FormerName
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import PORT_MAX
-from txconsul.net.memory_link import LinkQueue
-from txconsul.net.memory_ports import DatagramPort, MemoryConnectionAttempt, Port, StreamPort, is_loopback
-from txconsul.net.memory_stream import RETRY, MemoryStream
+from txconsul.net.memory.link import LinkQueue
+from txconsul.net.memory.ports import DatagramPort, MemoryConnectionAttempt, Port, StreamPort, is_loopback
+from txconsul.net.memory.stream import RETRY, MemoryStream
 from txconsul.net.reactor import parse_datagrams, parse_description
 
 #: Default timeout of connection attempts, as with Twisted's endpoints.

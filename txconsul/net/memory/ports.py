@@ -17,7 +17,7 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.backoff import Backoff
-from txconsul.net.memory_stream import MemoryStream
+from txconsul.net.memory.stream import MemoryStream
 
 if TYPE_CHECKING:
     from txconsul.net.memory import MemoryNetwork

@@ -25,7 +25,7 @@ from zope.interface import implementer
 
 from txconsul.backoff import Backoff
 from txconsul.net.interfaces import IStreamTransport
-from txconsul.net.memory_link import PACKET_BYTES
+from txconsul.net.memory.link import PACKET_BYTES
 
 if TYPE_CHECKING:
     from txconsul.net.memory import MemoryNetwork, Wire
