@@ -26,6 +26,7 @@ from txconsul.raft.messages import (
     Truncate,
 )
 from txconsul.raft.replication import Mode
+from txconsul.raft.window import WINDOW_MAX
 from txconsul.records.raft.log import Entry
 
 
@@ -281,13 +282,29 @@ class LeadingTests(SynchronousTestCase):
         core = cluster["a"]
         for _ in range(200):
             core.propose(b"x" * 1000, cluster.now)
-        sends = [output for output in core.take_output() if isinstance(output, Send) and output.to == "b"]
-        self.assertEqual([len(send.message.entries) for send in sends], [64, 64])
+        core._leadership.progress["b"].window.size = WINDOW_MAX  # type: ignore[union-attr]
+        sends = [output for output in core.take_output() if isinstance(output, Send)]
+        self.assertEqual([len(send.message.entries) for send in sends if send.to == "c"], [4] * 4)
+        sends = [send for send in sends if send.to == "b"]
+        self.assertEqual([len(send.message.entries) for send in sends], [64, 64, 64, 8])
         for _ in range(9):
             core.propose(b"x" * 400_000, cluster.now)
         core.receive(AppendEntriesReply(2, True, 130, match_index=130, round=sends[-1].message.round), "b", cluster.now)
         sends = [output for output in core.take_output() if isinstance(output, Send) and output.to == "b"]
         self.assertTrue(all(sum(len(e.data) for e in s.message.entries) <= 1 << 20 for s in sends))
+
+    def test_slowSnapshot(self) -> None:
+        """If the reply to a snapshot is late, the leader asks the follower, and waits while that installs it."""
+        cluster = self.cluster()
+        core, leadership = cluster["a"], cluster["a"]._leadership
+        progress = leadership.progress["b"]
+        progress.mode, progress.match = Mode.SNAPSHOT, 0
+        core.snapshot_sent("b", cluster.now)
+        leadership.wake(cluster.now + TIMING.snapshot)
+        probe = [output.message for output in core.take_output() if output.to == "b"][-1]
+        self.assertEqual((probe.prev_log_entry, probe.entries), (core.log.last, ()))
+        core.receive(AppendEntriesReply(2, False, 0, round=probe.round), "b", cluster.now)
+        self.assertEqual((core.take_output(), progress.pause_until), ([], cluster.now + TIMING.retry))
 
     def test_unreachable(self) -> None:
         """After a lost connection, the leader asks the follower for its last index after a pause."""
@@ -325,7 +342,7 @@ class LeadingTests(SynchronousTestCase):
             core.propose(word, cluster.now)
             core.take_output()
         progress = core._leadership.progress["c"]  # type: ignore[union-attr]
-        match, out = progress.match, [each[0] for each in progress.in_flight]
+        match, out = progress.match, [each.round for each in progress.in_flight]
         refusal = AppendEntriesReply(2, False, match, True, match + 2, match + 1, out[1])
         core.receive(refusal, "c", cluster.now)
         (probe,) = core.take_output()
@@ -348,7 +365,7 @@ class LeadingTests(SynchronousTestCase):
         progress = core._leadership.progress["c"]  # type: ignore[union-attr]
         match = progress.match
         for attempt in (1, 2):
-            asked = progress.in_flight[-1][0]
+            asked = progress.in_flight[-1].round
             core.receive(AppendEntriesReply(2, False, match, True, match + 2, match + 1, asked), "c", cluster.now)
             if attempt == 1:
                 (probe,) = core.take_output()
@@ -368,7 +385,7 @@ class LeadingTests(SynchronousTestCase):
         cluster.run()
         cluster.machines["a"].compact(3)
         core = cluster["a"]
-        asked = core._leadership.progress["c"].in_flight[0][0]  # type: ignore[union-attr]
+        asked = core._leadership.progress["c"].in_flight[0].round  # type: ignore[union-attr]
         core.receive(AppendEntriesReply(2, False, 2, True, 3, 3, asked), "c", cluster.now)
         (output,) = core.take_output()
         self.assertEqual((type(output), output.to), (SendSnapshot, "c"))  # type: ignore[union-attr]

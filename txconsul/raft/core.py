@@ -486,6 +486,8 @@ class RaftCore(Elections, Follower):
             leadership.note_contact(progress, message.round, now)
             leadership.answered(progress, message, now)
             self._advance_commit(now)
+        elif message.term == self.term:
+            leadership.declined(progress, message, now)
 
     def _on_snapshot_reply(self, message: InstallSnapshotReply, sender: str, now: float) -> None:
         """A follower has installed a snapshot, or failed to (Raft 7)."""

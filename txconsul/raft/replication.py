@@ -7,9 +7,12 @@ next. Each follower's L{Progress} is in one of three modes:
 
   - B{probe}: it is not known where the logs match. One append is sent at a time, further back after each refusal, and
     without entries if an earlier one was refused or lost.
-  - B{pipeline}: it is known. New entries are sent at once, with up to C{Timing.in_flight_max} unanswered appends.
+  - B{pipeline}: it is known. New entries are sent at once, as far as the L{SendWindow} allows.
   - B{snapshot}: the entries that the follower needs are no longer kept, so it receives a snapshot. Only heartbeats are
     sent.
+
+A late reply does not mean that entries are lost: the link may be slow. They are sent again only after a refusal, or if
+the transport reports a loss.
 
 Heartbeats have their own timer in every mode. They are independent of the log and get a reply at once.
 """
@@ -29,6 +32,8 @@ from txconsul.raft.log import RaftLog
 from txconsul.raft.messages import AppendEntries, AppendEntriesReply, Output, Send, SendSnapshot, TimeoutNow
 from txconsul.raft.reads import Reads, Rounds
 from txconsul.raft.timing import Timing
+from txconsul.raft.window import APPENDS_MAX, ENTRY_BYTES, SendWindow
+from txconsul.records.raft.log import Entry
 
 
 class Mode(IntEnum):
@@ -39,6 +44,22 @@ class Mode(IntEnum):
     SNAPSHOT = 2
 
 
+class SentAppend(msgspec.Struct, gc=False):
+    """
+    An append without a reply.
+
+    @ivar last: the index of its last entry.
+    @ivar size: the bytes of its entries.
+    @ivar ahead: those of the unanswered appends before it, when it was sent.
+    """
+
+    round: int
+    last: int
+    sent_at: float
+    size: int
+    ahead: int
+
+
 class Progress(msgspec.Struct, eq=False):
     """
     The leader's state for one follower.
@@ -47,9 +68,12 @@ class Progress(msgspec.Struct, eq=False):
     @ivar match: its log matches the leader's up to this index, durably.
     @ivar next: index of the next entry to send.
     @ivar hint: in L{Mode.PROBE}, whether to include entries, because nothing suggests that they would be refused.
-    @ivar in_flight: the unanswered appends: (round, index of the last entry, time of sending).
+    @ivar in_flight: the unanswered appends.
+    @ivar check_at: when to check whether they have arrived.
+    @ivar is_behind: the last append had no room for all entries.
     @ivar contact: when the newest message that it has replied to was sent; minus infinity before the first.
-    @ivar response_time: how long that reply took.
+    @ivar replied_at: when that reply arrived.
+    @ivar response_time: how long it took.
     @ivar awaited_round: a heartbeat whose reply is missing if C{round} is lower. It was sent at C{awaited_since}.
     @ivar round: the highest round it has replied to.
     @ivar heartbeat_at: when the next heartbeat is due.
@@ -66,8 +90,12 @@ class Progress(msgspec.Struct, eq=False):
     match: int = 0
     mode: Mode = Mode.PROBE
     hint: bool = True
-    in_flight: list[tuple[int, int, float]] = []
+    in_flight: list[SentAppend] = []
+    window: SendWindow = msgspec.field(default_factory=SendWindow)
+    check_at: float = 0.0
+    is_behind: bool = False
     contact: float = float("-inf")
+    replied_at: float = float("-inf")
     response_time: float = 0.0
     awaited_round: int = 0
     awaited_since: float = 0.0
@@ -81,7 +109,7 @@ class Progress(msgspec.Struct, eq=False):
         return max(self.response_time, now - self.awaited_since if self.awaited_round > self.round else 0.0)
 
 
-_MATCH, _CONTACT, _ROUND = map(attrgetter, ("match", "contact", "round"))
+_MATCH, _CONTACT, _REPLIED_AT, _ROUND, _SIZE = map(attrgetter, ("match", "contact", "replied_at", "round", "size"))
 
 
 class DiskWatch:
@@ -160,7 +188,7 @@ class Leadership:
         self._voters = members.voters
         self._voting_followers: list[Progress] = []
         self._since = now
-        self._quorum_contact = float("-inf")
+        self._quorum_replied_at = float("-inf")
         self.reconfigure(now)
 
     @property
@@ -243,7 +271,7 @@ class Leadership:
     def has_space_for(self, voters: frozenset[str], now: float) -> bool:
         """Whether these voters could commit a write, as far as their disks are concerned. Silent ones do not count."""
         recently = now - self._timing.lease
-        reachable = [id for id, progress in self.progress.items() if max(progress.contact, self._since) > recently]
+        reachable = [id for id, progress in self.progress.items() if max(progress.replied_at, self._since) > recently]
         refusals = self.space.refusals
         return refusals < 2 and self.space.has_majority(voters, reachable if refusals else [self.id, *reachable])
 
@@ -276,11 +304,12 @@ class Leadership:
         sent_at = self._rounds.sent_at(number)
         if sent_at is not None and sent_at > progress.contact:
             progress.contact, progress.response_time = sent_at, now - sent_at
+            progress.replied_at = now
             self._renew_lease()
 
     def _renew_lease(self) -> None:
-        self._quorum_contact = self.quorum(float("inf"), _CONTACT)
-        self.lease_until = self._quorum_contact + self._timing.lease
+        self._quorum_replied_at = self.quorum(float("inf"), _REPLIED_AT)
+        self.lease_until = self.quorum(float("inf"), _CONTACT) + self._timing.lease
 
     def lease_valid(self, now: float) -> bool:
         """Whether no other server can have been elected by now (Raft dissertation 6.4.1)."""
@@ -288,8 +317,11 @@ class Leadership:
 
     @property
     def lost_at(self) -> float:
-        """When to step down if no responses arrive: there is no majority any more, or it has started an election."""
-        return max(self._quorum_contact, self._since) + self._timing.heartbeat
+        """
+        When to step down if no replies arrive. Unlike the lease, this counts from their arrival: it guards no read, and
+        a long round trip must not shorten it.
+        """
+        return max(self._quorum_replied_at, self._since) + self._timing.heartbeat
 
     def confirmed_round(self) -> int:
         """The newest round that a majority has replied to."""
@@ -350,39 +382,64 @@ class Leadership:
                 self._append(progress, count, now)
         elif progress.mode is Mode.PIPELINE:
             last = self._last_to_send(progress)
-            while progress.next <= last and len(progress.in_flight) < self._timing.in_flight_max:
+            while progress.next <= last and (not progress.in_flight or self._has_room(progress, last)):
                 self._append(progress, min(self._timing.entries_max, last + 1 - progress.next), now)
                 if progress.mode is not Mode.PIPELINE:
                     break
+
+    def _has_room(self, progress: Progress, last: int) -> bool:
+        """Whether another append may follow the unanswered ones. Only a full one may exceed C{in_flight_max}."""
+        in_flight, timing = progress.in_flight, self._timing
+        is_full = progress.is_behind or last + 1 - progress.next >= timing.entries_max
+        limit = APPENDS_MAX if is_full else timing.in_flight_max
+        return len(in_flight) < limit and sum(map(_SIZE, in_flight)) < progress.window.size
 
     def _append(self, progress: Progress, count: int, now: float) -> None:
         """Send one AppendEntries from C{progress.next} on, or a snapshot if the log no longer has that entry."""
         log = self._log
         previous = progress.next - 1
+        bytes_max = min(progress.window.size // 4, self._timing.entries_bytes_max)
         try:
             previous_term = log.term(previous)
-            entries = log.entries(progress.next, count, self._timing.entries_bytes_max) if count else ()
+            entries = log.entries(progress.next, count, bytes_max) if count else ()
         except KeyError:
             self._start_snapshot(progress, now)
             return
         number = self._start_round(now)
         last = previous + len(entries)
-        commit = self.commit_to_send(last)
-        committed = log.commit if log.commit > commit else 0
-        message = AppendEntries(self.term, self.address, previous, previous_term, commit, entries, number, committed)
-        self._send(progress, message)
-        progress.in_flight.append((number, last, now))
+        self._send(progress, self._message(previous, previous_term, entries, number))
+        if not progress.in_flight:
+            progress.check_at = now + self._timing.retry
+        size = sum([len(entry.data or b"") for entry in entries]) + ENTRY_BYTES * len(entries)
+        progress.in_flight.append(SentAppend(number, last, now, size, sum(map(_SIZE, progress.in_flight))))
+        progress.is_behind = last < log.last
         progress.commit_at = now + self._timing.heartbeat
         if progress.mode is Mode.PIPELINE:
             progress.next = last + 1
 
-    def commit_to_send(self, last: int) -> int:
+    def _check_arrival(self, progress: Progress, now: float) -> None:
         """
-        The commit index to send: only as far as this request confirms that the logs match. Followers of this
+        Send an empty append behind the unanswered ones. It is refused if one of them is lost. It has the round of the
+        last one, so its reply counts as theirs.
+        """
+        sent = progress.in_flight[-1]
+        progress.check_at = now + self._timing.retry
+        try:
+            term = self._log.term(sent.last)
+        except KeyError:
+            self.lost(progress, now)
+            return
+        self._send(progress, self._message(sent.last, term, (), sent.round))
+
+    def _message(self, previous: int, previous_term: int, entries: tuple[Entry, ...], number: int) -> AppendEntries:
+        """
+        Make an append. Its commit index goes only as far as it confirms that the logs match. Followers of this
         implementation limit it themselves; those of hashicorp/raft would commit up to the end of their log, matching or
         not.
         """
-        return min(self._log.commit, last)
+        commit = min(self._log.commit, previous + len(entries))
+        committed = self._log.commit if self._log.commit > commit else 0
+        return AppendEntries(self.term, self.address, previous, previous_term, commit, entries, number, committed)
 
     def _start_snapshot(self, progress: Progress, now: float, reaching: int = 0) -> None:
         progress.mode = Mode.SNAPSHOT
@@ -401,9 +458,14 @@ class Leadership:
 
     def answered(self, progress: Progress, reply: AppendEntriesReply, now: float) -> None:
         """A follower accepted an append, or refused it because its log does not match."""
-        unanswered = [append for append in progress.in_flight if append[0] != reply.round]
-        expected = len(unanswered) < len(progress.in_flight)
-        progress.in_flight = unanswered
+        expected = False
+        for position, sent in enumerate(progress.in_flight):
+            if sent.round == reply.round:
+                expected, progress.check_at = True, now + self._timing.retry
+                del progress.in_flight[position]
+                if reply.success and sent.size:
+                    progress.window.record_reply(sent.size, sent.ahead, now - sent.sent_at)
+                break
         if reply.success:
             if expected or reply.match_index:
                 self._record_match(progress, min(reply.match_index, self._log.last))
@@ -414,10 +476,15 @@ class Leadership:
         elif self._is_current(progress, reply, expected):
             self._back_off(progress, reply, now)
 
+    def declined(self, progress: Progress, reply: AppendEntriesReply, now: float) -> None:
+        """A follower takes no entries now: its disk is full, or it installs a snapshot."""
+        if any(sent.round == reply.round for sent in progress.in_flight):
+            self.lost(progress, now + self._timing.retry)
+
     def _record_match(self, progress: Progress, index: int) -> None:
         """The logs match, durably, up to this index. Later entries may be pipelined."""
         progress.match = max(progress.match, index)
-        progress.in_flight = [append for append in progress.in_flight if append[1] > progress.match]
+        progress.in_flight = [append for append in progress.in_flight if append.last > progress.match]
         if progress.mode is Mode.PROBE:
             self._pipeline_from(progress, progress.match + 1)
         else:
@@ -475,6 +542,7 @@ class Leadership:
         if progress.mode is not Mode.SNAPSHOT:
             matched = progress.mode is Mode.PIPELINE
             self._probe_from(progress, progress.match + 1 if matched else progress.next)
+            progress.window = SendWindow()
             progress.pause_until = until
 
     def set_snapshot_deadline(self, progress: Progress, until: float) -> None:
@@ -500,15 +568,15 @@ class Leadership:
                 self._heartbeat(progress, now)
             if now >= progress.pause_until:
                 self._resume(progress)
-            if progress.in_flight and now >= progress.in_flight[0][2] + self._timing.retry:
-                self.lost(progress, now)
+            if progress.in_flight and now >= progress.check_at:
+                self._check_arrival(progress, now)
             if now >= progress.commit_at:
                 self._send_commit(progress, now)
 
     def _resume(self, progress: Progress) -> None:
         progress.pause_until = float("-inf")
-        if progress.mode is Mode.SNAPSHOT:
-            self._probe_from(progress, progress.match + 1)
+        if progress.mode is Mode.SNAPSHOT:  # it may still be arriving, so the follower is asked before another is sent
+            self._probe_from(progress, self._log.last + 1)
 
     def _send_commit(self, progress: Progress, now: float) -> None:
         """Send the commit index in an append without entries. A busy follower receives it with its next entries."""
@@ -527,7 +595,7 @@ class Leadership:
         for progress in self.progress.values():
             deadline = min(deadline, progress.heartbeat_at, progress.commit_at)
             if progress.in_flight:
-                deadline = min(deadline, progress.in_flight[0][2] + self._timing.retry)
+                deadline = min(deadline, progress.check_at)
             if progress.pause_until > float("-inf"):
                 deadline = min(deadline, progress.pause_until)
         return deadline

@@ -22,15 +22,15 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
         (Raft dissertation 6.4.1); at most C{heartbeat}. A leader whose disk stores nothing for this long transfers its
         leadership.
     @ivar commit: a follower without other traffic receives the commit index within this long, and up to twice.
-    @ivar retry: an unanswered append is sent again after this long. A transport that detects a loss calls
-        C{core.unreachable} earlier.
+    @ivar retry: after this long without a reply, an empty append checks whether the earlier ones have arrived. It is
+        also the pause after a failure.
     @ivar snapshot: how long a follower may take to reply after all bytes of a snapshot were sent. A failed snapshot is
         tried again after half of it.
     @ivar entries_max: entries in one AppendEntries.
-    @ivar entries_bytes_max: bytes of data in one AppendEntries, unless its first entry alone has more. This limits the
-        memory for a slow follower's requests, and the queue in front of a heartbeat.
+    @ivar entries_bytes_max: bytes of data in one AppendEntries, unless its first entry alone has more.
     @ivar pre_votes: ask whether an election can be won before it starts (Raft dissertation 9.6).
-    @ivar in_flight_max: unanswered appends to one follower. hashicorp/raft's default for its pipeline.
+    @ivar in_flight_max: with so many unanswered appends, new entries wait to be sent together, as in hashicorp/raft.
+        Full appends are limited only by the L{window<txconsul.raft.window>}.
     """
 
     heartbeat: float = 5.0

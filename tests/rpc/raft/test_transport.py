@@ -14,6 +14,7 @@ from zope.interface.verify import verifyObject
 from tests.rpc.raft_wires import Dialled, Heard, Wire, wired
 from txconsul.errors import Unavailable
 from txconsul.interfaces import IRaftTransport
+from txconsul.net.link_limits import LOST_SECONDS, SLOWEST_RATE
 from txconsul.raft.messages import (
     AppendEntries,
     AppendEntriesReply,
@@ -132,7 +133,7 @@ class AskingTests(TransportTestCase):
         self.assertEqual(self.heard.messages, [(B.id, PreVoteReply(8, True, 3)), (B.id, VoteReply(9, False, 4))])
 
     def test_newestHeartbeatWaits(self) -> None:
-        """Only one heartbeat is pending; of those in the meantime, only the newest is sent next."""
+        """Of the heartbeats that closely follow a pending one, only the newest is sent next."""
         self.send(HEARTBEAT)
         wire = self.dialled.connect()
         asked(wire)
@@ -192,18 +193,14 @@ class AskingTests(TransportTestCase):
         self.assertEqual(len(self.dialled.attempts), 2)
 
     def test_timeouts(self) -> None:
-        """
-        A connection without a response in time is closed, for heartbeats sooner; later requests do not extend the time.
-        """
-        self.send(HEARTBEAT, append(5))
-        beats, entries = self.dialled.connect(0), self.dialled.connect(1)
-        for _ in range(9):
-            self.clock.advance(0.1)
-            self.send(HEARTBEAT, append(6))
-        self.assertFalse(beats.lost)
-        self.clock.advance(0.11)
-        self.assertTrue(beats.lost)
-        self.clock.advance(TIMEOUT_SECONDS - 1)
+        """A connection without a response in time is closed. A large request extends the time, later ones do not."""
+        large = Entry(index=5, term=7, data=bytes(4 * SLOWEST_RATE))
+        self.send(AppendEntries(7, A.address, 4, 7, 0, (large,), 5))
+        entries = self.dialled.connect()
+        self.clock.advance(LOST_SECONDS + 3.9)
+        self.send(append(6))
+        self.assertFalse(entries.lost)
+        self.clock.advance(0.2)
         self.assertTrue(entries.lost)
         self.assertEqual(self.heard.missing, [B.id])
 
@@ -211,10 +208,32 @@ class AskingTests(TransportTestCase):
         """Each response restarts the timeout for the next one."""
         self.send(append(5), append(6))
         wire = self.dialled.connect()
-        self.clock.advance(TIMEOUT_SECONDS - 1)
+        self.clock.advance(LOST_SECONDS - 1)
         wire.give(encode_reply(AppendEntriesReply(7, True, 5), B))
-        self.clock.advance(TIMEOUT_SECONDS - 1)
+        self.clock.advance(LOST_SECONDS - 1)
         self.assertFalse(wire.lost)
+
+    def lateHeartbeat(self) -> tuple[Wire, Wire, Wire]:
+        """Return the connections of a late heartbeat, of entries, and the second one for heartbeats."""
+        self.send(HEARTBEAT, append(5))
+        old, entries = self.dialled.connect(0), self.dialled.connect(1)
+        self.clock.advance(0.3)
+        self.send(HEARTBEAT)
+        return old, entries, self.dialled.connect(2)
+
+    def test_slowHeartbeat(self) -> None:
+        """If the old connection responds first, nothing is replaced."""
+        old, entries, new = self.lateHeartbeat()
+        self.assertEqual(len(asked(old)), 2)
+        old.give(encode_reply(AppendEntriesReply(7, True, 4), B))
+        self.assertEqual((old.lost, entries.lost, new.lost, self.heard.missing), (False, False, True, []))
+
+    def test_forgottenConnections(self) -> None:
+        """If the new connection responds first, it replaces the old one, and entries are sent again."""
+        old, entries, new = self.lateHeartbeat()
+        new.give(encode_reply(AppendEntriesReply(7, True, 4), B))
+        self.assertEqual((old.lost, entries.lost, new.lost, self.heard.missing), (True, True, False, [B.id]))
+        self.assertEqual(len(self.heard.messages), 1)
 
     def test_dialledTooLong(self) -> None:
         """Connecting has a timeout, too."""

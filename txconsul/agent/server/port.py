@@ -36,7 +36,7 @@ from txconsul.rpc.call import INSECURE_REQUEST_BYTES_MAX, Body
 from txconsul.rpc.call_server import CallServer
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.frame_server import serve_frames
-from txconsul.rpc.raft.transport import TIMEOUT_SECONDS, RaftTransport
+from txconsul.rpc.raft.transport import RaftTransport
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
 from txconsul.rpc.snapshot.server import SnapshotServer
 from txconsul.rpc_api.endpoint import RPCEndpoint
@@ -113,7 +113,7 @@ class OwnPort(Service):
             str(configuration.rpc_advertise),
             dial=self._dial,
             clock=network.clock,
-            heartbeat_timeout=min(heartbeat, TIMEOUT_SECONDS),
+            heartbeat_timeout=heartbeat,
             locate=lambda id: check_address(id, self._addresses.get(id, "")),
             accepts=accepts,
             metrics=metrics,

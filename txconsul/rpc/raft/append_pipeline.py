@@ -2,14 +2,16 @@
 One persistent connection for Raft requests to another server. Responses arrive in the order of the requests.
 
 There are several connections to each server, so that a slow request does not delay the others
-(L{txconsul.rpc.raft.transport}). A connection is opened when there is something to send. It is closed when a response
-is late, or when it was idle for some time. Attempts to reconnect have growing pauses.
+(L{txconsul.rpc.raft.peer}). A connection is opened when there is something to send. It is closed when it was idle for
+some time, or makes no progress. Only a whole request gets a response, so the time limit for the next response grows
+with the size of its request. Attempts to reconnect have growing pauses.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from math import inf
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IProtocol, IReactorTime
@@ -20,11 +22,15 @@ from twisted.python.failure import Failure
 from txconsul.backoff import Backoff
 from txconsul.driver import Alarm
 from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.link_limits import LOST_SECONDS, SLOWEST_RATE
 from txconsul.raft.messages import Message
+from txconsul.raft.window import APPENDS_MAX
 from txconsul.rpc.raft.decoding import BadRaft, RaftResponse, Responses
 
 #: A connection without requests for this long is closed: a follower rarely sends any.
 IDLE_SECONDS = 60.0
+#: The most requests without a response: the core's appends, and its checks of them. Further ones are queued.
+IN_FLIGHT_MAX = 2 * APPENDS_MAX
 #: The pauses after failures: short enough that a restarted server gets a heartbeat before its election timeout.
 RETRY = Backoff(0.05, 0.5)
 
@@ -38,6 +44,7 @@ class AppendPipeline:
     Sends requests to one server.
 
     @ivar address: the address of the last connection.
+    @ivar waits_since: since when it has waited for the connection, or for the next response; infinite if it is idle.
     """
 
     log = Logger("txconsul.raft")
@@ -49,19 +56,17 @@ class AppendPipeline:
         dial: Dial,
         clock: IReactorTime,
         encode: Callable[[Message], bytes],
-        on_response: Callable[[Message, RaftResponse, float], object],
-        lost: Callable[[], object],
-        timeout: float,
-        in_flight_max: int,
+        on_response: Callable[[AppendPipeline, Message, RaftResponse, float], object],
         waiting_max: int,
+        spacing: float = 0.0,
+        lost: Callable[[], object] = lambda: None,
     ) -> None:
         """
         @param name: the server and the purpose, for logs.
-        @param on_response: called with a request, its response, and the seconds between them.
+        @param on_response: called with this object, a request, its response, and the seconds between them.
         @param lost: called when requests may not have arrived.
-        @param timeout: in seconds, for connecting, and for each response once it is the next.
-        @param in_flight_max: maximum number of requests without a response. Further ones are queued.
         @param waiting_max: maximum length of the queue. The oldest requests are dropped.
+        @param spacing: a request is queued while an unanswered one was sent less than so many seconds ago.
         """
         self.address = ""
         self._name = name
@@ -70,9 +75,10 @@ class AppendPipeline:
         self._encode = encode
         self._on_response = on_response
         self._lost = lost
-        self._timeout = timeout
-        self._in_flight_max = in_flight_max
-        self._in_flight: deque[tuple[Message, float]] = deque()  # requests, and when they were sent
+        self._spacing = spacing
+        self.waits_since = inf
+        self._progress_at = -inf  # when the connection was made, or its last response arrived
+        self._in_flight: deque[tuple[Message, float, int]] = deque()  # requests, when they were sent, and their bytes
         self._waiting: deque[Message] = deque(maxlen=waiting_max)
         self._alarm = Alarm(clock, self._on_timeout)
         self._attempt = 0
@@ -103,11 +109,18 @@ class AppendPipeline:
         """Close the connection for good."""
         self.close()
         self._alarm.close()
+        self._on_response = lambda *_: None  # it refers to the owner
+
+    def replace_if_silent(self, since: float) -> None:
+        """Give up the connection if it has made no progress since a time."""
+        if self._connection is not None and self._progress_at <= since:
+            self._fail("no response, although a new connection works")
 
     def close(self) -> None:
         """Close the connection, and drop its pending requests."""
         idle = not self._in_flight
         self._alarm.cancel()
+        self.waits_since = inf
         self._in_flight.clear()
         self._waiting.clear()
         self._attempt += 1
@@ -124,7 +137,8 @@ class AppendPipeline:
     def _connect(self) -> None:
         self._attempt = attempt = self._attempt + 1
         self._connecting = True
-        self._alarm.set(self._clock.seconds() + self._timeout)
+        self.waits_since = self._clock.seconds()
+        self._alarm.start(LOST_SECONDS)
         dialling = self._dial(self.address, _Connection(self, attempt))
         if self._connecting and self._attempt == attempt:
             self._dialling = dialling
@@ -143,6 +157,7 @@ class AppendPipeline:
         self._connecting = False
         self._dialling = None
         self._connection = connection
+        self._progress_at = self._clock.seconds()
         self._send_queued(True)
 
     def received(self, connection: _Connection, response: RaftResponse) -> None:
@@ -152,11 +167,12 @@ class AppendPipeline:
         if not self._in_flight:
             self._fail("a response without a request")
             return
-        request, sent = self._in_flight.popleft()
+        request, sent, _ = self._in_flight.popleft()
+        self._progress_at = now = self._clock.seconds()
         if self._failures:
             self._failures = 0
             self.log.info("{name}: connected again address={address}", name=self._name, address=self.address)
-        self._on_response(request, response, self._clock.seconds() - sent)
+        self._on_response(self, request, response, now - sent)
         if connection is self._connection:
             self._send_queued(True)
 
@@ -171,20 +187,23 @@ class AppendPipeline:
         assert connection is not None
         if not in_flight:
             progress = True
-        while waiting and len(in_flight) < self._in_flight_max:
+        now = self._clock.seconds()
+        while waiting and len(in_flight) < IN_FLIGHT_MAX and not (in_flight and now < in_flight[-1][1] + self._spacing):
             message = waiting.popleft()
-            in_flight.append((message, self._clock.seconds()))
-            connection.write(self._encode(message))
+            data = self._encode(message)
+            in_flight.append((message, now, len(data)))
+            connection.write(data)
         if progress:
-            self._alarm.set(self._clock.seconds() + (self._timeout if in_flight else IDLE_SECONDS))
+            self.waits_since = now if in_flight else inf
+            self._alarm.set(now + (LOST_SECONDS + in_flight[0][2] / SLOWEST_RATE if in_flight else IDLE_SECONDS))
 
     def _on_timeout(self) -> None:
         if self._in_flight:
-            self._fail(f"no response within {self._timeout:g} s")
+            self._fail(f"no response within {self._clock.seconds() - self.waits_since:.0f} s")
         elif self._connection is not None:
             self.close()
         else:
-            self._fail(f"no connection within {self._timeout:g} s")
+            self._fail(f"no connection within {LOST_SECONDS:g} s")
 
     def _fail(self, reason: str) -> None:
         had_requests = bool(self._in_flight or self._waiting)

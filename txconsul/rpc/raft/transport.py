@@ -4,7 +4,7 @@ Send Raft messages to other servers over connections. Responses arrive on the co
 The Raft core sends messages without using connections. The protocol of hashicorp/raft has requests, and responses that
 do not name their request. They are mapped as follows:
 
-  - A request goes to the server's port on one of three persistent connections (L{AppendPipeline}): B{heartbeats},
+  - A request goes to the server's port on one of three persistent connections (L{RaftPeer}): B{heartbeats},
     B{appends}, and B{calls} (votes, pre-votes, TimeoutNow). A snapshot has its own connection (L{SnapshotSender}). So a
     heartbeat does not wait for an append, and a vote waits for neither. The n-th response on a connection belongs to
     its n-th request, which supplies C{round} and other fields that are not in the protocol.
@@ -34,28 +34,22 @@ from txconsul.net.dialing import factory_for
 from txconsul.net.fair_quota import FairQuota
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.raft.messages import AppendEntries, InstallSnapshot, Message, PreVoteReply, RequestPreVote, RequestVote
-from txconsul.rpc.raft.append_pipeline import AppendPipeline, Dial
+from txconsul.raft.timing import Timing
+from txconsul.rpc.raft.append_pipeline import Dial
 from txconsul.rpc.raft.decoding import REQUEST_BYTES_MAX, RaftHeader, RaftResponse
 from txconsul.rpc.raft.encoding import RequestEncoder
+from txconsul.rpc.raft.peer import APPEND, APPENDED, HEARTBEAT, RaftPeer
 from txconsul.rpc.raft.responder import RaftResponder, ResponseSlot
 from txconsul.rpc.raft.snapshot_sender import SnapshotSender
 
-#: For connecting, and for each response, as in hashicorp/raft.
+#: Seconds in which a snapshot must make progress, as in hashicorp/raft.
 TIMEOUT_SECONDS = 10.0
 #: Maximum size of the incomplete requests on all incoming connections together. A leader sends one at a time.
 HELD_BYTES_MAX = 2 * REQUEST_BYTES_MAX
-#: Maximum number of pending requests on a connection. The core itself sends at most C{in_flight_max} appends and
-#: occasional probes. This limit matters only for servers that do not respond.
-_IN_FLIGHT_MAX = 32
-_WAITING_MAX = 8
 #: Seconds without a message after which a server's connections and metrics may be dropped.
 _UNUSED_SECONDS = 600.0
 #: The error of a server that does not support pre-votes. It counts as a granted one.
 _UNEXPECTED_COMMAND = "unexpected command"
-#: Metrics by server.
-_HEARTBEAT = "raft.replication.heartbeat"
-_APPEND = "raft.replication.appendEntries.rpc"
-_APPENDED = "raft.replication.appendEntries.logs"
 
 
 class RaftReceiver(Protocol):
@@ -77,38 +71,6 @@ class RaftReceiver(Protocol):
 
     def unreachable(self, server: str) -> None:
         """Messages to a server may not have arrived."""
-
-
-class _Peer:
-    """The persistent connections to one server, and the duration of its responses."""
-
-    def __init__(self, transport: RaftTransport, id: str) -> None:
-        create = partial(transport.new_pipeline, id)
-        self.heartbeats: AppendPipeline = create("heartbeats", transport.heartbeat_timeout, 1, 1)
-        self.appends: AppendPipeline = create("entries", transport.timeout, _IN_FLIGHT_MAX, _WAITING_MAX)
-        self.calls: AppendPipeline = create("votes", transport.timeout, _IN_FLIGHT_MAX, _WAITING_MAX)
-        self.used_at = 0.0
-        self._heartbeats = transport.metrics.sample(_HEARTBEAT, peer_id=id)
-        self._appends = transport.metrics.sample(_APPEND, peer_id=id)
-        self._entries = transport.metrics.counter(_APPENDED, peer_id=id)
-
-    def record_response(self, request: AppendEntries, seconds: float) -> None:
-        """Add a response of the server, which took so many seconds, to the metrics."""
-        if request.is_heartbeat:
-            self._heartbeats.add(seconds * 1000)
-        else:
-            self._appends.add(seconds * 1000)
-            self._entries.count += len(request.entries)
-
-    def close(self) -> None:
-        """Close all connections to this peer."""
-        for pipeline in (self.heartbeats, self.appends, self.calls):
-            pipeline.end()
-
-    def remove_metrics(self, metrics: Metrics) -> None:
-        """Remove the series of this peer."""
-        for instrument in (self._heartbeats, self._appends, self._entries):
-            metrics.remove(instrument.identity)
 
 
 @implementer(IRaftTransport)
@@ -138,20 +100,17 @@ class RaftTransport:
         dial: Dial,
         clock: IReactorTime,
         accepts: Callable[[str], bool],
-        timeout: float = TIMEOUT_SECONDS,
-        heartbeat_timeout: float = TIMEOUT_SECONDS,
+        heartbeat_timeout: float = Timing().heartbeat,
         locate: Callable[[str], str] = lambda id: "",
         metrics: Metrics | None = None,
     ) -> None:
         """
         @param address: the advertised address of this server's port, C{host:port}.
-        @param heartbeat_timeout: seconds for the response to a heartbeat. After a network failure, a new connection
-            works sooner than an old one, where TCP waits longer and longer between retransmissions.
+        @param heartbeat_timeout: see L{Timing.heartbeat}.
         @param locate: returns the current address of a server, if it is newer than the one in the configuration.
         """
         self.id = id
         self.header = RaftHeader(id, address)
-        self.timeout = timeout
         self.heartbeat_timeout = heartbeat_timeout
         self.consensus: RaftReceiver | None = None
         self.accepts = accepts
@@ -160,9 +119,9 @@ class RaftTransport:
         self.warnings = ThrottledLog(clock)
         self.clock = clock
         self.metrics = metrics = metrics or Metrics()
-        for name in (_HEARTBEAT, _APPEND):
+        for name in (HEARTBEAT, APPEND):
             metrics.sample(name)  # as in Consul, there is a series without a server from the start
-        metrics.counter(_APPENDED)
+        metrics.counter(APPENDED)
         appends = metrics.sample("raft.rpc.appendEntries")
         self._heartbeat_timers = (appends, metrics.sample("raft.rpc.processHeartbeat"))
         self._timers: dict[type, tuple[Sample, ...]] = {
@@ -174,7 +133,7 @@ class RaftTransport:
         self._dial = dial
         self._locate = locate
         self._encoder = RequestEncoder(self.header)
-        self._peers: dict[str, _Peer] = {}
+        self._peers: dict[str, RaftPeer] = {}
         self._sendings: set[SnapshotSender] = set()
         self._expected: dict[int, tuple[RaftResponder, ResponseSlot]] = {}
         self._last_number = 0
@@ -202,15 +161,8 @@ class RaftTransport:
         peer = self._peers.get(to)
         if peer is None:
             self._forget_unused_peers()
-            peer = self._peers[to] = _Peer(self, to)
-        peer.used_at = self.clock.seconds()
-        if not isinstance(message, AppendEntries):
-            pipeline = peer.calls
-        elif message.is_heartbeat:
-            pipeline = peer.heartbeats
-        else:
-            pipeline = peer.appends
-        pipeline.send(self._locate(to) or address, message)
+            peer = self._peers[to] = self._new_peer(to)
+        peer.send(self._locate(to) or address, message)
 
     def _forget_unused_peers(self) -> None:
         """Drop the connections and the metrics of the servers that get no messages, such as those that were removed."""
@@ -218,26 +170,21 @@ class RaftTransport:
         for id in [id for id, peer in self._peers.items() if peer.used_at < before]:
             peer = self._peers.pop(id)
             peer.close()
-            peer.remove_metrics(self.metrics)
+            peer.remove_metrics()
 
-    def new_pipeline(self, id: str, kind: str, timeout: float, in_flight_max: int, waiting_max: int) -> AppendPipeline:
-        """Create a connection to a server, for one kind of request."""
-        return AppendPipeline(
-            f"Raft {kind} to {id}",
+    def _new_peer(self, id: str) -> RaftPeer:
+        return RaftPeer(
+            id,
             dial=self._dial,
             clock=self.clock,
             encode=self._encoder.encode,
             on_response=partial(self._on_response, id),
-            lost=partial(self._on_lost, id) if kind == "entries" else lambda: None,
-            timeout=timeout,
-            in_flight_max=in_flight_max,
-            waiting_max=waiting_max,
+            lost=partial(self._on_lost, id),
+            heartbeat_timeout=self.heartbeat_timeout,
+            metrics=self.metrics,
         )
 
-    def _on_response(self, id: str, request: Message, response: RaftResponse, seconds: float) -> None:
-        peer = self._peers.get(id)
-        if peer is not None and isinstance(request, AppendEntries):
-            peer.record_response(request, seconds)
+    def _on_response(self, id: str, request: Message, response: RaftResponse) -> None:
         consensus = self.consensus
         if consensus is None:
             return
@@ -271,7 +218,7 @@ class RaftTransport:
             self._encoder.encode(message),
             stream,
             clock=self.clock,
-            timeout=self.timeout,
+            timeout=TIMEOUT_SECONDS,
             on_response=on_response,
             ended=self._sendings.discard,
         )
