@@ -12,10 +12,11 @@ from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.errors import CallLost
-from txconsul.grpc.channel import PING_SECONDS, SILENCE_SECONDS, WINDOW, Channel, StreamingCall
+from txconsul.grpc.channel import WINDOW, Channel, StreamingCall
 from txconsul.grpc.framing import UNKNOWN, CallFailed, frame_message, status_and_message
 from txconsul.grpc.metrics import GRPCClientMetrics
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.link_limits import IDLE_PING_SECONDS, LOST_SECONDS, QUIET_SECONDS
 
 
 class Collector:
@@ -112,18 +113,32 @@ class ChannelTests(SynchronousTestCase):
         """A silent connection gets a ping. Without a response, its calls fail."""
         _, listener = self.call()
         self.exchange()
-        self.clock.advance(SILENCE_SECONDS)
+        self.clock.advance(IDLE_PING_SECONDS)
         self.assertIn(PingReceived, map(type, self.exchange()))
-        self.clock.advance(SILENCE_SECONDS)
+        self.clock.advance(IDLE_PING_SECONDS)
         self.assertEqual(self.closed, [])
-        self.clock.advance(PING_SECONDS)
+        self.clock.advance(LOST_SECONDS)
         self.assertEqual((self.closed, [*map(type, listener.errors)]), ([self.channel], [CallLost]))
         self.assertEqual(self.clock.getDelayedCalls(), [])
+
+    def test_earlyPing(self) -> None:
+        """A call without a response gets a ping soon. The next early one needs a message, as Consul demands."""
+
+        def is_pinged() -> bool:
+            self.channel.call("/test/List", "server", b"", Collector())
+            self.clock.advance(QUIET_SECONDS)
+            return PingReceived in map(type, self.exchange())
+
+        call, _ = self.call()
+        self.assertEqual([is_pinged(), is_pinged()], [True, False])
+        self.server.send_data(call.number, frame_message(b""))
+        self.exchange()
+        self.assertTrue(is_pinged())
 
     def test_unused(self) -> None:
         """A connection without calls is closed, and gets no ping."""
         self.exchange()
-        self.clock.advance(SILENCE_SECONDS)
+        self.clock.advance(IDLE_PING_SECONDS)
         self.assertEqual((self.closed, self.transport.value()), ([self.channel], b""))
 
     def test_goAway(self) -> None:

@@ -13,19 +13,16 @@ from typing import Protocol
 
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.protocol import connectionDone
-from twisted.protocols.policies import TimeoutMixin
 from twisted.python.failure import Failure
 
-from txconsul.errors import CallLost, PeerMisbehaved
+from txconsul.errors import CallLost, PeerMisbehaved, ServerUnreachable
 from txconsul.grpc import http2
 from txconsul.grpc.framing import CallFailed, Incoming, MessageReceiver, frame_message, status_and_message
 from txconsul.grpc.http2 import HTTP2Protocol, HTTP2Stream, encode_headers
 from txconsul.grpc.metrics import GRPCClientMetrics
+from txconsul.grpc.pings import PingTimer
+from txconsul.net.link_limits import QUIET_SECONDS
 
-#: Seconds without data after which a ping is sent, and seconds for its response, as in Consul. A connection without
-#: calls is closed instead: Consul's servers accept no pings on it.
-SILENCE_SECONDS = 30.0
-PING_SECONDS = 10.0
 #: The most received bytes that are not handled yet.
 WINDOW = 1 << 18
 
@@ -181,7 +178,7 @@ class ClientConnection(HTTP2Protocol[StreamingCall]):
         return True
 
 
-class Channel(TimeoutMixin, ClientConnection):
+class Channel(ClientConnection):
     """A lasting connection to a server of the cluster, with pings and metrics."""
 
     def __init__(self, clock: IReactorTime, metrics: GRPCClientMetrics, closed: Callable[[Channel], object]) -> None:
@@ -189,11 +186,14 @@ class Channel(TimeoutMixin, ClientConnection):
         super().__init__(WINDOW)
         self._metrics = metrics
         self._closed: Callable[[Channel], object] | None = closed
-        self._ping_sent = False
-        self.callLater = clock.callLater  # type: ignore[assignment, method-assign]
+        self._pings = PingTimer(clock, self._ping, self._on_silence)
+        #: Consul's servers close a connection after three early pings without a message in between.
+        self._may_ping_early = True
 
     def send_headers(self, stream: StreamingCall, headers: bytes, *, is_last: bool = False) -> None:
         self._metrics.requested()
+        if self._may_ping_early:
+            self._pings.ping_within(QUIET_SECONDS)
         super().send_headers(stream, headers, is_last=is_last)
 
     def abort(self, error: BaseException) -> None:
@@ -201,7 +201,7 @@ class Channel(TimeoutMixin, ClientConnection):
         if closed is None:
             return
         self.accepts_calls = False
-        self.setTimeout(None)
+        self._pings.close()
         closed(self)
         if self.connected:
             self.connected = False
@@ -216,32 +216,39 @@ class Channel(TimeoutMixin, ClientConnection):
             self.transport.abortConnection()
             return
         self._metrics.opened()
-        self.setTimeout(SILENCE_SECONDS)
+        self._pings.on_data()
+        self._pings.ping_within(QUIET_SECONDS)
         self.flush()
 
     def dataReceived(self, data: bytes) -> None:
         if self.connected:
-            self._ping_sent = False
-            self.setTimeout(SILENCE_SECONDS)
+            self._pings.on_data()
             super().dataReceived(data)
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:
         self.abort(CallLost(f"the connection was lost: {reason.getErrorMessage()}"))
 
-    def timeoutConnection(self) -> None:
-        """See L{TimeoutMixin}."""
-        if self._ping_sent or not self.streams:
-            self.abort(CallLost("the server does not respond"))
-        else:
-            self.probe()
+    def on_data(self, stream: StreamingCall, data: bytes, size: int) -> None:
+        self._may_ping_early = True
+        stream.incoming.feed(data, size)
 
     def probe(self) -> None:
         """Send a ping now, if there are calls and no ping is on its way."""
-        if self.connected and self.streams and not self._ping_sent:
-            self._ping_sent = True
-            self.setTimeout(PING_SECONDS)
+        if self.connected and self.streams:
+            self._pings.ping_within(0.0)
+
+    def _ping(self) -> None:
+        """Send a ping. A connection without calls is closed instead: Consul's servers accept no pings on it."""
+        if not self.streams:
+            self._on_silence()
+        elif self.connected:
+            if self._pings.is_early:
+                self._may_ping_early = False
             self.send_ping()
             self.flush()
+
+    def _on_silence(self) -> None:
+        self.abort((CallLost if self.connected else ServerUnreachable)("the server does not respond"))
 
     def on_going_away(self, code: int, last_number: int) -> None:
         """Abort all calls. Subscriptions would never end by themselves."""

@@ -6,7 +6,7 @@ import weakref
 from collections.abc import Callable, Iterable
 
 from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IPushProducer
+from twisted.internet.interfaces import IPushProducer, IReactorTime
 from twisted.internet.protocol import connectionDone
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -15,10 +15,15 @@ from txconsul.errors import CallLost
 from txconsul.grpc import http2
 from txconsul.grpc.channel import ClientConnection, StreamingCall
 from txconsul.grpc.framing import CallFailed, Conversation, frame_message
+from txconsul.grpc.pings import PingTimer
 from txconsul.grpc.server import REQUEST_BYTES_MAX, StatusCode
 from txconsul.net.dialing import as_go_error
 
-__all__ = ["CallFailed", "SingleCall", "SinglePing", "UnaryConversation"]
+__all__ = ["CallFailed", "LastingCall", "SingleCall", "SinglePing", "UnaryConversation"]
+
+#: With this header, a server allows a ping after L{FREQUENT_PING_SECONDS} without data.
+FREQUENT_PINGS = "txconsul-frequent-pings"
+FREQUENT_PING_SECONDS = 3.0
 
 
 class _SingleUse(ClientConnection):
@@ -150,6 +155,43 @@ class SingleCall(_SingleUse):
         if conversation is not None:
             conversation.stop()
             self.transport.unregisterProducer()
+        super()._disconnect()
+
+
+class LastingCall(SingleCall):
+    """A call without an end. It fails when its connection is silent."""
+
+    _pings: PingTimer
+
+    def __init__(
+        self, path: str, authority: str, converse: Callable[[SingleCall], Conversation], clock: IReactorTime
+    ) -> None:
+        super().__init__(path, authority, converse)
+        self._clock = clock
+
+    def connectionMade(self) -> None:
+        self._pings = PingTimer(self._clock, self._ping, self._on_silence)
+        self._pings.on_data()
+        super().connectionMade()
+
+    def dataReceived(self, data: bytes) -> None:
+        super().dataReceived(data)
+        if FREQUENT_PINGS.encode() in self.headers:
+            self._pings.interval = FREQUENT_PING_SECONDS
+        if self.connected:
+            self._pings.on_data()
+
+    def _ping(self) -> None:
+        self.send_ping()
+        self.flush()
+
+    def _on_silence(self) -> None:
+        self.abort(CallLost("the peer does not respond"))
+        self.transport.abortConnection()
+
+    def _disconnect(self) -> None:
+        if self.connected:
+            self._pings.close()
         super()._disconnect()
 
 

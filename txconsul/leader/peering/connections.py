@@ -19,7 +19,7 @@ from twisted.internet.interfaces import IReactorTime
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.codec.peer_stream import decode, encode
 from txconsul.errors import BadRequest, PermissionDenied, Unavailable
-from txconsul.grpc.client import SingleCall, UnaryConversation
+from txconsul.grpc.client import FREQUENT_PINGS, LastingCall, SingleCall, UnaryConversation
 from txconsul.grpc.server import REQUEST_BYTES_MAX, Aborted, Misplaced, ServerCall
 from txconsul.leader.peering.addresses import DIAL_KEYS, dial_addresses
 from txconsul.leader.peering.dialing import PeerDialer
@@ -201,7 +201,7 @@ class Peers(StateWatcher):
             exchange.send_first(encode(ReplicationMessage(open=open_message)))
             return exchange
 
-        call = SingleCall(STREAM, peering.peer_server_name or address, create_exchange)
+        call = LastingCall(STREAM, peering.peer_server_name or address, create_exchange, self._clock)
         await self.dial(address, peering, call)
         await call.ended
 
@@ -229,6 +229,7 @@ class Peers(StateWatcher):
         """
         if not self.running:
             raise Misplaced("cannot establish a peering stream on a follower node")
+        stream.headers = ((FREQUENT_PINGS, "true"),)
         return _Caller(self, stream)
 
     async def admit(self, open_message: Open | None, stream: ServerCall) -> PeerStream:

@@ -22,6 +22,7 @@ from txconsul.grpc.client import CallFailed
 from txconsul.grpc.server import StatusCode
 from txconsul.leader.peering.addresses import DialAddresses
 from txconsul.leader.peering.stream import PeerStatus
+from txconsul.net.link_limits import LOST_SECONDS
 
 #: The pauses after all addresses have failed.
 RETRY = Backoff(2.0, 64.0)
@@ -137,8 +138,9 @@ class PeerDialer:
                 outcomes = await self._call_each(self._addresses.direct, is_direct=True)
             if _Outcome.STREAMED in outcomes:
                 follower_rounds = 0
-                if self._clock.seconds() - started > RETRY.longest:
-                    failures = 0
+                if self._clock.seconds() - started > LOST_SECONDS:  # no quick failure, so a new call may work at once
+                    failures, may_bypass = 0, False
+                    continue
             if outcomes - {_Outcome.UNREACHABLE} == {_Outcome.FOLLOWER}:
                 follower_rounds += 1
                 pause = FOLLOWER_RETRY.pause(follower_rounds - FOLLOWER_ROUNDS)
