@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from random import Random
 
+from msgspec.structs import replace
 from twisted.internet.defer import CancelledError
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -88,6 +89,24 @@ class GossipInMemoryTests(SynchronousTestCase):
         stopped = pools[0].force_leave("c")
         pools[0].stopService()
         self.failureResultOf(stopped, CancelledError)
+
+    def test_thinLink(self) -> None:
+        """The exchange of a large state may take longer than the timeout of a stream."""
+        first = self.pools(1)[0]
+        for number in range(400):
+            first.core.event("e", Random(number).randbytes(400), self.clock.seconds())
+        self.clock.advance(1)
+        self.wire.limit(["a"], ["far"], 0.22, 0.3)
+        settings = Settings(timing=replace(LAN, stream_timeout=3.0))
+        options = {"host": "10.0.2.1", "port": 8301, "random": Random(1)}
+        far = GossipPool(self.wire.host("far", "10.0.2.1"), "far", settings=settings, **options)
+        self.successResultOf(far.open())
+        joining = far.join(*first.address)
+        self.clock.advance(4)
+        self.assertNoResult(joining)
+        self.clock.advance(20)
+        self.successResultOf(joining)
+        self.successResultOf(far.stopService())
 
     def test_rejoinPastSilentMembers(self) -> None:
         """A restarted node does not wait for the timeout of each silent member in its snapshot."""

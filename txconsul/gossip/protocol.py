@@ -25,6 +25,7 @@ from txconsul.language.ip_addresses import unmapped
 from txconsul.net.dial_errors import dial_error
 from txconsul.net.dialing import DialTarget, factory_for
 from txconsul.net.interfaces import IStreamTransport
+from txconsul.net.link_limits import SLOWEST_RATE
 from txconsul.net.remote_address import format_address
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.steps import Steps
@@ -41,6 +42,8 @@ if TYPE_CHECKING:
 _PORT_TRIES = 10
 #: Incoming streams that may be open at a time: memberlist's limit of push/pull exchanges.
 STREAMS_MAX = 128
+#: The most seconds that a stream gets for its bytes, in addition to its timeout.
+EXTRA_SECONDS_MAX = 60.0
 #: The most addresses in C{refused_by}.
 REFUSALS_MAX = 8
 
@@ -334,13 +337,14 @@ class GossipStream(TimeoutMixin, Protocol):
     transport: IStreamTransport
 
     def __init__(self, owner: GossipProtocol, seconds: float) -> None:
-        """@param seconds: how long it may take."""
+        """@param seconds: how long it may take, beside the time for its bytes."""
         self._owner = owner
         self._reader = StreamReader(owner.wrapping)
-        self._received = 0
+        self._received = self._bytes = 0
         #: A long message has arrived completely, and is being decoded.
         self._is_reading = False
         self.callLater = owner.clock.callLater  # type: ignore[assignment, method-assign]
+        self._deadline = owner.clock.seconds() + seconds
         self.setTimeout(seconds)
 
     def connectionMade(self) -> None:
@@ -357,6 +361,7 @@ class GossipStream(TimeoutMixin, Protocol):
         @raise BadGossip: see L{StreamReader.feed}.
         """
         self._received += len(data)
+        self._allow_time_for(data)
         self._is_reading = True
         try:
             message = yield from self._reader.feed(data)
@@ -365,6 +370,19 @@ class GossipStream(TimeoutMixin, Protocol):
         if type(message) is PushPull:
             self._owner.state_bytes["remote"] = self._received
         return message
+
+    def write(self, message: StreamMessage) -> Steps[None]:
+        """Send a message."""
+        data = yield from self._owner.encode(message)
+        self._allow_time_for(data)
+        self.transport.write(data)
+
+    def _allow_time_for(self, data: bytes) -> None:
+        """Extend the time limit, since the state of a large pool takes long on a thin link."""
+        self._bytes += len(data)
+        if self._bytes > SLOWEST_RATE and self.timeOut is not None:
+            extra = min(self._bytes / SLOWEST_RATE, EXTRA_SECONDS_MAX)
+            self.setTimeout(max(0.0, self._deadline + extra - self._owner.clock.seconds()))
 
     def timeoutConnection(self) -> None:
         self.abandon()
@@ -401,7 +419,7 @@ class IncomingStream(GossipStream):
             response = ErrorMessage(error=str(error))
         self._is_served = True
         if response is not None:
-            self.transport.write((yield from self._owner.encode(response)))
+            yield from self.write(response)
         self.transport.loseConnection()
 
 
@@ -437,10 +455,7 @@ class OutgoingStream(GossipStream):
             self.transport.abortConnection()
             return
         self._owner.counts["tcp.connect"] += 1
-        self._owner.run(self._send_request())
-
-    def _send_request(self) -> Steps[None]:
-        self.transport.write((yield from self._owner.encode(self._request.message)))
+        self._owner.run(self.write(self._request.message))
 
     def dataReceived(self, data: bytes) -> None:
         if not self._ended and not self._is_reading:
