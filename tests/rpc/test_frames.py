@@ -10,6 +10,7 @@ from typing import Any
 from twisted.internet.defer import CancelledError, Deferred
 
 from tests.rpc.wire import PEER, Raw, WireCase
+from txconsul.codec import gomsgpack
 from txconsul.errors import CallLost, CallTimedOut, PeerMisbehaved, RemoteError, ServerUnreachable, TakesTooLong
 from txconsul.rpc import frame_server, frames
 from txconsul.rpc.frame_server import SILENT_SECONDS_MAX, serve_frames
@@ -172,6 +173,31 @@ class CallTests(FrameCase):
         self.until(lambda: waiting.called, 41.0)
         self.failureResultOf(waiting, CallLost)
         self.tearDown = lambda: None  # type: ignore[method-assign]  # a killed server releases nothing
+
+    def test_slowReply(self) -> None:
+        """A reply that is still arriving outlasts the timeout, and one that has stopped does not."""
+        self.wire.limit([self.server.name], set(self.wire.hosts) - {self.server.name}, 2, 0.3)
+        count = 4_000_000 // len(PIECE)
+        for framed in (True, False):
+            body = gomsgpack.pack(PIECE * count)
+            response = self.pool.call(PEER, "Test.Wait", b"\xc0", 3.0, framed)
+            self.settle(1.5)
+            self.waiting.pop().callback(body)
+            self.until(lambda response=response: response.called, 60.0)
+            self.assertEqual(len(self.successResultOf(response)), len(body))
+        response = self.send("Test.Large", b"%d" % count, 3.0)
+        self.settle(2.0)
+        self.patch(frames, "MORE", frames.CANCEL)
+        self.settle(25.0)
+        self.failureResultOf(response, CallTimedOut)
+
+    def test_slowUpload(self) -> None:
+        """Calls that get no reply do not make a connection silent while they are on their way."""
+        self.wire.limit([self.server.name], set(self.wire.hosts) - {self.server.name}, 2, 0.3)
+        calls = [self.send("Test.Wait", bytes(10_000)).addErrback(lambda _: None) for _ in range(200)]
+        while len(self.waiting) < len(calls):
+            self.settle(1.0)
+            self.assertGreater(self.pool.links[0].received_at, self.clock.seconds() - 1.0)
 
     def test_longReplies(self) -> None:
         """They arrive completely, and a short reply does not wait for them."""

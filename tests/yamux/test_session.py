@@ -373,7 +373,7 @@ class SessionTests(SynchronousTestCase):
     """The whole session."""
 
     def test_keepalive(self) -> None:
-        """A ping is sent every 30 s; without a response within 10 s, the session ends."""
+        """A ping follows 30 s without data; without any data within 10 s, the session ends."""
         client, server = pair()
         self.assertEqual(client.session.next_deadline(), 30.0)
         client.session.wake(30.0)
@@ -383,9 +383,10 @@ class SessionTests(SynchronousTestCase):
         client.session.receive(server.feed(asked), 31.0)
         self.assertEqual(client.session.next_deadline(), 61.0)
         client.session.wake(61.0)
-        client.session.receive(frame(PING, ACK, 0, 1), 62.0)
-        self.assertEqual(client.session.next_deadline(), 71.0)
-        client.session.wake(71.0)
+        client.session.receive(frame(PING, SYN, 0, 7), 62.0)
+        self.assertEqual(client.session.next_deadline(), 92.0)
+        client.session.wake(92.0)
+        client.session.wake(102.0)
         client.drain()
         self.assertEqual(client.closed, "no response to a keepalive ping")
 

@@ -6,7 +6,6 @@ Nearly all calls end long before their timeout, so adding and removing one must 
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 from itertools import count
 from typing import Protocol
@@ -26,8 +25,8 @@ class Timed(Protocol):
     def over(self) -> bool:
         """Whether the timeout does not matter any more."""
 
-    def on_timeout(self) -> None:
-        """Called when the timeout has expired."""
+    def on_timeout(self) -> float | None:
+        """Called when the timeout has expired. It may return the seconds of another one."""
 
 
 class CallDeadlines:
@@ -60,11 +59,12 @@ class CallDeadlines:
     def _expire(self) -> None:
         now = self._clock.seconds()
         heap = self._heap
-        due: list[Callable[[], None]] = []
+        due: list[Timed] = []
         while heap and (heap[0][0] <= now or heap[0][2].over):
             timed = heappop(heap)[2]
             if not timed.over:
-                due.append(timed.on_timeout)
+                due.append(timed)
         self._alarm.set(heap[0][0] if heap else None)
-        for expire in due:
-            expire()
+        for timed in due:
+            if (seconds := timed.on_timeout()) and not timed.over:
+                self.add(timed, seconds)

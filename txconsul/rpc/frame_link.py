@@ -17,6 +17,8 @@ from txconsul.yamux.session import KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT
 
 #: A longer reply is returned as a C{memoryview}. A copy of this size takes up to two milliseconds.
 _COPIED_BYTES_MAX = 1 << 20
+#: A ping follows so many bytes of calls. So a slow link shows its progress, even with only blocking queries.
+_BYTES_PER_PING = 1 << 16
 
 
 class FrameLink(Link):
@@ -31,6 +33,7 @@ class FrameLink(Link):
         self._calls: dict[int, PendingCall] = {}
         #: What was received of long replies.
         self._pieces: dict[int, bytearray] = {}
+        self._bytes_since_ping = 0
 
     def connect(self) -> None:
         self._dial(FirstByte.FRAMES, self._connection)
@@ -40,15 +43,20 @@ class FrameLink(Link):
         pending_call.holder = self
         self._calls[pending_call.sequence] = pending_call
         self._connection.send(CALL, pending_call.sequence, b"%b %b" % (pending_call.method.encode(), pending_call.body))
+        self._connection.has_called = True
+        self._bytes_since_ping += len(pending_call.body)
+        if self._bytes_since_ping > _BYTES_PER_PING:
+            self._send_ping()
 
     def _sent_calls(self) -> Iterable[PendingCall]:
         return self._calls.values()
 
     def _send_ping(self) -> None:
+        self._bytes_since_ping = 0
         self._connection.send(frames.PING, 0)
 
-    def _disconnect(self) -> None:
-        self._connection.close()
+    def _disconnect(self, why: str) -> None:
+        self._connection.close(why)
 
     def _discard_protocol(self) -> None:
         self._connection.discard()
@@ -79,13 +87,14 @@ class FrameLink(Link):
             self._on_piece(number, payload)
         elif kind != frames.READY:
             raise BadFrame(f"a frame of the unknown kind {kind}")
-        elif not self._is_ready:
+        elif not self.is_ready:
             self._on_ready()
 
     def _on_piece(self, number: int, piece: bytes) -> None:
         pending_call = self._calls.get(number)
         if pending_call is None:
             return
+        pending_call.is_arriving = True
         body = self._pieces.setdefault(number, bytearray())
         confirmed_steps = len(body) // WINDOW_STEP
         body += piece
@@ -118,13 +127,18 @@ def _fail_in_steps(calls: Iterable[PendingCall], why: str) -> Steps[None]:
 
 
 class _ClientConnection(FrameConnection):
-    """The client's side of a connection. It sends pings, and accepts any data as their response."""
+    """
+    The client's side of a connection. It sends pings, and accepts any data as their response.
+
+    @ivar has_called: a call was sent since the last keepalive. If data has arrived too, no ping is needed.
+    """
 
     def __init__(
         self, clock: IReactorTime, on_frame: Callable[[int, int, bytes], None], on_closed: Callable[[str], None]
     ) -> None:
         super().__init__(clock)
         self.on_frame = on_frame  # type: ignore[method-assign, assignment]
+        self.has_called = False
         self._closed = on_closed
         self._keepalive = Alarm(clock, self._on_keepalive)
         #: When the last ping was sent, until its timeout.
@@ -145,7 +159,10 @@ class _ClientConnection(FrameConnection):
         del self.on_frame, self._closed
 
     def _on_keepalive(self) -> None:
-        if self._pinged_at is None:
+        has_called, self.has_called = self.has_called, False
+        if self._pinged_at is None and has_called and self.received_at > self._seconds() - KEEPALIVE_INTERVAL:
+            self._keepalive.set(self.received_at + KEEPALIVE_INTERVAL)
+        elif self._pinged_at is None:
             self._pinged_at = self._seconds()
             self._keepalive.start(KEEPALIVE_TIMEOUT)
             self.send(frames.PING, 0)

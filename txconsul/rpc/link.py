@@ -17,12 +17,18 @@ from twisted.python.failure import Failure
 
 from txconsul.driver import Alarm, TimeSlicer
 from txconsul.errors import CallLost, CallTimedOut, ServerUnreachable, TxconsulError
+from txconsul.net.link_limits import LOST_SECONDS, SLOWEST_RATE
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.server_port_protocols import FirstByte
-from txconsul.rpc.silence import SilenceTimer, Stage
+from txconsul.rpc.silence import SLOW_SECONDS, STALLED_SECONDS, SilenceTimer, Stage
 
 #: The server, whether the connection has frames, and whether it is the second one.
 LinkKey = tuple[Peer, bool, bool]
+
+#: Seconds after a ping until a connection is closed if no other one to its server works either.
+SILENT_SERVER_SECONDS = 20.0
+#: A call's timeout is extended by so many seconds, again and again, while parts of its response arrive.
+PROGRESS_SECONDS = 10.0
 
 _NOT_CONNECTED = "failed to get conn: i/o timeout"
 
@@ -59,15 +65,16 @@ class PendingCall:
     @ivar response: the Deferred that the caller has.
     @ivar holder: is notified when the call is cancelled or times out.
     @ivar sequence: its number on the wire.
+    @ivar is_arriving: a part of its response has arrived since its last timeout.
     """
 
-    __slots__ = ("body", "holder", "method", "over", "response", "sequence")
+    __slots__ = ("body", "holder", "is_arriving", "method", "over", "response", "sequence")
 
     def __init__(self, method: str, body: bytes, sequence: int) -> None:
         self.method = method
         self.body = body
         self.sequence = sequence
-        self.over = False
+        self.over = self.is_arriving = False
         self.holder: CallHolder | None = None
         self.response: Deferred[bytes] = Deferred(self._on_cancelled)
 
@@ -88,9 +95,13 @@ class PendingCall:
             response, self.response = self.response, Deferred(self._on_cancelled)
             response.errback(Failure(CallStalled(self.response)))
 
-    def on_timeout(self) -> None:
+    def on_timeout(self) -> float | None:
+        if self.is_arriving:
+            self.is_arriving = False
+            return PROGRESS_SECONDS
         sent = self._give_up()
         self.fail(CallTimedOut() if sent else ServerUnreachable(_NOT_CONNECTED))
+        return None
 
     def _on_cancelled(self, _: Deferred[bytes]) -> None:
         self._give_up()
@@ -149,6 +160,9 @@ class LinkPool(Protocol):
     def link(self, key: LinkKey) -> Link:
         """Return the connection that accepts new calls."""
 
+    def links_to(self, peer: Peer) -> list[Link]:
+        """Return all connections to a server."""
+
     def mark_retired(self, link: Link) -> None:
         """Send no new calls on a connection."""
 
@@ -163,6 +177,8 @@ class Link(ABC):
     @ivar key: its key in the pool.
     @ivar peer: the server.
     @ivar active: the number of calls that were sent and have not ended.
+    @ivar is_ready: it is established.
+    @ivar is_retired: it gets no new calls.
     """
 
     _receiver: Receiver
@@ -172,9 +188,9 @@ class Link(ABC):
         self.peer = key[0]
         self.active = 0
         self._pool = pool
-        self._is_ready = False
+        self.is_ready = False
         self._over = False
-        self._retired = False
+        self.is_retired = False
         self._waiting = _WaitingCalls()
         self._idle_alarm = Alarm(pool.clock, self._check_idle)
         self._connecting: Deferred[None] | None = None
@@ -205,7 +221,7 @@ class Link(ABC):
         """Send a ping on a connection that is ready."""
 
     @abstractmethod
-    def _disconnect(self) -> None:
+    def _disconnect(self, why: str) -> None:
         """Close the open connection, and call L{_on_closed}."""
 
     @abstractmethod
@@ -217,7 +233,7 @@ class Link(ABC):
         self._last_call = pending_call
         if not self._is_watched:
             self._watch()
-        if self._is_ready:
+        if self.is_ready:
             self._transmit(pending_call)
         elif self._over:
             pending_call.fail(ServerUnreachable(self._problem))
@@ -226,21 +242,21 @@ class Link(ABC):
 
     def retire(self) -> None:
         """Accept no new calls, and close after the last pending one."""
-        if self._retired or self._over:
+        if self.is_retired or self._over:
             return
-        self._retired = True
+        self.is_retired = True
         self._pool.mark_retired(self)
         if not self._has_calls():
             self.close()
 
-    def close(self) -> None:
-        """Close the connection now; pending calls fail."""
+    def close(self, why: str = "") -> None:
+        """Close the connection now; pending calls fail. @param why: the problem, if there is one."""
         if self._over:
             return
-        if self._connecting is not None and not self._is_ready:
+        if self._connecting is not None and not self.is_ready:
             self._connecting.cancel()
         else:
-            self._disconnect()
+            self._disconnect(why)
 
     # ---- silence ----
 
@@ -258,11 +274,13 @@ class Link(ABC):
             self._is_watched = True
             self._silence.probe()
 
-    def is_behind(self, other: Link) -> bool:
+    def is_behind(self) -> bool:
         """Whether another link to the server has got further since this one's ping."""
         since = self._silence.pinged_at
-        return other is not self and (
+        return any(
             other.received_at > since or (self._connected_at == -inf and other._connected_at > since)
+            for other in self._pool.links_to(self.peer)
+            if other is not self
         )
 
     def replace(self, resends: bool) -> None:
@@ -281,7 +299,7 @@ class Link(ABC):
 
     def interrupt_calls(self) -> None:
         """Calls that were not sent fail. The others get L{CallStalled}, in slices, since there may be thousands."""
-        sent = [*(self._sent_calls() if self._is_ready else ()), *self._operations.calls]
+        sent = [*(self._sent_calls() if self.is_ready else ()), *self._operations.calls]
         self.fail_unsent_calls()
         TimeSlicer(self._pool.clock).run(map(PendingCall.interrupt, sent))
 
@@ -307,7 +325,7 @@ class Link(ABC):
     def ping(self) -> None:
         self._last_call = None
         self._receiver.on_next_data = self._on_ping_response
-        if self._is_ready:
+        if self.is_ready:
             self._send_ping()
 
     def on_stage(self, stage: Stage) -> None:
@@ -315,10 +333,18 @@ class Link(ABC):
             self._monitor.on_stalled(self)
         elif stage is Stage.IDLE:
             self._is_watched, self._last_call = False, None
-            if self._retired and not self._has_calls():
+            if self.is_retired and not self._has_calls():
                 self.close()
         elif not self._silence.is_probe:
             self._monitor.on_slow(self)
+
+    def on_still_stalled(self, seconds: float) -> None:
+        """Close the connection in the end. Its ping may wait behind a large request, which gets the time it needs."""
+        limit = LOST_SECONDS if self.is_behind() else SILENT_SERVER_SECONDS
+        overdue = SLOW_SECONDS + STALLED_SECONDS + seconds - limit
+        sent = self._sent_calls() if self.is_ready else ()
+        if overdue >= 0 and all(len(one.body) // SLOWEST_RATE <= overdue for one in sent):
+            self.close("no response to a ping")
 
     @property
     def _monitor(self) -> LinkMonitor:
@@ -366,7 +392,7 @@ class Link(ABC):
     def _on_ready(self) -> None:
         if self._over:
             return
-        self._is_ready = True
+        self.is_ready = True
         if self._receiver.on_next_data is not None:
             self._send_ping()
         for pending_call in self._waiting.take():
@@ -381,7 +407,7 @@ class Link(ABC):
             self._on_idle()
 
     def _on_idle(self) -> None:
-        if self._retired:
+        if self.is_retired:
             if not self._operations.calls:
                 self.close()
         elif not self._over:
@@ -410,7 +436,7 @@ class Link(ABC):
         self._over = self._is_watched = True
         self._last_call = self._receiver.on_next_data = None
         self._problem = problem
-        self._is_ready = False
+        self.is_ready = False
         self._idle_alarm.close()
         self._pool.remove(self)
         for pending_call in self._waiting.take():

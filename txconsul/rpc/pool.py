@@ -90,7 +90,7 @@ class ConnectionPool:
         Call a method.
 
         @param body: the encoded request.
-        @param timeout: in seconds, including the connection.
+        @param timeout: in seconds, including the connection. It is extended while a long response arrives.
         @param framed: send it in a frame. The server must have announced L{frames<txconsul.rpc.frames>}, and the body
             must fit into one.
         @return: a Deferred of the response's body. For its failures, see the module. Cancelling it aborts the call.
@@ -126,9 +126,14 @@ class ConnectionPool:
         for link in [*self._links.values()]:
             link.probe()
 
+    @property
+    def links(self) -> list[Link]:
+        """All connections."""
+        return [*self._links.values(), *self._retired]
+
     def links_to(self, peer: Peer) -> list[Link]:
         """All connections to a server."""
-        return [link for link in (*self._links.values(), *self._retired) if link.peer == peer]
+        return [link for link in self.links if link.peer == peer]
 
     @property
     def peers(self) -> list[Peer]:

@@ -8,6 +8,9 @@ ping. In larger clusters this happens less often, since all agents send these pi
 Writes go to a voter, so that a slow read replica does not delay them. Reads go to the first server that can serve them
 from its own state. L{Suspected<txconsul.rpc.suspicion>} servers are skipped.
 
+A server may lack a path to another datacenter, or to the leader. Then only the requests that need this path go to the
+next server, so a datacenter that is down or mistyped changes nothing for the others.
+
 Source: Consul's documentation of its architecture; its numbers for the time between two shuffles.
 """
 
@@ -29,6 +32,8 @@ REBALANCE_JITTER_SECONDS = 60.0
 SECONDS_PER_NODE = 1 / 64
 #: Seconds without reads for a server that has failed.
 SKIP = Backoff(2.0, 120.0)
+#: The most destinations with a server of their own. Requests can name any datacenter.
+ALTERNATIVES_MAX = 64
 
 
 class RoutableServer(Protocol):
@@ -59,9 +64,21 @@ class RoutableServer(Protocol):
         """The features that it announces."""
 
 
+class CallDestination(NamedTuple):
+    """
+    Where a server must pass a request on to.
+
+    @ivar datacenter: the other datacenter that the request names.
+    @ivar method: without one, its method. Servers send some methods to the leader, and some to the primary datacenter.
+    """
+
+    datacenter: str = ""
+    method: str = ""
+
+
 class PingServer(NamedTuple):
     """
-    Output: ping a server, and pass the result to L{Router.pinged}.
+    Output: ask a server whether it has a leader, and pass the result to L{Router.pinged}.
 
     @ivar number: identifies the ping.
     """
@@ -124,6 +141,7 @@ class Router:
 
     @ivar own: this agent's name in each pool, if it is a server. It needs no ping.
     @ivar suspected: the servers that do not respond, by datacenter and address.
+    @ivar alternatives: by destination, the server of this datacenter to use since another had no path there.
     @ivar seconds: the clock.
     """
 
@@ -133,6 +151,7 @@ class Router:
         """@param seconds: the clock of the arguments C{now}."""
         self.seconds = seconds
         self.suspected: dict[tuple[str, str], RoutableServer] = {}
+        self.alternatives: dict[CallDestination, RoutableServer] = {}
         #: The servers of this datacenter that have failed: until when they get no reads, and for how long.
         self._skipped: dict[str, tuple[float, int]] = {}
         self.datacenter = datacenter
@@ -154,6 +173,7 @@ class Router:
             del self._by_address[known.address]
         if known is not None:
             self.clear_suspicion(known)
+            self._drop_alternative(known)
         self._skipped.pop(server.name, None)
         if is_present:
             self._schedule_first_rebalance(self._local, now)
@@ -187,9 +207,31 @@ class Router:
         local = self._by_address.get(server.address)
         if local is not None and local.name == server.name:  # its name in the WAN pool would never be removed
             self._skip(server.name)
+            self._drop_alternative(server)
         area = self._wide.get(server.datacenter)
         if area is not None:
             area.failed(server.name)
+
+    def prefer(self, better: RoutableServer, instead_of: RoutableServer) -> None:
+        """Move one server of a datacenter to the front, and another to the end."""
+        self.failed(instead_of)
+        self._skipped.pop(better.name, None)
+        for area in self._areas():
+            area.servers.sort(key=lambda server: (server.name != better.name, server.name == instead_of.name))
+
+    def has_no_path(self, server: RoutableServer, destination: CallDestination) -> None:
+        """A server of this datacenter could not pass a request on: choose the next one for that destination."""
+        if self.alternatives.get(destination, server).name != server.name:  # concurrent failures count once
+            return
+        self.alternatives.pop(destination, None)
+        others = [one for one in self._local.servers if one.name != server.name and not self.is_suspected(one)]
+        if others:
+            self.alternatives[destination] = min(others, key=lambda one: (one.name < server.name, one.name))
+        if len(self.alternatives) > ALTERNATIVES_MAX:
+            del self.alternatives[next(iter(self.alternatives))]
+
+    def _drop_alternative(self, server: RoutableServer) -> None:
+        self.alternatives = {key: one for key, one in self.alternatives.items() if one.name != server.name}
 
     def suspect(self, server: RoutableServer) -> None:
         """A server is silent. It is skipped until L{clear_suspicion}."""
@@ -242,6 +284,15 @@ class Router:
             ):
                 return server
         return self.local()
+
+    def preferred(self) -> list[RoutableServer]:
+        """Return the servers of this datacenter that get the next local requests, some of them twice."""
+        others = [server for key, server in self.alternatives.items() if key.method]
+        return [self.local(), self.reader(stale=True), *others] if self._local.servers else []
+
+    def is_preferred_remote(self, server: RoutableServer) -> bool:
+        """Whether a server is in another datacenter, and gets the next requests for it."""
+        return server.datacenter != self.datacenter and self._first_unsuspected(self._wide[server.datacenter]) is server
 
     def at(self, address: str) -> RoutableServer | None:
         """Return the server of this datacenter with a Raft address; None if gossip has none."""
@@ -336,6 +387,7 @@ class Router:
         """End the search for a new order. If no server responded, the old order stays."""
         if responded and area.trying[0].name in {server.name for server in area.servers}:
             area.use_new_order()
+            self.alternatives = {key: server for key, server in self.alternatives.items() if key.datacenter}
         area.trying = []
         nodes = self._nodes["lan" if area is self._local else "wan"]
         least = REBALANCE_SECONDS + self._random.random() * REBALANCE_JITTER_SECONDS

@@ -19,14 +19,15 @@ from typing import Protocol
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.driver import Alarm
+from txconsul.net.link_limits import QUIET_SECONDS
 
-#: Seconds without data after which a ping is sent.
-QUIET_SECONDS = 1.0
 #: Seconds from the ping until the connection is slow, in addition to one round trip.
 SLOW_SECONDS = 0.5
 #: Seconds from then until it is stalled, and the round trips that are added: TCP may have to retransmit twice.
 STALLED_SECONDS = 1.5
 STALLED_ROUND_TRIPS = 4
+#: Seconds between two reports that it is still stalled.
+_REPORT_SECONDS = 1.0
 #: If the last timer is later than this, this process was stalled itself, and waits once more.
 _LATE_SECONDS = 0.25
 
@@ -60,6 +61,9 @@ class WatchedConnection(Protocol):
     def on_stage(self, stage: Stage) -> None:
         """The connection is slow or stalled, or is not watched any more."""
 
+    def on_still_stalled(self, seconds: float) -> None:
+        """The connection has been stalled for so many seconds, not counting pauses of this process."""
+
 
 class SilenceTimer:
     """
@@ -78,6 +82,7 @@ class SilenceTimer:
         self._alarm = Alarm(clock, self._on_alarm)
         self._watched_at = 0.0
         self._late_at = inf
+        self._stalled_for = 0.0
 
     @property
     def is_waiting(self) -> bool:
@@ -150,9 +155,14 @@ class SilenceTimer:
             self._late_at = now + seconds + _LATE_SECONDS
             self._enter(Stage.SLOW, seconds)
             connection.on_stage(Stage.SLOW)
+        elif self.stage is Stage.STALLED:
+            self._stalled_for += _REPORT_SECONDS
+            self._alarm.start(_REPORT_SECONDS)
+            connection.on_still_stalled(self._stalled_for)
         elif now > self._late_at:
             self._late_at = inf
             self._enter(Stage.SLOW, STALLED_SECONDS)
         else:
-            self.stage = Stage.STALLED
+            self._stalled_for = 0.0
+            self._enter(Stage.STALLED, _REPORT_SECONDS)
             connection.on_stage(Stage.STALLED)

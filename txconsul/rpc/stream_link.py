@@ -48,8 +48,8 @@ class StreamLink(Link):
     def _send_ping(self) -> None:
         self._multiplex.ping()
 
-    def _disconnect(self) -> None:
-        self._multiplex.close()
+    def _disconnect(self, why: str) -> None:
+        self._multiplex.close(why)
 
     def _discard_protocol(self) -> None:
         self._multiplex.discard()
@@ -66,7 +66,7 @@ class StreamLink(Link):
 
         @param reusable: whether the stream can be reused.
         """
-        if reusable and not self._retired and len(self._idle) < self._pool.idle_streams_max:
+        if reusable and not self.is_retired and len(self._idle) < self._pool.idle_streams_max:
             self._idle.append(stream)
         elif reusable:
             stream.end()
@@ -129,6 +129,8 @@ class _CallStream:
         if reply is None:
             if self._call is None:
                 self._on_protocol_error("a response without a request")
+            else:
+                self._call.is_arriving = True
             return
         pending_call, self._call = self._call, None
         if pending_call is None or reply.sequence != pending_call.sequence or self._reader.within:

@@ -4,18 +4,19 @@ Decide which servers are suspected, from the L{silence<txconsul.rpc.silence>} of
 A server is suspected when one of its connections is stalled and no other has received anything meanwhile. It is then
 pinged until it responds.
 
-Links between datacenters get more care than those within one, where gossip also reports a failure within seconds:
+A stalled connection gets no new calls: a firewall may have forgotten it, and after a long cut, TCP waits for up to two
+minutes before it retransmits.
 
-  - When a connection is slow, all servers of its datacenter are pinged, so that a silent datacenter is noticed at once
-    and not server by server. Its own server is pinged on a second connection, where the ping waits neither behind an
-    upload nor for a retransmission.
-  - A stalled connection gets no new calls. After a long cut, TCP waits for up to two minutes before it retransmits.
+When a connection is slow, the others to its datacenter are pinged, so that a common cause is noticed at once and not
+server by server. Between datacenters, connections are also opened for that: to each server, and a second one to this
+one, where the ping waits neither behind an upload nor for a retransmission. Within a datacenter, thousands of agents
+would do that to a server that is only busy.
 """
 
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from txconsul.driver import Alarm
@@ -39,7 +40,8 @@ _SURPRISE_SECONDS = 0.25
 
 class ServerMonitor:
     """
-    Watches the connections of a pool, and marks servers in a router; a L{LinkMonitor<txconsul.rpc.link.LinkMonitor>}.
+    Watches the connections of a pool, and marks servers in a router; a L{LinkMonitor<txconsul.rpc.link.LinkMonitor>}
+    and a L{ServerUser<txconsul.agent.requests.leader_checks.ServerUser>}.
 
     @ivar pings_while_waiting: whether pings are repeated while a call waits. A client agent sends at most one for a
         call, since servers would otherwise get one each second from every agent that has a blocking query.
@@ -69,7 +71,7 @@ class ServerMonitor:
         self._seconds = pool.clock.seconds
         self._log = ThrottledLog(pool.clock)
         self._alarm = Alarm(pool.clock, self._probe_suspected)
-        #: The last round trips to each other datacenter.
+        #: The last round trips to each datacenter.
         self._round_trips: dict[str, deque[float]] = {}
         pool.monitor = self
 
@@ -88,21 +90,43 @@ class ServerMonitor:
             Gauge("rpc.suspected_servers", counts[name], (("datacenter", name),)) for name in self._router.datacenters()
         ]
 
+    def probe_others(self, server: RoutableServer) -> None:
+        """Ping a server's connections that have calls, except the one that a new call uses."""
+        key = self._peer_of(server), FEATURE in server.flags, False
+        for link in self._pool.links_to(key[0]):
+            if link.active and (link.key != key or link.is_retired):
+                link.probe()
+
+    # ---- ServerUser ----
+
+    def servers_in_use(self) -> Iterator[RoutableServer]:
+        """Yield the servers at which calls wait, and those that get the next ones."""
+        router = self._router
+        if not self.pings_while_waiting:
+            yield from router.preferred()
+        for link in self._pool.links:
+            server = router.find(link.peer.datacenter, link.peer.address)
+            if server is not None and (link.active or router.is_preferred_remote(server)):
+                yield server
+
+    def leave(self, server: RoutableServer) -> None:
+        """Let the reads at a server go to another one. Writes stay."""
+        for link in self._pool.links_to(self._peer_of(server)):
+            link.interrupt_calls()
+
     # ---- LinkMonitor ----
 
     def round_trip(self, peer: Peer) -> float:
         """The measured round trip. Gossip's estimate is used before that, and in case the link has become slower."""
-        if not self._is_remote(peer):
-            return 0.0
         samples, server = self._round_trips.get(peer.datacenter), self._router.find(peer.datacenter, peer.address)
         seconds = min(samples or (0.0,))
-        if server is not None and (not samples or self._router.is_suspected(server)):
+        if server is not None and self._is_remote(peer) and (not samples or self._router.is_suspected(server)):
             seconds = max(seconds, self._distance_to(server) or 0.0)
         return min(seconds, ROUND_TRIP_MAX)
 
     def on_response(self, link: Link, round_trip: float | None) -> None:
         peer = link.peer
-        if round_trip is not None and self._is_remote(peer):
+        if round_trip is not None:
             samples = self._round_trips.setdefault(peer.datacenter, deque(maxlen=_SAMPLES))
             is_surprising = round_trip > min(samples, default=0.0) + _SURPRISE_SECONDS
             samples.append(round_trip)
@@ -124,11 +148,15 @@ class ServerMonitor:
             self._pool.probe((peer, framed, not is_second))
             for server in self._router.servers_of(peer.datacenter):
                 self.probe(server)
+        else:
+            for other in self._pool.links:
+                if not self._is_remote(other.peer):
+                    other.probe()
 
     def on_stalled(self, link: Link) -> None:
         peer = link.peer
         server = self._router.find(peer.datacenter, peer.address)
-        is_silent = not any(link.is_behind(other) for other in self._pool.links_to(peer))
+        is_silent = not link.is_behind()
         if is_silent and server is not None and not self._router.is_suspected(server):
             self._suspect(server, peer)
             for other in self._pool.links_to(peer) if self._is_remote(peer) else ():
@@ -136,7 +164,11 @@ class ServerMonitor:
         if self._is_remote(peer):
             link.replace(resends=not is_silent)
             link.interrupt_calls()
-        elif is_silent and (self.pings_while_waiting or not self._router.is_unreachable(peer.datacenter)):
+            return
+        if link.is_ready:  # otherwise a paused server would get a new connection from each agent again and again
+            link.retire()
+            self._pool.probe(link.key)
+        if is_silent and (self.pings_while_waiting or not self._router.is_unreachable(peer.datacenter)):
             link.interrupt_calls()  # a client agent without another server can only wait
 
     # ---- suspected servers ----

@@ -36,13 +36,13 @@ from txconsul.records.query import Context, Relayed
 from txconsul.rpc.dialer import Peer
 from txconsul.rpc.frames import BODY_BYTES_MAX, FEATURE
 from txconsul.rpc.link import CallStalled
-from txconsul.rpc.router import RoutableServer, Router
+from txconsul.rpc.router import CallDestination, RoutableServer, Router
 from txconsul.rpc.snapshot.client import RemoteArchive
 from txconsul.rpc.snapshot.messages import SIZED_SNAPSHOTS
 from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply, LongReplyForm, RawReply
 from txconsul.rpc_api.body_cache import BodyCache
 from txconsul.rpc_api.methods import CALLED, SERVED, RPCMethod
-from txconsul.rpc_api.remote_errors import HOP, NO_CONNECTION, error_from_message
+from txconsul.rpc_api.remote_errors import HOP, NO_CONNECTION, error_from_message, is_without_path
 from txconsul.rpc_api.remote_requests import RemoteRequest
 from txconsul.rpc_api.result_cache import PendingRead, ResultCache, cached_reply
 from txconsul.rpc_api.result_chunks import CHUNKS_MARK
@@ -54,6 +54,9 @@ CALL_TIMEOUT = 60.0
 
 #: A longer reply is decoded in steps.
 LONG_BYTES = 1 << 16
+
+#: So much of a datacenter's name identifies it. A request can have a name of any length.
+_NAME_LENGTH_MAX = 128
 
 #: Looking up an enum member in its class is slow.
 _SERVER, _DATACENTER = NextHop.SERVER, NextHop.DATACENTER
@@ -112,6 +115,7 @@ class Forwarder:
         metrics: Metrics | None = None,
         budget: Budget | None = None,
         count_rows: Callable[[int], object] = lambda rows: None,
+        on_plain_call: Callable[[Deferred[Any], RoutableServer], object] = lambda response, server: None,
     ) -> None:
         """
         @param peer_of: converts a server of the router for C{calls}.
@@ -123,8 +127,10 @@ class Forwarder:
         @param do_long: runs long work in steps, as L{Slices.result<txconsul.driver.TimeSlicer.result>}; without it,
             long replies are decoded at once.
         @param count_rows: see L{ResultCache}.
+        @param on_plain_call: gets each call of L{send} that is no blocking query.
         """
         self._calls = calls
+        self._on_plain_call = on_plain_call
         self._router = router
         self._peer_of = peer_of
         #: The last server that was called, and its peer.
@@ -157,6 +163,11 @@ class Forwarder:
         response = self._send_to(server, method, request, context)
         if where is _DATACENTER:
             response.addErrback(self._try_others, server, method, request, context, self._router.seconds())
+        options = getattr(request, "options", None)
+        if options is None or options.min_query_index <= 0:
+            self._on_plain_call(response, server)
+        elif where is _SERVER:
+            response.addErrback(self._try_alternative, {server.name}, method, request, context, self._router.seconds())
         if context.token in ("", ANONYMOUS_SECRET):
             response.addCallback(_without_filtered_flag)
         return response
@@ -177,12 +188,9 @@ class Forwarder:
         blocks = options is not None and options.min_query_index > 0
 
         def send(other: RoutableServer) -> Deferred[Any]:
-            if not blocks:
-                return self._send_to(other, method, request, context)
-            wait = bounded_seconds(request.options.max_query_time, self._default_query_time, self._max_query_time)
-            left = max(1, round((started + wait - self._router.seconds()) * SECOND))
-            shorter = replace(request, options=replace(request.options, max_query_time=left))
-            return self._send_to(other, method, shorter, Context(token=context.token, source=context.source))
+            if blocks:
+                return self._continue_at(other, method, request, context, started)
+            return self._send_to(other, method, request, context)
 
         remote_request = RemoteRequest(
             self._router,
@@ -194,6 +202,35 @@ class Forwarder:
         )
         remote_request.on_failure(failure, server)
         return remote_request.response
+
+    def _try_alternative(
+        self, failure: Failure, tried: set[str], method: str, request: Any, context: Context, started: float
+    ) -> object:
+        """
+        Continue a blocking query at the next server, if its own has no path. Other requests fail, so that their clients
+        learn at once that a datacenter is down.
+        """
+        server = self._router.alternatives.get(self._destination(method, request))
+        if server is None or server.name in tried:
+            return failure
+        if not (is_without_path(str(failure.value)) and is_read(METHODS[method], request)):
+            return failure
+        response = self._continue_at(server, method, request, context, started)
+        return response.addErrback(self._try_alternative, tried | {server.name}, method, request, context, started)
+
+    def _continue_at(
+        self, server: RoutableServer, method: str, request: Any, context: Context, started: float
+    ) -> Deferred[Any]:
+        """Send a blocking query with the rest of its wait."""
+        wait = bounded_seconds(request.options.max_query_time, self._default_query_time, self._max_query_time)
+        left = max(1, round((started + wait - self._router.seconds()) * SECOND))
+        shorter = replace(request, options=replace(request.options, max_query_time=left))
+        return self._send_to(server, method, shorter, Context(token=context.token, source=context.source))
+
+    def _destination(self, method: str, request: Any) -> CallDestination:
+        if request.datacenter in ("", self._router.datacenter):
+            return CallDestination(method=method)
+        return CallDestination(request.datacenter[:_NAME_LENGTH_MAX])
 
     def _send_to(self, server: RoutableServer, method: str, request: Any, context: Context) -> Deferred[Any]:
         """Make one attempt. For a server of another datacenter, it may fail with L{CallStalled}."""
@@ -241,14 +278,15 @@ class Forwarder:
         Handle the error of a call. If a server of this datacenter is silent, a write goes on waiting. A read fails, so
         that the door repeats it: only the door knows whether this server has become the leader.
         """
-        error = failure.value
+        error, method, request = failure.value, arguments[0].name, arguments[1]
         if not isinstance(error, CallStalled):
-            return self._on_failure(failure, server)
+            return self._on_failure(failure, server, method, request)
         rest = error.response
         is_remote = server.datacenter != self._router.datacenter
-        if not is_remote and is_read(METHODS[arguments[0].name], arguments[1]):
+        if not is_remote and is_read(METHODS[method], request):
             _discard(rest)
-            return self._on_failure(Failure(errors.CallLost("the server does not respond: EOF")), server)
+            lost = Failure(errors.CallLost("the server does not respond: EOF"))
+            return self._on_failure(lost, server, method, request)
         rest.addCallbacks(decode, self._on_call_failed, arguments, errbackArgs=(server, decode, arguments))
         return failure if is_remote else rest
 
@@ -260,7 +298,7 @@ class Forwarder:
         begins only after it has responded, so that another server can get the write if it does not.
         """
         if server.datacenter == self._router.datacenter:
-            return start().addErrback(self._on_failure, server)
+            return start().addErrback(self._on_failure, server, method, request)
         peer, framed = self._peer_of(server), FEATURE in server.flags
 
         def run(_: object = None) -> Deferred[Any]:
@@ -270,7 +308,7 @@ class Forwarder:
             if isinstance(failure.value, CallStalled):
                 failure.value.response.addErrback(on_failure)
                 return failure
-            return self._on_failure(failure, server)
+            return self._on_failure(failure, server, method, request)
 
         if is_read(METHODS[method], request):
             return run().addErrback(on_failure)
@@ -324,6 +362,8 @@ class Forwarder:
     def _choose_server(self, where: NextHop, method: str, request: Any, context: Context) -> RoutableServer:
         router = self._router
         if where is _SERVER:
+            if router.alternatives and (alternative := router.alternatives.get(self._destination(method, request))):
+                return alternative
             return router.reader(request.options.allow_stale) if METHODS[method].reads_state else router.local()
         if where is _DATACENTER:
             server = router.remote_server(request.datacenter)
@@ -347,13 +387,18 @@ class Forwarder:
             return self.call_timeout
         return blocking_seconds(options, self._default_query_time, self._max_query_time) + self._hold_timeout
 
-    def _on_failure(self, failure: Failure, server: RoutableServer) -> Failure:
+    def _on_failure(self, failure: Failure, server: RoutableServer, method: str, request: Record) -> Failure:
         """Return a call's error with Consul's prefix. A server that does not respond moves to the end of the list."""
         error = failure.value
         self._failures.add()
         if isinstance(error, errors.RemoteError):
             translated = error_from_message(HOP + str(error))
-            if isinstance(translated, errors.NoLeader | errors.RetryElsewhere | errors.CallLost):
+            has_failed = isinstance(translated, errors.NoLeader | errors.RetryElsewhere | errors.CallLost)
+            destination = self._destination(method, request)
+            lacks_path = is_without_path(str(translated)) or (has_failed and destination.datacenter)
+            if lacks_path and server.datacenter == self._router.datacenter:
+                self._router.has_no_path(server, destination)
+            elif has_failed:
                 self._router.failed(server)
             return Failure(translated)
         if isinstance(error, errors.ServerUnreachable | errors.CallLost | errors.CallTimedOut):

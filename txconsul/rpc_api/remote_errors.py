@@ -61,9 +61,19 @@ _TRANSFERRING = ": leadership transfer in progress"
 
 def is_not_carried_out(message: str) -> bool:
     """Whether a server reports that it has found no leader for a request, or no connection to it."""
+    return _cause(message).startswith((errors.NoLeader.text, errors.LeaderNotTracked.text, NO_CONNECTION))
+
+
+def is_without_path(message: str) -> bool:
+    """Whether a server reports that it cannot reach the leader, or the datacenter that a request needs."""
+    texts = errors.NoPathToDatacenter.text, errors.DatacenterUnreachable.text, NO_CONNECTION
+    return message.startswith(HOP) and _cause(message).startswith(texts)
+
+
+def _cause(message: str) -> str:
     while message.startswith(HOP):
         message = message.removeprefix(HOP)
-    return message.startswith((errors.NoLeader.text, errors.LeaderNotTracked.text, NO_CONNECTION))
+    return message
 
 
 def error_from_message(message: str) -> errors.TxconsulError:

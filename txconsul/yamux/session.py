@@ -20,9 +20,9 @@ from txconsul.yamux.stream import INITIAL_WINDOW, TRANSITIONS, StreamEvent, Stre
 #: Maximum number of streams that one side opened and the other has not acknowledged yet. Both sides use the same limit
 #: (yamux's AcceptBacklog), and refuse more with a reset.
 BACKLOG = 256
-#: Seconds between two pings. They also keep the connection open in firewalls.
+#: Seconds without data after which a ping is sent. Pings also keep the connection open in firewalls.
 KEEPALIVE_INTERVAL = 30.0
-#: Seconds for the response to a ping.
+#: Seconds for any data after a ping. The response itself may wait behind much data on a slow link.
 KEEPALIVE_TIMEOUT = 10.0
 #: Seconds within which a stream must be acknowledged. Otherwise the session is closed.
 OPEN_TIMEOUT = 75.0
@@ -222,7 +222,7 @@ class YamuxSession:
         self._frames.append(_HEADER.pack(0, _WINDOW_UPDATE, 0, stream.id, delta))
 
     def ping(self) -> None:
-        """Send a ping in addition to those of the keepalive. Its response is ignored."""
+        """Send a ping in addition to those of the keepalive."""
         if not self.over:
             self._frames.append(_HEADER.pack(0, _PING, _SYN, 0, 0))
 
@@ -244,6 +244,7 @@ class YamuxSession:
         """Handle received bytes. Frames may be split at any point."""
         if self.over:
             return
+        self._pong_due, self._ping_due = None, now + KEEPALIVE_INTERVAL
         try:
             self._receive(data, now)
         except _Misbehaved as error:
@@ -339,7 +340,7 @@ class YamuxSession:
             elif kind == _WINDOW_UPDATE:
                 self._on_window_update(flags, id, length, now)
             elif kind == _PING:
-                self._on_ping(flags, length, now)
+                self._on_ping(flags, length)
             elif kind == _GO_AWAY:
                 self._on_go_away(length, now)
                 if self.over:
@@ -419,12 +420,9 @@ class YamuxSession:
         if state is StreamState.CLOSED:
             self._forget(stream)
 
-    def _on_ping(self, flags: int, number: int, now: float) -> None:
+    def _on_ping(self, flags: int, number: int) -> None:
         if flags & _SYN:
             self._frames.append(_HEADER.pack(0, _PING, _ACK, 0, number))
-        elif number == self._ping_number and self._pong_due is not None:
-            self._pong_due = None
-            self._ping_due = now + KEEPALIVE_INTERVAL
 
     def _on_go_away(self, code: int, now: float) -> None:
         if code == _NORMAL:

@@ -8,8 +8,10 @@ from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase
 from tests.transports.mesh_gateway.datacenters import FederationTestCase
 from txconsul.consensus.startup import Startup
+from txconsul.grpc.channel import Channel
 from txconsul.net.memory import Conditions
-from txconsul.rpc.frames import FEATURE
+from txconsul.rpc.frames import FEATURE, PING, FrameConnection
+from txconsul.rpc.router import ALTERNATIVES_MAX
 
 UNREACHABLE = b'Remote DC has no server currently reachable: datacenter "dc2": no server responds'
 READ = "/v1/kv/key?dc=dc2"
@@ -149,7 +151,7 @@ class OtherDatacenterTests(SilenceTestCase):
         self.federate(1)
         self.cut()
         response, took = self.timed(self.here, "PUT", READ)
-        self.assertIn(b'datacenter "dc2": no response to a keepalive ping: EOF', response.body)
+        self.assertIn(b'datacenter "dc2": no response to a ping: EOF', response.body)
         self.assertTrue(10 <= took <= 40.1, took)
 
     def test_cancelled(self):
@@ -280,6 +282,21 @@ class GossipTests(SilenceTestCase):
 class GatewayTests(FederationTestCase):
     """With TLS and ACLs, through mesh gateways."""
 
+    @slow
+    def test_thinLink(self):
+        """Large values cross 2 Mbit/s and 300 ms, also after a firewall has forgotten the gateways' connections."""
+        self.prepare(servers=1)
+        self.federate()
+        wire, here = self.cluster.wire, self.cluster["server1"]
+        far = [name for name in wire.hosts if name.startswith("dc2")]
+        near = [name for name in wire.hosts if name not in (*far, "test")]
+        wire.limit(near, far, 2, 0.3)
+        for number in range(8):
+            self.ask(here, "PUT", f"kv/{number}?dc=dc2", "x" * 500_000)
+        self.assertEqual(len(self.request(here, "GET", "kv/?recurse&dc=dc2").json()), 8)
+        wire.forget(near, far)
+        self.cluster.until(lambda: self.request(here, "GET", "kv/?keys&dc=dc2").status == 200, 10)
+
     def test_frozenServer(self):
         """A server is noticed on an open connection and in the handshake, and is used again when it responds."""
         self.prepare(servers=1)
@@ -329,6 +346,48 @@ class OwnDatacenterTests(SilenceTestCase):
         cluster = self.start(1, 1)
         cluster["server1"].pause(3.8)
         self.assertServed(3.9, cluster["client1"], "PUT", "/v1/kv/key")
+
+    def test_forgottenWrite(self):
+        """A write on a forgotten connection fails soon and is not repeated. Later ones use a new connection."""
+        cluster = self.start(1, 1)
+        client = cluster["client1"]
+        self.assertServed(0.1, client, "PUT", "/v1/kv/key")
+        cluster.wire.forget(["client1"], ["server1"])
+        response, took = self.timed(client, "PUT", "/v1/kv/lost")
+        self.assertEqual((response.status, took < 7), (500, True))
+        self.assertServed(0.1, client, "PUT", "/v1/kv/key")
+        self.assertEqual(client.ask("GET", "/v1/kv/lost").status, 404)
+
+    def test_mistypedDatacenter(self):
+        """Requests for unknown datacenters fail at once, do not move local ones, and take limited memory."""
+        client = self.start(3, 1)["client1"]
+        router = client.agent.routing.router
+        before = router.locals(), router.preferred()
+        for number in range(ALTERNATIVES_MAX + 2):
+            response, took = self.timed(client, "GET", f"/v1/kv/key?dc=dc9{number}&index={number % 2}")
+            self.assertEqual((response.body, took < 0.1), (b"rpc error making call: No path to datacenter", True))
+            self.assertEqual((router.locals(), router.preferred()), before)
+        self.assertEqual(len(router.alternatives), ALTERNATIVES_MAX)
+
+    def test_idlePings(self):
+        """While queries wait, each connection gets a ping or a check of the leader only every 15 seconds."""
+        cluster = self.start(1, 1)
+        waiting = [cluster["client1"].request("GET", f"/v1/{path}?index=99") for path in ("kv/a", "health/service/a")]
+        cluster.advance(5)
+        sent, send, ping = [], FrameConnection.send, Channel.send_ping
+
+        def record(connection, kind, number, payload=b""):
+            if kind == PING or payload.startswith(b"Status."):
+                sent.append("calls")
+            send(connection, kind, number, payload)
+
+        self.patch(FrameConnection, "send", record)
+        self.patch(Channel, "send_ping", lambda channel: (sent.append("subscriptions"), ping(channel)))
+        cluster.advance(90)
+        self.assertEqual((sent.count("calls"), sent.count("subscriptions")), (6, 6))
+        for request in waiting:
+            self.assertNoResult(request)
+            request.addErrback(lambda _: None).cancel()
 
     def test_idle(self):
         """A blocking query gets one ping, and not one each second."""

@@ -15,6 +15,7 @@ from twisted.internet.defer import Deferred
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.pools.recent_user_events import is_new_leader
 from txconsul.agent.pools.tags import wan_name_of
+from txconsul.agent.requests.leader_checks import LeaderChecks
 from txconsul.agent.requests.long_replies import LongReplies
 from txconsul.configuration.agent_configuration import AgentConfiguration
 from txconsul.door.method_registry import Read
@@ -38,6 +39,7 @@ from txconsul.rpc.snapshot.client import SnapshotClient
 from txconsul.rpc.suspicion import ServerMonitor
 from txconsul.rpc_api.forwarder import Forwarder
 from txconsul.rpc_api.methods import CALLED
+from txconsul.rpc_api.slow_calls import SlowCalls
 from txconsul.serf.coordinate import distance, have_same_dimensions
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
@@ -65,6 +67,7 @@ class Routing(Service):
     @ivar router: chooses the next server.
     @ivar calls: the connections.
     @ivar forwarder: forwards the door's requests.
+    @ivar leader_checks: moves reads away from a server without a leader.
     @ivar refusal: see L{Dialer.refusal}.
     """
 
@@ -109,6 +112,8 @@ class Routing(Service):
             urgent_methods=_URGENT_METHODS,
         )
         self._long_replies = LongReplies(network.clock)
+        self.leader_checks = LeaderChecks(self.router, self._check_server, network.clock)
+        self._slow_calls = SlowCalls(network.clock, self.leader_checks.check)
         self.forwarder = Forwarder(
             self.calls,
             self.router,
@@ -124,6 +129,7 @@ class Routing(Service):
             metrics=metrics,
             budget=budget,
             count_rows=count_rows,
+            on_plain_call=self._slow_calls.add,
         )
         self._slices = TimeSlicer(network.clock)
         self._monitor = ServerMonitor(
@@ -136,13 +142,20 @@ class Routing(Service):
         )
         metrics.gauges(self._monitor.gauges)
         self._driver = Driver(self.router, network.clock, {PingServer: self._ping})
+        self.leader_checks.users.append(self._monitor)
         pools.listen(self._on_event)
+
+    def startService(self) -> None:
+        super().startService()
+        self.leader_checks.start()
 
     def stopService(self) -> Deferred[None]:
         """Close the connections."""
         super().stopService()
         self._driver.stop()
         self._monitor.stop()
+        self.leader_checks.stop()
+        self._slow_calls.stop()
         self._long_replies.stop()
         if self._grpc_calls is not None:
             self._grpc_calls.close()
@@ -167,7 +180,7 @@ class Routing(Service):
 
         return Deferred.fromCoroutine(call())
 
-    def stats(self, server: ServerParts) -> Deferred[Stats]:
+    def stats(self, server: RoutableServer) -> Deferred[Stats]:
         """The Raft statistics of a server."""
         call = self.forwarder.ask(server, status.raft_stats.name, DCSpecificRequest())
         return call.addCallback(_to_autopilot_stats)
@@ -182,8 +195,12 @@ class Routing(Service):
             self.router.pinged(ping.number, succeeded, self._clock.seconds())
             self._driver.schedule_drain()
 
-        call = self.forwarder.ask(ping.server, status.ping.name, DCSpecificRequest())
-        call.addCallbacks(lambda _: report_ping(True), lambda _: report_ping(False))
+        self.leader_checks.has_leader(ping.server).addCallback(bool).addCallback(report_ping)
+
+    def _check_server(self, server: RoutableServer) -> Deferred[Stats]:
+        """Ask a server for its statistics. This also tests each connection to it that has calls."""
+        self._monitor.probe_others(server)
+        return self.stats(server)
 
     # ---- known servers ----
 

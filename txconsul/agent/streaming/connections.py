@@ -22,7 +22,7 @@ from txconsul.grpc.server import StatusCode
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.rpc.dialer import Dialer, Peer
-from txconsul.rpc.router import Router
+from txconsul.rpc.router import RoutableServer, Router
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.rpc_api import subscribe_events as events
 from txconsul.serf.server_members import ServerParts
@@ -105,6 +105,16 @@ class Connections:
         for channel, (server, _) in [*self._channels.items()]:
             if server.address not in addresses:
                 channel.abort(CallLost("the server has left or failed"))
+
+    def servers_in_use(self) -> list[RoutableServer]:
+        """Return the servers that have subscriptions."""
+        return [server for channel, (server, _) in self._channels.items() if channel.streams]
+
+    def leave(self, server: RoutableServer) -> None:
+        """End the subscriptions at a server that has no leader, so that they continue at another."""
+        for channel, (used, _) in [*self._channels.items()]:
+            if used.address == server.address:
+                channel.abort(CallLost("the server has no leader"))
 
     def probe(self) -> None:
         """Send a ping on each connection."""

@@ -33,7 +33,7 @@ from txconsul.records.base import Record
 from txconsul.records.catalog.requests import ServiceSpecificRequest
 from txconsul.records.query import Context
 from txconsul.rpc.dialer import Dialer
-from txconsul.rpc.router import Router
+from txconsul.rpc.router import RoutableServer, Router
 from txconsul.serf.outputs import Event, EventKind, MemberEvent, MembersChanged
 from txconsul.sized_cache import Budget, SizedCache
 from txconsul.steps import Steps
@@ -139,6 +139,15 @@ class HealthStreams(Service):
             self._connections.on_servers_changed()
         elif self._connections is not None and is_new_leader(event):  # see Routing
             self._connections.probe()
+
+    def servers_in_use(self) -> list[RoutableServer]:
+        """See L{ServerUser<txconsul.agent.requests.leader_checks.ServerUser>}."""
+        return [] if self._connections is None else self._connections.servers_in_use()
+
+    def leave(self, server: RoutableServer) -> None:
+        """See L{ServerUser<txconsul.agent.requests.leader_checks.ServerUser>}."""
+        if self._connections is not None:
+            self._connections.leave(server)
 
     def stopService(self) -> None:
         """End all subscriptions."""

@@ -171,6 +171,7 @@ class RequestParts:
             )
             streams.setServiceParent(basic.parent)
             cluster.pools.listen(streams.on_event)
+            cluster.routing.leader_checks.users.append(streams)
         return ClientDelegate(
             basic.configuration,
             basic.network,

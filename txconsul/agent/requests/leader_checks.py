@@ -1,0 +1,90 @@
+"""
+Leave a server that has no leader, if another one has.
+
+Such a server responds, but its state no longer changes, so whatever waits there misses all changes. The agent asks each
+server that it uses when it has last heard from a leader, which works with Consul's servers too. This call is also the
+ping that finds a lost connection. If no server has a leader, everything stays where it is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Protocol
+
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.interfaces import IReactorTime
+
+from txconsul.driver import Alarm
+from txconsul.errors import drop_frames
+from txconsul.net.link_limits import IDLE_PING_SECONDS, LOST_SECONDS
+from txconsul.net.throttled_log import ThrottledLog
+from txconsul.raft.stats import Stats
+from txconsul.rpc.router import RoutableServer, Router
+
+#: A server has no leader after so many seconds without contact. The rarest heartbeats come every two seconds.
+CONTACT_SECONDS_MAX = 3.0
+
+
+class ServerUser(Protocol):
+    """Has reads that wait at servers."""
+
+    def servers_in_use(self) -> Iterable[RoutableServer]:
+        """Return these servers."""
+
+    def leave(self, server: RoutableServer) -> None:
+        """Repeat the reads of a server at the one that the router prefers."""
+
+
+class LeaderChecks:
+    """@ivar users: their servers are checked."""
+
+    def __init__(self, router: Router, stats: Callable[[RoutableServer], Deferred[Stats]], clock: IReactorTime) -> None:
+        self.users: list[ServerUser] = []
+        self._router = router
+        self._stats = stats
+        self._checking: set[tuple[str, str]] = set()
+        self._clock = clock
+        self._log = ThrottledLog(clock)
+        self._alarm = Alarm(clock, self._check_all)
+
+    def start(self) -> None:
+        """Schedule the next round."""
+        self._alarm.start(IDLE_PING_SECONDS)
+
+    def stop(self) -> None:
+        """Start no more rounds. Pending calls end with their connections."""
+        self._alarm.close()
+
+    def check(self, server: RoutableServer) -> None:
+        """Check a server now, unless that is in progress."""
+        if (key := (server.datacenter, server.address)) not in self._checking:
+            self._checking.add(key)
+            Deferred.fromCoroutine(self._check(server)).addCallback(lambda _: self._checking.remove(key))
+
+    def has_leader(self, server: RoutableServer) -> Deferred[bool | None]:
+        """Ask a server whether it has a leader. The result is None if it does not respond."""
+        if self._router.is_suspected(server):
+            return succeed(None)
+        asking = self._stats(server).addTimeout(LOST_SECONDS, self._clock)
+        return asking.addCallbacks(lambda stats: 0 <= stats.last_contact <= CONTACT_SECONDS_MAX, drop_frames)
+
+    def _check_all(self) -> None:
+        self.start()
+        for server in [server for user in self.users for server in user.servers_in_use()]:
+            self.check(server)
+
+    async def _check(self, server: RoutableServer) -> None:
+        if await self.has_leader(server) is not False:
+            return
+        for other in self._router.servers_of(server.datacenter):
+            if other.address != server.address and await self.has_leader(other):
+                self._log.warn(
+                    server.address,
+                    "Leaving a server that has no leader: server={server.name} next={other.name}",
+                    server=server,
+                    other=other,
+                )
+                self._router.prefer(other, instead_of=server)
+                for user in self.users:
+                    user.leave(server)
+                return
