@@ -13,6 +13,7 @@ from twisted.logger import globalLogBeginner, textFileLogObserver
 from simulation.agents import AgentsWorld
 from simulation.datacenters.world import DatacentersWorld
 from simulation.gossip_experiments import EXPERIMENTS
+from simulation.links.world import LinksWorld
 from simulation.nodes import NodesWorld
 from simulation.outages.world import OutagesWorld
 from simulation.raft_cluster import RaftWorld
@@ -39,7 +40,8 @@ def _parser() -> argparse.ArgumentParser:
     doctor = kinds.add_parser(DoctorWorld.kind, help="one long fault at a time, and what the doctor says about it")
     zones = kinds.add_parser(ZonesWorld.kind, help="redundancy zones that lose servers, are lost, and return")
     years = kinds.add_parser(YearsWorld.kind, help="25 years of a secured federation with the mesh")
-    for kind in (raft, agents, nodes, federation, outages, secured, doctor, zones, years):
+    links = kinds.add_parser(LinksWorld.kind, help="thin links, forgotten connections, and servers that are cut off")
+    for kind in (raft, agents, nodes, federation, outages, secured, doctor, zones, years, links):
         _add_world_options(kind)
     gossip = kinds.add_parser("gossip", help="pools of gossip nodes: what they do, measured in virtual time")
     gossip.add_argument("experiments", nargs="*", metavar="EXPERIMENT", help=f"{', '.join(EXPERIMENTS)}; else all")

@@ -156,6 +156,7 @@ class AgentsWorld:
             follower.start(0.5)
         self.clients += self._following
         self.faults = AgentsFaults(self, Random(f"faults {seed}"))
+        self.faults.add_link_faults(seed, self.faults.link_fault)
 
     # ---- for the clients and faults ----
 

@@ -164,6 +164,21 @@ class AgentsFaults(FaultInjection[MemoryAgent]):
 
     # ---- the network ----
 
+    def link_fault(self, rng: Random) -> None:
+        """Give a server a thin link, let a firewall forget its connections, or leave it only its client agents."""
+        wire, servers = self._cluster.wire, [server.name for server in self._cluster.servers]
+        name = servers.pop(rng.randrange(len(servers)))
+        others = [other for other in self._cluster.agents if other != name]
+        match rng.choice(("thin", "forget", "cut")):
+            case "thin":
+                wire.limit([name], others, rng.choice((0.5, 2)), rng.choice((0.02, 0.3)))
+                self._start_fault(self.cut_seconds, f"a thin link to {name}", wire.queues.clear)
+            case "forget":
+                self._trace(f"*> a firewall forgets the connections of {name}")
+                wire.forget([name], others)
+            case "cut":
+                self._cut(f"only client agents reach {name}", self._links([name], servers), 3 * self.cut_seconds)
+
     def _split(self) -> None:
         left, right = self._random_halves()
         text = f"split {'+'.join(left)} | {'+'.join(right)}"

@@ -16,6 +16,9 @@ from simulation.network import Network
 from txconsul.net.memory import Conditions, Wire
 from txconsul.testing.clock import SimulatedClock
 
+#: The share of worlds that get faults of links in addition, and the average seconds between two of these.
+LINK_FAULTS_SHARE, LINK_FAULTS_PAUSE = 0.3, 6.0
+
 
 class _World(Protocol):
     """What fault injection needs from a simulation."""
@@ -84,6 +87,18 @@ class FaultInjection(Generic[S], ABC):
         )
         self._schedule_next()
         return self._kinds
+
+    def add_link_faults(self, seed: int, inject: Callable[[Random], None]) -> None:
+        """Inject further faults in some worlds. They have their own generator, so the others keep their histories."""
+        rng = Random(f"link faults {seed}")
+
+        def repeat() -> None:
+            if not self._stopped:
+                inject(rng)
+                self._clock.callLater(rng.expovariate(1 / LINK_FAULTS_PAUSE), repeat)
+
+        if rng.random() < LINK_FAULTS_SHARE:
+            self._clock.callLater(rng.uniform(0.0, LINK_FAULTS_PAUSE), repeat)
 
     def _choose(self, faults: Sequence[Callable[[], None]], pauses: tuple[float, float]) -> None:
         self._kinds = [kind for kind in faults if self._rng.random() < 0.5] or faults[:1]

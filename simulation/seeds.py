@@ -18,6 +18,7 @@ from simulation.datacenters.federation import SimulatedFederation
 from simulation.datacenters.world import SEEDS_PER_FEDERATION, DatacentersWorld
 from simulation.failure_report import format_report
 from simulation.invariants import InvariantViolated
+from simulation.links.world import LinksWorld
 from simulation.nodes import NodesWorld
 from simulation.outages.world import OutagesWorld
 from simulation.raft_cluster import RaftWorld
@@ -36,6 +37,7 @@ World = (
     | DoctorWorld
     | ZonesWorld
     | YearsWorld
+    | LinksWorld
 )
 #: A report about the violated invariant, or None; and how many histories were checked.
 Result = tuple[str | None, int]

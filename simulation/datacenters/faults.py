@@ -161,6 +161,18 @@ class DatacentersFaults(FaultInjection[MemoryAgent]):
         text = f"{dc} <-> {other} takes {conditions.delay * 2500:.0f} ms with {conditions.loss:.0%} loss"
         self._start_fault(self.cut_seconds, text, lambda: self._set_link(dc, other, GOOD_LINK))
 
+    def link_fault(self, rng: Random) -> None:
+        """Make a link thin, or let its firewall forget all connections."""
+        dc, other = rng.sample(DATACENTERS, 2)
+        if rng.random() < 0.5:
+            self._troubles.begin(Trouble.SLOW, dc, other)
+            self._wire.limit(self._names(dc), self._names(other), 2, 0.1)
+            self._start_fault(self.cut_seconds, f"{dc} <-> {other} has 2 Mbit/s", self._wire.queues.clear)
+        else:
+            self._troubles.begin(Trouble.CUT, dc, other)
+            self._trace(f"*> a firewall forgets the connections of {dc} <-> {other}")
+            self._wire.forget(self._names(dc), self._names(other))
+
     def _silent_server(self) -> None:
         """One server of several goes silent for the other datacenters, or for its own too."""
         federation, now = self._federation, self._clock.now

@@ -122,6 +122,7 @@ class DatacentersWorld:
         end = self.clock.now + rng.uniform(*(LONG_FAULT_SECONDS if is_long else FAULT_SECONDS))
         slowness = 5 if is_long else 1
         self.faults.slow_down(slowness)
+        self.faults.add_link_faults(self.seed, self.faults.link_fault)
         clients = [kind(self, dc) for dc in federation.ready for kind in CLIENTS]
         for client in clients:
             pause = client.pause * slowness

@@ -1,0 +1,75 @@
+"""The simulation of thin links, forgotten connections and servers that are cut off."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from simulation.links.world import SCENARIOS
+from simulation.seeds import simulate
+from tests import long_search, planted_error, seeds
+from txconsul.agent.requests import leader_checks
+from txconsul.grpc.pings import PingTimer
+from txconsul.raft import window
+from txconsul.raft.replication import Leadership
+from txconsul.rpc.router import Router
+from txconsul.rpc.suspicion import ServerMonitor
+
+
+class LinksTests(SynchronousTestCase):
+    """The rules hold."""
+
+    @long_search
+    def test_seeds(self):
+        """Each fault is tried three times."""
+        reports = [simulate(seed, kind="links") for seed in seeds("links", 3 * len(SCENARIOS))]
+        self.assertEqual("\n".join(filter(None, reports)), "")
+
+
+@planted_error
+class MistakeTests(SynchronousTestCase):
+    """Each rule finds a mistake."""
+
+    def assertFinds(self, rule, fault):
+        tried = range([*SCENARIOS].index(fault), 30 * len(SCENARIOS), len(SCENARIOS))
+        self.assertTrue(any(f"({rule})" in (simulate(seed, kind="links") or "") for seed in tried))
+
+    def test_copies(self):
+        """The leader takes a late reply for a loss."""
+        self.patch(Leadership, "_check_arrival", Leadership.lost)
+        self.assertFinds("no_waste", "catch_up")
+
+    def test_smallWindow(self):
+        """The window does not grow."""
+        self.patch(window, "WINDOW_MAX", window.WINDOW_MIN)
+        self.assertFinds("no_waste", "catch_up")
+
+    def test_earlyStepDown(self):
+        """The leader counts the silence of its followers from the sending of its messages."""
+        lost_at = property(lambda one: max(one.lease_until - one._timing.lease, one._since) + one._timing.heartbeat)
+        self.patch(Leadership, "lost_at", lost_at)
+        self.assertFinds("leader_stays", "distant_voters")
+
+    def test_stalledConnection(self):
+        """Calls stay on a silent connection."""
+        self.patch(ServerMonitor, "on_stalled", lambda *_: None)
+        self.assertFinds("working_paths_are_used", "forget_client")
+
+    def test_sameServer(self):
+        """A client agent keeps a server that has no path."""
+        self.patch(Router, "has_no_path", lambda *_: None)
+        self.assertFinds("working_paths_are_used", "server_without_wan")
+
+    def test_noPings(self):
+        """A peering gets no pings."""
+        self.patch(PingTimer, "on_data", lambda *_: None)
+        self.assertFinds("working_paths_are_used", "forget_peering")
+
+    def test_readsStay(self):
+        """Reads stay at a server without a leader."""
+        self.patch(ServerMonitor, "leave", lambda *_: None)
+        self.assertFinds("no_watcher_stays_behind", "cut_off_server")
+
+    def test_storm(self):
+        """An agent asks for a leader all the time."""
+        self.patch(leader_checks, "IDLE_PING_SECONDS", 0.2)
+        self.assertFinds("no_storm", "no_leader")
