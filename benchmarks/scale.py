@@ -30,6 +30,7 @@ from benchmarks.load import cpu_seconds_since
 from benchmarks.report import ABOVE_LIMIT, print_header, print_row
 from benchmarks.secured import Datacenter, SecuredAgent, empty_datacenter, wait_for
 from benchmarks.stand_ins import StandIn
+from txconsul.net.link_limits import IDLE_PING_SECONDS
 
 INSTANCES_PER_AGENT, INSTANCES_PER_SERVICE, WATCHES_PER_AGENT = 4, 10, 10
 CHANGES_PER_SECOND = 10
@@ -135,6 +136,13 @@ class Agents:
         await self.all[number].call("Health.NodeChecks", Node=f"host{number}")
         await self.all[number].is_watching.wait()
 
+    async def ping_all(self) -> None:
+        """Let each agent ping once, spread over the interval of idle agents."""
+        started = time.monotonic()
+        for number, agent in enumerate(self.all):
+            await asyncio.sleep(started + IDLE_PING_SECONDS * number / len(self.all) - time.monotonic())
+            self._start(agent.ping())
+
     def start_periodic_work(self) -> None:
         """Start anti-entropy, coordinate updates and changes of checks."""
         count = len(self.all)
@@ -201,6 +209,8 @@ async def measure(datacenter: Datacenter, agents: Agents, seconds: int) -> None:
     print_header(f"{len(agents.all):,} agents", "measured")
     await measure_step("all connect and register", agents.for_each(agents.register, STARTING), servers)
     await measure_step("all subscribe", agents.for_each(agents.watch, STARTING), servers)
+    await measure_step("nothing happens", asyncio.sleep(IDLE_PING_SECONDS), servers)
+    await measure_step("all ping once", agents.ping_all(), servers)
 
     leader, _ = find_leader(datacenter, servers)
     followers = [server for server in servers if server is not leader]

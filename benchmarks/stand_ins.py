@@ -149,6 +149,7 @@ class StandIn:
         self._servers = random.sample(servers, len(servers))
         self._calls: _CallConnection | None = None
         self._one_call = asyncio.Lock()
+        self._subscriptions: asyncio.StreamWriter | None = None
 
     @property
     def server(self) -> str:
@@ -173,6 +174,12 @@ class StandIn:
                         self._calls = None
                     await self._change_server(server, error)
 
+    async def ping(self) -> None:
+        """Send what an idle agent of txconsul sends on its two connections."""
+        if self._subscriptions is not None and self.is_watching.is_set():
+            self._subscriptions.write(_http2_frame(_PING, 0, 0, bytes(8)))
+        await self.call("Status.RaftStats")
+
     async def watch(self, services: Sequence[str]) -> None:
         """Stay subscribed to the health of these services, until cancelled."""
         while True:
@@ -180,6 +187,7 @@ class StandIn:
             try:
                 async with asyncio.timeout(_TIMEOUT_SECONDS):
                     reader, writer = await self._connect(server, _GRPC)
+                self._subscriptions = writer
                 try:
                     await self._subscribe(reader, writer, services)
                 finally:
