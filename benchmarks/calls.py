@@ -46,7 +46,7 @@ NAMES = CONNECTIONS + ROUNDS * OPERATIONS
 _OF_REAL_HOST = "GET agent/host"
 #: The benchmark and the simulation, whose disk handles many paths.
 _NOT_COUNTED = re.compile(
-    r"/(benchmarks/\w+|asyncio/\w+|cProfile|txconsul/(testing/\w+|\w+/memory(_ports|_stream)?))\.py$"
+    r"/(benchmarks/\w+|asyncio/\w+|cProfile|txconsul/(testing/\w+|\w+/memory(/\w+)?))\.py$"
     r"|^<frozen posixpath>"
 )
 
