@@ -87,6 +87,12 @@ class AgentsAuthorityTests(SynchronousTestCase):
         self.assertEqual(len(self.cluster.authority.links), LINKS_MAX)
         self.assertIn("not from the expected authority", self.problem(self.sign()))
 
+    def test_numberOfLinks(self):
+        """No link is dropped below the limit."""
+        for count in range(len(self.cluster.authority.links), LINKS_MAX + 3):
+            self.assertEqual(len(self.cluster.authority.links), min(count, LINKS_MAX))
+            self.rotate(1)
+
     def roots(self):
         return self.cluster.authority.roots
 

@@ -102,6 +102,14 @@ class KnownDatacenterTests(SynchronousTestCase):
         report = replace(report, authority=replace(report.authority, roots=self.clusters["dc2"].authority.roots))
         self.assertIn("of datacenter dc2", str(self.assertRaises(InvalidRequest, self.send, "dc3", "dc1", report)))
 
+    def test_lastForgotten(self):
+        self.patch(known_datacenters, "DATACENTERS_MAX", 3)
+        names = [f"gone{number}" for number in range(6)]
+        for count, name in enumerate(names):
+            self.assertEqual([one.name for one in self.clusters["dc1"].forgotten], names[:count][-3:])
+            self.admit(name)
+            self.clusters["dc1"] = without_datacenter(self.clusters["dc1"], name, NOW + 10 * count)
+
     def test_limit(self):
         self.patch(known_datacenters, "DATACENTERS_MAX", 2)
         self.assertIn("at most 2", str(self.assertRaises(InvalidRequest, self.admit, "dc4")))

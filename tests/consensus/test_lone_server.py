@@ -197,6 +197,19 @@ class LoneServerTests(SynchronousTestCase):
         self.assertEqual(len(self.host.machine.words), 11)
         self.assertEqual(self.host.machine.records, [None])
 
+    def test_trailingEntries(self) -> None:
+        """A snapshot deletes nothing of a log that has at most the trailing entries."""
+        self.host.trailing = 8
+        self.host.crash()
+        self.host.start()
+        self.clock.advance(0.2)
+        self.consensus = self.host.consensus
+        while self.host.log.last < 10:
+            self.propose(b"w")
+            self.consensus.snapshot()
+            self.clock.advance(0.1)
+            self.assertEqual(self.host.log.first, max(1, self.host.log.last - 7))
+
     def test_restoreProgress(self) -> None:
         """During a long restore, the progress is logged every second."""
         clock = self.clock

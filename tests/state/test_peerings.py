@@ -185,13 +185,14 @@ class ImportedTests(SynchronousTestCase):
         it = Peered()
         it.switch_virtual_ips_on()
         names = [f"peer{number}" for number in range(DELETED_PEERS_KEPT + 3)]
-        for name in names:
+        for empty, name in enumerate(names):
             it.peering(name)
             it.register("n1", peer_name=name)
             if name != names[0]:
                 it.deregister("n1", peer_name=name)
             it.peering(name, state=DELETING, deleted_at=THEN)
             it.apply(Command.PEERING_DELETE, PeeringDeleteRequest(name=name))
+            self.assertEqual(len(it.store.tables.imported), 1 + min(empty, DELETED_PEERS_KEPT))
         self.assertEqual([*it.store.tables.imported], [names[0], *names[3:]])
         self.assertEqual(it.store.of_peer_for_reading(names[-1]).catalog.nodes(), (it.index - 2, []))
         it.register("n1", service=NodeService(id="web", service="web", connect=ServiceConnect(native=True)))

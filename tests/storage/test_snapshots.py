@@ -244,6 +244,7 @@ class SnapshotFaultTests(SynchronousTestCase):
         """The configured number of snapshots is kept."""
         store = new_store(FakeDisk("/snapshots"), kept=3)
         for index in range(1, 7):
+            self.assertEqual(len(store.list()), min(index - 1, 3))
             save(store, index)
         self.assertEqual([meta.index for meta in store.list()], [6, 5, 4])
 

@@ -280,6 +280,15 @@ class LifetimeTests(StreamsTestCase):
         self.register("c")
         self.assertEqual([self.outcome(one)[1] for one in waiting], ["streaming", "blocking-query"])
 
+    def test_idleSelections(self) -> None:
+        """A new filter drops only the idle selections beyond their limit."""
+        self.patch(subscription, "IDLE_SELECTIONS_MAX", 3)
+        self.start()
+        calls: list[Any] = self.count_calls(subscription.Subscription, "_group")
+        for idle in range(6):
+            self.get(f"tag={idle}&index=1")
+            self.assertEqual(len(calls[0][0]._groups), 1 + min(idle, 3))
+
     def test_lostServer(self) -> None:
         """Another server continues without a snapshot, and the waiting request does not notice."""
         for silent in (False, True):

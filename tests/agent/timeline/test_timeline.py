@@ -135,6 +135,15 @@ class ServerTests(TimelineTestCase):
         )
         self.assertEqual(found["Truncated"], ["checks", "members"])
 
+    def test_around_limit(self):
+        """No event is left out below the limit."""
+        self.start()
+        for changes, status in enumerate(["passing", "critical"] * 3):
+            self.set_check(status)
+            self.assertEqual(
+                sum("Status" in event for event in self.get("timeline?limit=3")["Events"]), min(changes, 3)
+            )
+
     def test_limit_and_age(self):
         """Each group has its own limit. Events of more than a day ago are not shown."""
         self.start()

@@ -19,12 +19,13 @@ import httpx
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from twisted.trial.unittest import SynchronousTestCase
 
 from tests.real.process import ProcessTestCase, until
 from tests.waiting import DEADLINE_SECONDS
 from txconsul.client import Client
 from txconsul.client.web import attempts
-from txconsul.client.web.httpx import AsyncConsulTransport, ConsulTransport, NoHealthyInstance
+from txconsul.client.web.httpx import AsyncConsulTransport, ConsulTransport, NoHealthyInstance, _Pools
 
 WEB = "http://web.service.consul/"
 
@@ -256,3 +257,13 @@ class WatchTests(TransportTestCase):
         lists._process = os.getppid()  # a real fork of the tests would copy their other threads' locks
         self.assertEqual(self.request().status_code, 200)
         self.assertIsNot(lists._watches, parents)
+
+
+class PoolLimitTests(SynchronousTestCase):
+    def test_lastPools(self) -> None:
+        """Only the oldest pools beyond the limit are closed."""
+        pools, made, closed = _Pools(object, 3), [], []
+        for name in "abcde":
+            made.append(pools.acquire(name))
+            closed += pools.release(name)
+            self.assertEqual(closed, made[:-3])

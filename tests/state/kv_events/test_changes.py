@@ -179,6 +179,9 @@ class HistoryTests(SynchronousTestCase):
 
     def test_entries(self) -> None:
         """The number of log entries is limited."""
+        for count in range(8):
+            gone = max(0, count - 5)
+            self.assertEqual(len(self.writing(count, HistoryLimits(entries=5)).events(gone)), count - gone)
         following = self.writing(20, HistoryLimits(entries=5))
         self.assertEqual([event[0] for event in following.events(15)], [16, 17, 18, 19, 20])
         self.assertRaises(EventsGone, following.events, 14)

@@ -143,5 +143,5 @@ class LogFile:
             return
         stem, extension = os.path.splitext(self.path)
         archives = sorted(glob.glob(f"{glob.escape(stem)}-[0-9]*{glob.escape(extension or '.log')}"))
-        for path in archives[: len(archives) - max(self._archives, 0)]:
+        for path in archives[: -self._archives] if self._archives > 0 else archives:
             os.remove(path)
