@@ -6,6 +6,7 @@ Source: docs/internals/wire/rpc.md, section 1, byte 7.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import NoReturn
 
 from twisted.internet.defer import Deferred
@@ -31,6 +32,7 @@ def one_shot_call(
     body: bytes,
     timeout: float,
     kind: FirstByte = FirstByte.TLS_INSECURE,
+    on_progress: Callable[[bool], object] = lambda is_handshake: None,
 ) -> Deferred[bytes]:
     """
     Call a method.
@@ -38,11 +40,12 @@ def one_shot_call(
     @param body: the request in msgpack.
     @param timeout: in seconds, including the connection.
     @param kind: by default, the method must be one that is allowed without a client certificate.
+    @param on_progress: see L{Dialer.dial}.
     @return: a Deferred of the response's body. It fails with the errors of L{txconsul.rpc.pool}. Cancelling it aborts
         the call.
     """
     pending_call = _LoneCall(method, body)
-    pending_call.connecting = dialer.dial(peer, kind, pending_call)
+    pending_call.connecting = dialer.dial(peer, kind, pending_call, on_progress)
     pending_call.connecting.addErrback(pending_call.fail)
     return pending_call.response.addTimeout(timeout, clock, _raise_timeout)
 
@@ -64,7 +67,7 @@ class _LoneCall(Protocol):
     def __init__(self, method: str, body: bytes) -> None:
         self._request = call.request(_SEQUENCE, method, body)
         self._reader = call.ReplyReader()
-        self.response: Deferred[bytes] = Deferred(lambda _: self._end())
+        self.response: Deferred[bytes] = Deferred(lambda _: self._abort())
 
     def connectionMade(self) -> None:
         self.transport.write(self._request)
@@ -93,6 +96,13 @@ class _LoneCall(Protocol):
             self._end()
             error = failure.value
             self.response.errback(error if isinstance(error, TxconsulError) else CallLost(str(error)))
+
+    def _abort(self) -> None:
+        """Reset the connection. An orderly end would wait behind a request that does not get through."""
+        if self.transport is not None:
+            self.transport.abortConnection()
+        else:
+            self.connecting.cancel()
 
     def _end(self) -> None:
         if self.transport is not None:
