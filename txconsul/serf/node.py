@@ -52,6 +52,7 @@ from txconsul.swim.keyring import Keyring
 from txconsul.swim.members import Address, Base, SwimMember
 from txconsul.swim.messages import Message
 from txconsul.swim.node import SwimNode
+from txconsul.swim.probing import TimedPing
 from txconsul.swim.stream import STEP_NODES, StreamMessage
 from txconsul.swim.timers import Alarms
 from txconsul.swim.timing import transmit_limit
@@ -290,6 +291,12 @@ class SerfNode:
         for member in members:
             self.swim.ping_address(member.address, member.name, until, responded)
         self._handle_swim_outputs(now)
+
+    def time_ping(self, address: Address, name: str, now: float, seconds: float) -> TimedPing:
+        """See L{txconsul.swim.probing.Prober.time_ping}."""
+        timed = self.swim.time_ping(address, name, now, seconds)
+        self._handle_swim_outputs(now)
+        return timed
 
     # ---- events and queries ----
 

@@ -61,7 +61,7 @@ class SwimNode:
     @ivar members: all known members, including this node and those recently gone. Read-only for others.
     @ivar membership: what this node knows about their states.
     @ivar alarms: its timers.
-    @ivar unanswered, unanswered_since, ping_again, ping_address: see L{Prober<txconsul.swim.probing.Prober>}.
+    @ivar unanswered, unanswered_since, ping_again, ping_address, time_ping: see L{Prober}.
     """
 
     def __init__(
@@ -90,7 +90,7 @@ class SwimNode:
         self.members = MemberTable(base or Base())
         self.random = random
         self.delegate = delegate
-        #: False if packets travel over connections. This only changes what is logged.
+        #: False if packets travel over connections.
         self.uses_udp = True
         self._room = timing.packet_bytes - overhead_bytes - _CHECKSUM_BYTES - _COMPOUND_BYTES
         self._outputs: list[Output] = []
@@ -102,6 +102,7 @@ class SwimNode:
         self.unanswered_since = self._prober.unanswered_since
         self.ping_again = self._prober.ping_again
         self.ping_address = self._prober.ping_address
+        self.time_ping = self._prober.time_ping
         self._requests = 0
         self._exchanges: dict[int, tuple[Address, bool]] = {}
         #: The merges of large states that have not ended, and the time of the present step.

@@ -30,6 +30,8 @@ _UINT32_MAX = (1 << 32) - 1
 #: the nack arrives just after the end of the probe, and with LAN timing every detected failure lowers the detector's
 #: own health score.
 _NACK_SHARE = 0.8
+#: Seconds for the response to a repeated ping. One that is too late for a probe still shows that packets pass.
+_REPEATED_PING_SECONDS = 1.5
 
 
 class Probe(msgspec.Struct, eq=False):
@@ -74,6 +76,13 @@ class Relay(msgspec.Struct, frozen=True):
     name: str
 
 
+class TimedPing(msgspec.Struct):
+    """A ping that measures a link. @ivar round_trip: in seconds; None without a response."""
+
+    sent: float
+    round_trip: float | None = None
+
+
 class Prober:
     """
     The probes of one node.
@@ -94,6 +103,7 @@ class Prober:
         self._relays: dict[int, Relay] = {}
         self._stream_pings: dict[int, Probe] = {}
         self._address_pings: dict[int, tuple[Address, set[Address]]] = {}
+        self._timed_pings: dict[int, TimedPing] = {}
 
     def start(self, now: float) -> None:
         """Start at C{now}, which is the first tick of a regular clock."""
@@ -194,7 +204,23 @@ class Prober:
         number = self._next_sequence()
         self._repeated_pings[number] = member.name
         self._node.send(member.address, write_message(self._ping(number, member.name)), member.name)
-        self._node.alarms.set(now + self._node.timing.probe_timeout, lambda _: self._repeated_pings.pop(number))
+        self._node.alarms.set(now + _REPEATED_PING_SECONDS, lambda _: self._repeated_pings.pop(number))
+
+    def time_ping(self, address: Address, name: str, now: float, seconds: float) -> TimedPing:
+        """
+        Send a ping that is no probe. The result gets the round trip if a response arrives within C{seconds}.
+
+        Many such pings go to one member, and would use up the transmissions of broadcasts. So the ping carries none,
+        and by UDP does not name its sender, which keeps them out of the response too. Other transports need the name.
+        """
+        number = self._next_sequence()
+        timed = self._timed_pings[number] = TimedPing(now)
+        ping = msgspec.structs.replace(
+            self._ping(number, name), source_node="" if self._node.uses_udp else self._node.name
+        )
+        self._node.emit(SendPacket(address, write_message(ping), False, name))
+        self._node.alarms.set(now + seconds, lambda _: self._timed_pings.pop(number, None))
+        return timed
 
     def _forget_unanswered(self, name: str) -> None:
         self.unanswered.pop(name, None)
@@ -230,6 +256,8 @@ class Prober:
             responded.add(address)
         elif ack.seq_no in self._repeated_pings:
             self._forget_unanswered(self._repeated_pings[ack.seq_no])
+        elif (timed := self._timed_pings.pop(ack.seq_no, None)) is not None:
+            timed.round_trip = now - timed.sent
 
     def on_nack(self, nack: Nack) -> None:
         """A helper got no response, either."""
@@ -262,7 +290,10 @@ class Prober:
             node.emit(LogLine(f"Ignored a ping for another node={ping.node}", False))
             return
         ack = Ack(payload=node.delegate.ack_payload(), seq_no=ping.seq_no)
-        node.send(_source(ping, sender), write_message(ack), ping.source_node)
+        if ping.source_addr and not ping.source_node:  # see time_ping
+            node.emit(SendPacket(_source(ping, sender), write_message(ack), False, ""))
+        else:
+            node.send(_source(ping, sender), write_message(ack), ping.source_node)
 
     def on_indirect_ping(self, request: IndirectPing, sender: Address, now: float) -> None:
         """Ping the target for another member."""
