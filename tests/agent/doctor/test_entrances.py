@@ -259,6 +259,23 @@ class EntranceTests(MeshTestCase):
         self.cluster.advance(10)
         self.assertEqual(self.findings(self.server), [])
 
+    def test_registeredWithoutGateway(self):
+        """A sidecar counts before its Envoy starts, until it needs no gateway or is deregistered."""
+        self.start(("dc1", "dc2"), primary_datacenter="dc1", ports={"grpc": 8502})
+        sidecar = {"Proxy": {"Upstreams": [{"DestinationName": "db", "Datacenter": "dc2", "LocalBindPort": 1}]}}
+        self.ask("PUT", "agent/service/register", {"Name": "web", "Port": 80, "Connect": {"SidecarService": sidecar}})
+        for repair in (
+            lambda: self.write("proxy-defaults", "global"),
+            lambda: self.ask("PUT", "agent/service/deregister/web"),
+        ):
+            self.write("proxy-defaults", "global", MeshGateway={"Mode": "local"})
+            self.cluster.advance(12)
+            self.assertFound(self.server, "at client1: an upstream needs a mesh gateway")
+            self.assertFound(self.client, "upstream db.* no mesh gateway in the datacenter dc1")
+            repair()
+            self.cluster.advance(10)
+            self.assertEqual(self.findings(self.server), [])
+
     def test_upstreamOutsideOfMesh(self):
         """A service that does not run is no finding, nor is one empty subset beside another."""
         self.start(ports={"grpc": 8502})

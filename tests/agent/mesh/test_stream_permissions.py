@@ -154,7 +154,7 @@ class QueryTests(SynchronousTestCase):
         self.patch(registered_proxies, "ProxyState", Mock(return_value=state))
         self.patch(registered_proxies, "Queries", MagicMock())
         watches = Mock(sources=Mock(authorizer=resolve))
-        proxy = registered_proxies._ProxyQueries("proxy", lambda: [("secret", False)], watches, Mock())
+        proxy = registered_proxies._ProxyQueries("proxy", lambda: [("secret", False)], watches, Mock(), Mock())
         return lambda: finish(proxy._run_queries()) or state.snapshot.called
 
     def test_disconnected(self):

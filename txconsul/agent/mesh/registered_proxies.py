@@ -29,8 +29,13 @@ from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.agent.tokens.proxy_tokens import ProxyTokens
 from txconsul.door.authorizer import TokenUnresolved
 from txconsul.errors import PermissionDenied, TxconsulError
+from txconsul.metrics.entrances import Entrance
 from txconsul.metrics.jobs import NoJob
+from txconsul.records.operator.entrances import NO_ROUTE
 from txconsul.steps import Steps
+from txconsul.xds.builders.upstreams import missing_gateways
+from txconsul.xds.config_snapshot import ConfigSnapshot
+from txconsul.xds.kinds.sidecar import Sidecar
 
 
 class RegisteredProxies(Service):
@@ -43,13 +48,19 @@ class RegisteredProxies(Service):
     jobs = NoJob("its queries only fill the cache; a proxy's stream logs their errors")
 
     def __init__(
-        self, sources: ProxySources, local: LocalState, tokens: AgentTokens, proxy_tokens: ProxyTokens
+        self,
+        sources: ProxySources,
+        local: LocalState,
+        tokens: AgentTokens,
+        proxy_tokens: ProxyTokens,
+        entrance: Entrance,
     ) -> None:
         self.watches = SharedWatches(sources)
         self._sources = sources
         self._local = local
         self._tokens = tokens
         self._proxy_tokens = proxy_tokens
+        self._entrance = entrance
         self._rate = UpdateRate(0, sources.clock)
         self._serves_envoys = False
         #: By the ID of the proxy: its last token, and whether that came from a built-in proxy.
@@ -122,7 +133,7 @@ class RegisteredProxies(Service):
         if is_kept and id not in self._streams and (self._serves_envoys or id in self._last_tokens):
             if id not in self._running:
                 tokens = partial(self._tokens_of, id)
-                self._running[id] = _ProxyQueries(id, tokens, self.watches, self._rate)
+                self._running[id] = _ProxyQueries(id, tokens, self.watches, self._rate, self._entrance)
             self._running[id].schedule_update()
         elif id in self._running:
             self._running.pop(id).stop(is_replaced=is_kept)
@@ -150,12 +161,14 @@ class _ProxyQueries:
         tokens: Callable[[], list[tuple[str, bool]]],
         watches: SharedWatches,
         rate: UpdateRate,
+        entrance: Entrance,
     ) -> None:
         self.replaced: list[Queries] = []
         self._id = id
         self._tokens = tokens
         self._watches = watches
         self._rate = rate
+        self._entrance = entrance
         self._watched_tokens: dict[str, Callable[[], None]] = {}
         self._refused: set[str] = set()
         self._current: tuple[Queries, ProxyState] | None = None
@@ -216,17 +229,29 @@ class _ProxyQueries:
                 return
             queries, state = self._queries_with(token)
             queries.begin(authorizer)
+            snapshot = None
             with suppress(PermissionDenied):  # the stream will log it
                 if is_builtin:
                     yield from builtin_proxy.collect(queries, registration.service)
                 else:
-                    yield from state.snapshot(registration)
+                    snapshot = yield from state.snapshot(registration)
                 yield from queries.stop_unused()
+            # Envoy's own token may see gateways that this one does not.
+            yield from self._note_missing_gateway(snapshot if authorizer.reads_catalog else None)
             break
         else:
             self._replace_queries()
         self._watch_only(tried)
         self._stop_replaced()
+
+    def _note_missing_gateway(self, snapshot: ConfigSnapshot | None) -> Steps[None]:
+        """Tell the doctor whether an upstream of a sidecar needs a mesh gateway that does not exist."""
+        for upstream in snapshot.upstreams if isinstance(snapshot, Sidecar) else ():
+            if problem := next(missing_gateways(upstream), ""):
+                self._entrance.keeps_failing(self, NO_ROUTE, f"proxy {self._id}: {problem}")
+                return
+            yield
+        self._entrance.forget(self)
 
     def _on_token_error(self, reason: Failure, token: str) -> None:
         """After any other error, the watch of the token repeats the request."""
@@ -248,6 +273,7 @@ class _ProxyQueries:
         return self._current
 
     def _replace_queries(self) -> None:
+        self._entrance.forget(self)
         if self._current is not None:
             self.replaced.append(self._current[0])
             self._current = None

@@ -18,7 +18,7 @@ from txconsul.records.base import Record
 #:   - logins: the provider of an auth method does not respond, or responds with an error.
 #:   - proxies: a connected Envoy rejects its configuration, has a closed listener, or lacks the mesh gateways for an
 #:     upstream. Or an upstream with a local port is in an unknown datacenter, or has no instance in the mesh although
-#:     its service is healthy.
+#:     its service is healthy. Missing mesh gateways also count for a registered sidecar whose Envoy has not started.
 #:   - checks: the program of a script check cannot be started. Its service is critical then, however healthy it is.
 #:
 #: A caller's own mistake never counts. A missing leader, server or datacenter has a finding of its own.

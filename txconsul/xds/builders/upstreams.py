@@ -6,7 +6,7 @@ Source: Consul's documentation of the discovery chain and of cluster peering; En
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -168,6 +168,19 @@ def exported_upstream(
     return replace(resolved, routing=replace(resolved.routing, stat_prefix=stat_prefix))
 
 
+def missing_gateways(upstream: ResolvedUpstream) -> Iterator[str]:
+    """Yield a text for each resolver whose targets all need a mesh gateway that does not exist."""
+    routing = upstream.routing
+    if upstream.settings.cluster_json is not None and routing.chain.default:
+        return
+    for node in (routing.chain.nodes or {}).values():
+        if (resolver := node.resolver) is not None:
+            failover = resolver.failover.targets if resolver.failover else None
+            missing = [upstream.targets[id].instances.missing_gateway for id in (resolver.target, *(failover or ()))]
+            if all(missing):
+                yield f"upstream {routing.name}: the proxy sees no mesh gateway in the datacenter {missing[0]}"
+
+
 # ---- to resources ----
 
 
@@ -184,6 +197,8 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
         return
     if upstream.unreachable:
         out.unreachable(f"upstream {routing.name}: {upstream.unreachable}")
+    for problem in missing_gateways(upstream):
+        out.unreachable(problem)
     for node in (routing.chain.nodes or {}).values():
         resolver = node.resolver
         if resolver is None:
@@ -201,9 +216,6 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
             order = (resolver.target, *upstream.failover_orders.get(resolver.target, resolver.failover.targets))
             in_order = [member for _, member in sorted((order.index(id), member) for member, id in members.items())]
             out.part(add_cluster, f"cluster {name}", cluster, aggregate(name, in_order))
-        missing = [upstream.targets[id].instances.missing_gateway for id in members.values()]
-        if all(missing):
-            out.unreachable(f"upstream {routing.name}: the proxy sees no mesh gateway in the datacenter {missing[0]}")
         for member, id in members.items():
             target = upstream.targets[id]
             # A peer may know nothing of the health behind its gateways. Then failures must be able to eject them all.

@@ -34,6 +34,7 @@ from txconsul.api.agent.readiness import readiness_routes
 from txconsul.api.request_dispatch import APIDispatcher
 from txconsul.dns.server import DNSServer
 from txconsul.door.agent_context import AgentContext
+from txconsul.records.operator.entrances import PROXIES
 from txconsul.records.operator.promotion import PromotionCheck, PromotionCheckRequest
 from txconsul.storage.limited_worker import LimitedWorker
 
@@ -183,7 +184,9 @@ class ServingParts:
             uses_tokens=configuration.acl.sends_tokens,
             dual_stack=configuration.is_dual_stack,
         )
-        proxies = RegisteredProxies(sources, basic.local, basic.tokens, requests.proxy_tokens)
+        proxies = RegisteredProxies(
+            sources, basic.local, basic.tokens, requests.proxy_tokens, basic.metrics.entrances[PROXIES]
+        )
         proxies.setServiceParent(basic.parent)
         return proxies
 

@@ -84,7 +84,7 @@ _CAUSES = {
     ),
     NO_ROUTE: (
         "an upstream needs a mesh gateway, proxy or datacenter that does not exist",
-        "Start the part that the log there names. Or change the upstream's MeshGateway mode, or its service-resolver.",
+        "Start the part that the error names. Or change the upstream's MeshGateway mode, or its service-resolver.",
     ),
 }
 #: No limit refuses ordinary requests.
