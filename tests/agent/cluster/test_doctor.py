@@ -126,7 +126,7 @@ class DoctorTests(SynchronousTestCase):
         for port, purpose in ((8300, "server RPC"), (8301, "gossip")):
             cluster = self.start()
             cluster.wire.block("server1", "server2", "TCP", port)
-            text = f"server1 cannot connect to server2 at TCP 10.0.0.2:{port} ({purpose}): no answer within 2 s"
+            text = f"server1 cannot connect to server2 at TCP 10.0.0.2:{port} ({purpose}): no response within 2 s"
             self.assertFinds(cluster["client1"], ("closed-port", text))
 
     def test_certificates(self) -> None:

@@ -95,11 +95,14 @@ class DiagnosisTests(ProbeTestCase):
         async def hang(*arguments):
             await Deferred()
 
-        for vouch, error in ((refuse, "the key is sealed"), (hang, "no answer within 2.5 s")):
+        for vouch, title, error in (
+            (refuse, "cannot sign certificates", "the key is sealed"),
+            (hang, "does not respond", "no response within 2.5 s"),
+        ):
             self.patch(BuiltinCA, "vouch", vouch)
             [finding] = self.diagnosis()["Findings"]
             self.assertEqual((finding["Problem"], finding["Severity"]), ("failed-probe", "critical"))
-            self.assertIn(f"cannot sign certificates, as tried at server1: {error}", finding["Cause"])
+            self.assertIn(f"{title}, as tried at server1: {error}", finding["Cause"])
 
     def test_olderLeader(self):
         """If the leader cannot commit a barrier on request, its followers say so, and that is no finding."""

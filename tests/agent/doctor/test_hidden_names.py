@@ -120,6 +120,7 @@ class ReportTests(SynchronousTestCase):
             (reporter, "_ping_again _flapping _not_run _entrances _unseen"),
             (reporter._disk_usage, "measure"),
             (reporter._datacenters, "links"),
+            (reporter.links, "measure"),
             (reporter.outcomes, "run"),
             (reporter.ports, "closed_ports"),
         ):

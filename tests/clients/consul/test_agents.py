@@ -118,6 +118,7 @@ _OURS = frozenset(
         "Operator.Timeline",
         "Operator.TransferLeader",
         "Status.Commit",
+        "Status.Echo",
         "Status.Identity",
         "Status.ReadIndex",
     }

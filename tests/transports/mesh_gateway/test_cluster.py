@@ -59,6 +59,13 @@ class ThreeServersTests(FederationTestCase):
         self.assertIn("server1.server.dc1.consul", self.gateways["dc2-gateway1"].names)
         self.assertEqual(self.logged("The WAN link has no TLS"), [])
 
+    def test_doctor(self) -> None:
+        """The doctor measures the links through the gateways, and says that it cannot see their loss."""
+        said = self.ask(self.cluster["client1"], "GET", "txconsul/diagnosis").json()
+        links = [link for report in said["Examination"]["Reports"] for link in report["Links"] if link["Datacenter"]]
+        self.assertEqual([(link["LargeMessage"], link["RoundTrip"] > 0) for link in links], [("returns", True)] * 3)
+        self.assertIn("packet loss to dc2-server1.dc2", str(said["NotChecked"]))
+
     def test_leadersLostAndRestart(self) -> None:
         """Both datacenters lose their leaders, which are seen as failed and come back. Then all servers restart."""
         leaders = [self.cluster.leader(datacenter) for datacenter in ("dc1", "dc2")]

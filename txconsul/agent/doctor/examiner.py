@@ -34,6 +34,7 @@ from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server
 from txconsul.endpoints.operator.cluster import diagnose_datacenter, dismiss_server
+from txconsul.endpoints.operator.doctor.agents import CLOCK_MAX
 from txconsul.endpoints.operator.doctor.diagnosis import (
     UNCHECKED_TOKEN,
     diagnose,
@@ -235,11 +236,13 @@ class Examiner:
     async def _examine(self, token: str | None, authorizer: Authorizer) -> Diagnosis:
         """Collect the reports of this agent and of all servers, and evaluate them."""
         servers, members = _without_replaced(self._reporter.servers()), list(self._pools.lan.core.members)
-        clocks = {self._context.own_name: 0}
+        clocks, asked_at = {self._context.own_name: 0}, self._wall_ns()
 
         def compare_clock(report: AgentReport | SilentServer) -> AgentReport | SilentServer:
             if isinstance(report, AgentReport) and not report.partial:
-                clocks[report.node] = report.time - self._wall_ns()
+                now = self._wall_ns()
+                if not asked_at <= report.time < now - CLOCK_MAX // 2:  # otherwise a slow link may have held it up
+                    clocks[report.node] = report.time - now
             return report
 
         reports = ServerReports(self._routing, self._clock, servers, token)
@@ -251,6 +254,7 @@ class Examiner:
         own = await self._reporter.report(authorizer)
         responses = [response for _, response in await DeferredList(requests)]
         found = await ignoring
+        own = replace(own, links=self._reporter.links.results())  # more may be known by now
         examination = Examination(
             reports=(own, *[response for response in responses if isinstance(response, AgentReport)]),
             silent=tuple([self._reporter.ports.explain(one) for one in responses if isinstance(one, SilentServer)]),
@@ -272,6 +276,7 @@ class Examiner:
         @param is_own: the caller has this agent's own token or its recovery token, and may know its faults.
         """
         reporting = Deferred.fromCoroutine(self._reporter.report_alone()) if is_own else succeed(AgentReport())
+        measuring = self._reporter.links.measure()
         calls = self._server_calls("Status.Leader", DCSpecificRequest(datacenter=self._datacenter), "")
         replies = await DeferredList([within(CALL_SECONDS, self._clock, call()) for call in calls], consumeErrors=True)
         leaders, own = [reply for succeeded, reply in replies if succeeded], await reporting
@@ -280,6 +285,9 @@ class Examiner:
             own = replace(own, obstacle=obstacle_in(errors + [error_message(reason) for _, reason in replies]))
         if (server := as_server(self._context)) is not None:
             leaders.append(server.consensus.leader_address)
+        if not leaders:
+            await measuring
+            own = replace(own, links=self._reporter.links.results())
         own = self._reporter.with_public_facts(own)
         diagnosis = diagnose_without_token(leaders, self._datacenter, self._wall_ns(), own)
         return self._start_times.add_to(diagnosis, self._clock.seconds())

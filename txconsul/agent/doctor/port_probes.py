@@ -14,7 +14,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.doctor.waiting import error_message, within
 from txconsul.interfaces import INetwork
 from txconsul.net.shared_results import SharedResults
-from txconsul.records.operator.doctor import ClosedPort, SilentServer
+from txconsul.records.operator.doctor import RPC_PURPOSE, ClosedPort, SilentServer
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.serf.server_members import ServerParts
@@ -60,7 +60,7 @@ class PortProbes:
         for server in servers:
             host = f"[{server.host}]" if ":" in server.host else server.host
             for address, purpose, connect in (
-                (server.address, "server RPC", self._connect_rpc),
+                (server.address, RPC_PURPOSE, self._connect_rpc),
                 (f"{host}:{server.lan_join_port}", "gossip", self._connect_gossip),
             ):
                 probe = partial(self._probe, server, address, purpose, connect)

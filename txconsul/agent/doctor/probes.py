@@ -358,7 +358,7 @@ class Probes:
             await deferLater(self._clock, _RETRY_SECONDS)
             groups = await self._servers_by_leader()
         if not groups:
-            raise Unavailable("no server responds")
+            raise _CannotProbe(f"no response within {_LEADER_SECONDS:g} s")
         if len(groups) > 1 or "" in groups:
             parts = [f"{leader or 'no leader'} at {join_names(names)}" for leader, names in sorted(groups.items())]
             raise Unavailable("; ".join(parts))

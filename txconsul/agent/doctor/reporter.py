@@ -7,12 +7,13 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, succeed
+from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.agent.doctor.certificates import file_certificates, lifetime, mesh_certificates, secured_certificates
 from txconsul.agent.doctor.copies import CopyAnnouncer
+from txconsul.agent.doctor.measuring.link_meter import LinkMeter
 from txconsul.agent.doctor.member_history import MemberHistory
 from txconsul.agent.doctor.missing.agents import lost_servers, unseen_agents
 from txconsul.agent.doctor.other_datacenters import OtherDatacenters
@@ -26,7 +27,7 @@ from txconsul.agent.listeners.https import ListenerCertificates
 from txconsul.agent.pools.pools import Pools
 from txconsul.agent.stored.items import StoredItems
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.door.authorizer import Authorizer
+from txconsul.door.authorizer import ALLOW_ALL, Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import as_server
 from txconsul.endpoints.catalog.check_changes import changed_checks
@@ -72,8 +73,8 @@ if TYPE_CHECKING:
 _SYNC_AGE_SECONDS = 600.0
 #: If so many syncs in a row were quick, the earlier ones are ignored: the disk was repaired.
 _QUICK_SYNCS = 2
-#: Seconds for the response to a repeated ping.
-_PING_SECONDS = 0.3
+#: The seconds to wait after each repeated ping.
+_PING_SECONDS = (0.3, 0.6, 0.6)
 #: A server counts as unhealthy when autopilot has said so for so many seconds.
 _UNHEALTHY_SECONDS = 10
 #: The most refused registrations, failed clients and silent members in a report.
@@ -89,6 +90,7 @@ class Reporter:
 
     @ivar outcomes: runs the probes, such as a write and a read.
     @ivar ports: tries the connections to the servers.
+    @ivar links: measures the links to them.
     @ivar history: the members that have failed.
     @ivar clients: in a server, the reports of client agents.
     """
@@ -101,6 +103,7 @@ class Reporter:
         wall_ns: Callable[[], int],
         *,
         probes: PortProbes,
+        links: LinkMeter,
         outcomes: Probes,
         entrances: Callable[[Authorizer], Coroutine[Any, Any, tuple[EntranceFailure, ...]]],
         datacenters: OtherDatacenters,
@@ -133,6 +136,7 @@ class Reporter:
         self._server = as_server(context)
         self._wall_ns = wall_ns
         self.ports = probes
+        self.links = links
         self.outcomes = outcomes
         self._entrances = entrances
         self._datacenters = datacenters
@@ -183,7 +187,7 @@ class Reporter:
         entering = Deferred.fromCoroutine(self._entrances(authorizer))
         self._compare_files()  # in the same thread as the measurement, so it ends before that
         measuring = self._disk_usage.measure()
-        pinging = self._ping_again()
+        pinging, measuring_links = Deferred.fromCoroutine(self._ping_again()), self.links.measure()
         searching = Deferred.fromCoroutine(find_obstacle(self._pools))
         clients, missed = self.clients, self._missed_servers()
         summarizing = None if clients is None else Deferred.fromCoroutine(clients.summarize(authorizer, missed))
@@ -197,6 +201,7 @@ class Reporter:
         not_run = await self._not_run(authorizer)
         unseen = await self._unseen(authorizer)
         await pinging
+        await measuring_links
         datacenters = await asking
         outcomes = await probing
         entrances = await entering
@@ -211,6 +216,8 @@ class Reporter:
             disk_total=space["total"] if space else 0,
             certificates=tuple(self.certificates()),
             closed=tuple(closed),
+            links=self.links.results(),
+            outside_wan=self.links.outside_wan(),
             datacenters=tuple(datacenters),
             probes=outcomes,
             entrances=entrances,
@@ -451,14 +458,15 @@ class Reporter:
         if self._server is not None and self._server.status.caught_up:
             yield from mesh_certificates(self._server.store.tables.ca_roots.rows.values())
 
-    def _ping_again(self) -> Deferred[None]:
-        """Ping the members that would be reported, so that a repair shows at once."""
+    async def _ping_again(self) -> None:
+        """Ping the members that would be reported, so that a repair shows at once, and a slow link does not count."""
         pool = self._pools.lan
-        names = [name for name, pings in islice(pool.core.swim.unanswered.items(), ROWS_MAX) if pings >= PINGS_MIN]
-        if not names:
-            return succeed(None)
-        pool.do(lambda node, now: node.ping_again(names, now))
-        return deferLater(pool.clock, _PING_SECONDS)
+        for seconds in _PING_SECONDS:
+            silent = self._silent_members(ALLOW_ALL, set())
+            if not (names := [name for name, pings in silent.items() if pings >= PINGS_MIN]):
+                return
+            pool.do(lambda node, now: node.ping_again(names, now))
+            await deferLater(pool.clock, seconds)
 
     def _unanswered_since(self, names: Iterable[str]) -> dict[str, bytes]:
         """The times of day of the first unanswered pings."""

@@ -28,7 +28,7 @@ def within(seconds: float, clock: IReactorTime, waiting: Deferred[T]) -> Deferre
     """
 
     def timed_out(result: object, seconds: float) -> NoReturn:
-        raise CallTimedOut(f"no answer within {seconds:g} s")
+        raise CallTimedOut(f"no response within {seconds:g} s")
 
     return waiting.addTimeout(seconds, clock, timed_out)
 

@@ -14,8 +14,9 @@ from txconsul.door.agent_context import require_part
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.door_context import DoorContext
 from txconsul.door.method_registry import Rule, server
-from txconsul.errors import NotReadyForConsistentReads
+from txconsul.errors import InvalidRequest, NotReadyForConsistentReads
 from txconsul.records.catalog.requests import DCSpecificRequest
+from txconsul.records.operator.link_measurements import LARGE_BYTES, EchoMessage
 from txconsul.records.operator.probes import CommittedEntry
 from txconsul.records.raft.status import RaftStats, ReadIndex, ReadIndexRequest, ServerIdentity
 
@@ -38,6 +39,14 @@ def peers(server: ServerContext, request: DCSpecificRequest, authorizer: Authori
 @server("Status.Ping", DCSpecificRequest, checks_token=False)
 def ping(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> None:
     """Do nothing: other agents call this to check that the server responds."""
+
+
+@server("Status.Echo", EchoMessage, checks_token=False, reply=str)
+def echo(server: ServerContext, request: EchoMessage, authorizer: Authorizer) -> str:
+    """Return the request's text, so that the doctor sees whether large messages pass in both directions."""
+    if len(request.text) > LARGE_BYTES:
+        raise InvalidRequest(f"the text has more than {LARGE_BYTES} characters")
+    return request.text
 
 
 @server("Status.Identity", DCSpecificRequest, checks_token=False, reply=ServerIdentity)

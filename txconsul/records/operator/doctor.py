@@ -11,6 +11,7 @@ from txconsul.records.operator.client_problems import MemberProblems, ProblemGro
 from txconsul.records.operator.datacenter_links import DatacenterLink
 from txconsul.records.operator.entrances import EntranceFailure
 from txconsul.records.operator.jobs import JobStatus
+from txconsul.records.operator.link_measurements import LinkMeasurement
 from txconsul.records.operator.object_problems import BrokenObjects
 from txconsul.records.operator.probes import ProbeResult, ProbeSummary, UnfinishedWork
 from txconsul.records.raft.log import NO_TIME
@@ -38,6 +39,8 @@ ALIVE, SILENT, FAILED = "alive", "silent", "failed"
 PEERING_JOB = "peering"
 #: Each agent tries so many ports of each server: RPC and gossip.
 PORTS_TRIED = 2
+#: The purpose of the first of them.
+RPC_PURPOSE = "server RPC"
 #: The longest time for which requests are counted, in seconds.
 COUNTED_SECONDS_MAX = 60
 #: What agents of Consul and of older releases ignore.
@@ -208,6 +211,8 @@ class AgentReport(Record, frozen=True):
     @ivar warnings: the codes of what it warns of.
     @ivar entrances: the failures of requests that last.
     @ivar broken_objects: at a server that has restored a snapshot.
+    @ivar links: those that it has measured.
+    @ivar outside_wan: the living servers of its datacenter that this server does not see alive in the WAN pool.
     """
 
     node: str = ""
@@ -261,6 +266,8 @@ class AgentReport(Record, frozen=True):
     warnings: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
     entrances: Annotated[tuple[EntranceFailure, ...], OMIT_JSON, OMIT_WIRE] = ()
     broken_objects: Annotated[BrokenObjects | None, OMIT_JSON, OMIT_WIRE] = None
+    links: Annotated[tuple[LinkMeasurement, ...], OMIT_JSON, OMIT_WIRE] = ()
+    outside_wan: Annotated[tuple[str, ...], HIDE_JSON, OMIT_WIRE] = ()
 
 
 class SilentServer(Record, frozen=True):

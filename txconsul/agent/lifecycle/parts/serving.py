@@ -9,6 +9,7 @@ from twisted.internet.defer import Deferred, succeed
 
 from txconsul.agent.doctor.entrances.probes import EntranceProbes, hides_all_from_dns, too_low_limits
 from txconsul.agent.doctor.examiner import Examiner
+from txconsul.agent.doctor.measuring.link_meter import LinkMeter
 from txconsul.agent.doctor.other_datacenters import OtherDatacenters
 from txconsul.agent.doctor.own_problems import OwnProblems
 from txconsul.agent.doctor.port_probes import PortProbes
@@ -234,6 +235,9 @@ class ServingParts:
             context,
             basic.environment.wall_ns,
             probes=PortProbes(cluster.links.lan, cluster.dialer),
+            links=LinkMeter(
+                cluster.pools, cluster.routing, cluster.dialer, cluster.tls.outgoing, basic.configuration.datacenter
+            ),
             outcomes=self._probes,
             entrances=EntranceProbes(basic.configuration, context, basic.tokens, lambda: listeners.dns).failures,
             datacenters=OtherDatacenters(cluster.pools, context, cluster.primaries.all_choices),

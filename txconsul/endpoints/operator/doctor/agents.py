@@ -52,7 +52,9 @@ def check_agents(examination: Examination, datacenter: str) -> Iterator[Finding]
     also find agents that run on unconfirmed data from their disks, and agents that are too old for a mesh setting.
     """
     yield from _check_clocks(examination)
-    for rule in (_check_report, _check_disk_space, _check_disk_speed, check_stored_data):
+    for report in examination.reports:
+        yield from _check_report(report, examination.reports[0].node)
+    for rule in (_check_disk_space, _check_disk_speed, check_stored_data):
         for report in examination.reports:
             yield from rule(report)
     for report in examination.reports:
@@ -110,7 +112,7 @@ def _check_clocks(examination: Examination) -> Iterator[Finding]:
             )
 
 
-def _check_report(report: AgentReport) -> Iterator[Finding]:
+def _check_report(report: AgentReport, asked: str) -> Iterator[Finding]:
     """
     Report a server that has a leader, but gave no full report. A server without a leader cannot check the token, and
     has another finding.
@@ -126,7 +128,7 @@ def _check_report(report: AgentReport) -> Iterator[Finding]:
             area=SERVERS,
             subject=report.node,
             nodes=(report.node,),
-            needs=(*conditions.working([report.node]), conditions.PRIMARY),
+            needs=(*conditions.working([report.node]), conditions.link(asked, report.node), conditions.PRIMARY),
         )
 
 

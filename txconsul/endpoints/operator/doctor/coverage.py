@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from txconsul.endpoints.operator.doctor.clients import checked_members, unchecked_members
+from txconsul.endpoints.operator.doctor.measured.links import checked_links, unchecked_links
 from txconsul.endpoints.operator.doctor.network import witnesses_of_clients
 from txconsul.endpoints.operator.doctor.server_summary import best_report
 from txconsul.endpoints.operator.doctor.wording import join_names, plain_error
@@ -32,6 +33,7 @@ def checked(examination: Examination, summary: Summary) -> Iterator[str]:
     yield from checked_members(examination)
     names = [report.node for report in examination.reports if not report.partial]
     yield f"disk, clock, connections and permissions of {join_names(names)}"
+    yield from checked_links(examination)
     if summary.certificates:
         yield _count(len(summary.certificates), "certificate")
     # Only what exists is named, so a datacenter without backups does not appear to have good backups.
@@ -62,6 +64,7 @@ def not_checked(examination: Examination, summary: Summary) -> Iterator[str]:
     elif all(report.jobs is None for report in reports if report.address):
         yield "servers that were removed: no server reports them"
     yield from unchecked_members(examination)
+    yield from unchecked_links(examination)
     if examination.ignoring_error:
         yield f"mesh settings that older agents ignore: {examination.ignoring_error}"
 

@@ -160,6 +160,30 @@ def check_isolation(examination: Examination) -> Iterator[Finding]:
         )
 
 
+def check_wan_pool(examination: Examination) -> Iterator[Finding]:
+    """Yield a finding for each running server that is not in the WAN pool in which others see another datacenter."""
+    inside = {one.node: one for one in examination.reports if any(link.alive_servers for link in one.datacenters)}
+    names = sorted({link.name for one in inside.values() for link in one.datacenters if link.alive_servers})
+    for node in sorted({report.node for report in examination.reports} - {*inside}):
+        if witnesses := [one.node for one in inside.values() if node in one.outside_wan]:
+            title = f"Server {node} is not in the WAN pool"
+            yield Finding(
+                problem="outside-wan-pool",
+                title=title,
+                cause=f"{title}, as seen from {join_names(witnesses)}. So requests for {join_names(names)} fail there.",
+                action=f"Allow TCP and UDP between {node} and all other servers at the port for WAN gossip "
+                f"(ports.serf_wan, 8302 by default). Check that port and advertise_addr_wan in the settings of {node}. "
+                "It then joins within a minute.",
+                severity=CRITICAL,
+                area=SERVERS,
+                subject=node,
+                nodes=(node,),
+                datacenters=tuple(names),
+                breaks=tuple(map(conditions.responds, names)),
+                needs=conditions.connected([node, *witnesses]),
+            )
+
+
 def check_replication(examination: Examination, datacenter: str) -> Iterator[Finding]:
     """
     Yield a finding for each secondary datacenter whose replication from the primary datacenter C{datacenter} fails.

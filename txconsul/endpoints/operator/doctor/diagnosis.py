@@ -19,6 +19,7 @@ from txconsul.endpoints.operator.doctor.coverage import checked, not_checked, re
 from txconsul.endpoints.operator.doctor.datacenters import (
     check_isolation,
     check_replication,
+    check_wan_pool,
     checked_secondaries,
     unchecked_secondaries,
 )
@@ -29,6 +30,12 @@ from txconsul.endpoints.operator.doctor.flapping import check_flapping
 from txconsul.endpoints.operator.doctor.grouping import group_by_cause
 from txconsul.endpoints.operator.doctor.jobs import check_jobs, summarize_jobs
 from txconsul.endpoints.operator.doctor.links import check_links, check_tls
+from txconsul.endpoints.operator.doctor.measured.links import (
+    check_measurements,
+    check_without_names,
+    undecided_links,
+    without_slow_probes,
+)
 from txconsul.endpoints.operator.doctor.missing.agents import check_missing_agents, not_seen
 from txconsul.endpoints.operator.doctor.missing.validity import check_validity
 from txconsul.endpoints.operator.doctor.network import check_datacenters, check_network
@@ -63,6 +70,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     Apply all rules to the agents' reports, and return the diagnosis: the problems, with the most urgent first, and a
     summary of the datacenter's state.
     """
+    examination = without_slow_probes(examination)
     own, servers = examination.reports[0], summarize_servers(examination)
     summary = Summary(
         leader=next((server.name for server in servers if server.role == LEADER), ""),
@@ -75,8 +83,10 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     findings = [
         *check_warnings(examination.reports),
         *check_tls(examination),
+        *check_measurements(examination),
         *check_servers(examination, servers),
         *check_zones(examination, servers),
+        *check_wan_pool(examination),
         *check_isolation(examination),
         *check_datacenters(examination),
         *check_primaries(examination),
@@ -96,7 +106,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     ]
     findings = with_member_findings(findings, examination, datacenter)
     findings += [*check_links(examination, findings, summary.failure_tolerance)]
-    unseen = tuple(not_seen(examination))
+    unseen = (*not_seen(examination), *undecided_links(examination))
     return Diagnosis(
         findings=adapt_advice(group_by_cause(findings), examination.reports),
         examination=examination,
@@ -121,7 +131,8 @@ def diagnose_without_token(
     @param leaders: each responding server's answer to C{/v1/status/leader}; an empty string means no leader.
     @param now: the present time, in nanoseconds since 1970.
     @param own: what this agent may tell the caller about itself: whether it is secured, and whether it runs on data
-        from its disk. A caller with the agent's own token also learns why the agent cannot reach the servers.
+        from its disk. A caller with the agent's own token also learns why the agent cannot reach the servers. If no
+        server has responded, this has the measured links.
     """
     if not leaders:
         problem, title = "no-servers", "No server responds"
@@ -140,6 +151,7 @@ def diagnose_without_token(
     finding = Finding(
         problem=problem, title=title, cause=cause, action=action, severity=CRITICAL, area=SERVERS, needs=needs
     )
+    finding = next(check_without_names(own.links), finding)
     findings = [*check_cut_off_agent(own), finding, *check_warnings([own]), *check_stored_data(own)]
     return _limited(adapt_advice(group_by_cause(findings), [own]), datacenter, now)
 

@@ -7,12 +7,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from txconsul.endpoints.operator.doctor import conditions
-from txconsul.endpoints.operator.doctor.wording import join_names
+from txconsul.endpoints.operator.doctor.measured.links import behind_bad_links
+from txconsul.endpoints.operator.doctor.wording import is_timeout, join_names
 from txconsul.language.go.time import unpack_time
 from txconsul.records.operator.doctor import (
     CERTIFICATES,
     CRITICAL,
     NODES,
+    RPC_PURPOSE,
     SERVERS,
     WARNING,
     AgentReport,
@@ -54,8 +56,8 @@ def explained_silence(examination: Examination) -> set[str]:
     """
     Return the names of the servers that are running, but did not respond to the doctor because of a faulty connection.
 
-    A connection counts as faulty if its TLS fails, or if other agents reach the server while the agent that runs the
-    doctor does not.
+    A connection counts as faulty if its TLS fails, if its measurement shows a problem, or if other agents reach the
+    server while the agent that runs the doctor does not.
     """
     own, *others = examination.reports
     explained = {fault.target for fault in _tls_faults(examination) if fault.source is own}
@@ -64,7 +66,7 @@ def explained_silence(examination: Examination) -> set[str]:
         unanswered = server.alive and own.unanswered.get(server.node, 0) >= PINGS_MIN
         if unanswered and any(_reaches(witness, server.node) for witness in witnesses):
             explained.add(server.node)
-    return explained
+    return explained | behind_bad_links(examination)
 
 
 def _reaches(report: AgentReport, node: str) -> bool:
@@ -133,10 +135,16 @@ def check_links(examination: Examination, findings: Iterable[Finding], tolerance
     @param tolerance: how many more voting servers may fail before the quorum is lost.
     """
     broken = {condition for finding in findings for condition in finding.breaks}
+    pinged = {
+        conditions.link(report.node, link.node)
+        for report in examination.reports
+        for link in report.links
+        if link.round_trip and not link.datacenter
+    }
     faults = [
         fault
         for report in examination.reports
-        for fault in _network_faults(report)
+        for fault in _network_faults(report, pinged)
         if broken.isdisjoint(conditions.connected(fault.ends))
     ]
     servers = {server.address for server in examination.servers}
@@ -144,13 +152,20 @@ def check_links(examination: Examination, findings: Iterable[Finding], tolerance
         yield _link_finding(node, own, [fault for fault in own if fault.address in servers], tolerance)
 
 
-def _network_faults(report: AgentReport) -> Iterator[_Fault]:
+def _network_faults(report: AgentReport, pinged: set[str]) -> Iterator[_Fault]:
+    """
+    Yield what an agent finds blocked, unless a measurement shows that the responses were only late.
+
+    @param pinged: the conditions of the links on which a measurement got responses to its pings.
+    """
+    connected = {link.node for link in report.links if link.responds and not link.datacenter}
     for port in report.closed:
-        if _TLS not in port.error:
+        is_slow = port.purpose == RPC_PURPOSE and port.node in connected and is_timeout(port.error)
+        if _TLS not in port.error and not is_slow:
             text = f"{report.node} cannot connect to {port.node} at TCP {port.address} ({port.purpose}): {port.error}"
             yield _Fault(report, port.node, port.address, text)
     for node, pings in report.unanswered.items():
-        if pings >= PINGS_MIN:
+        if pings >= PINGS_MIN and conditions.link(report.node, node) not in pinged:
             if report.lan_transport in _UDP_TRANSPORTS:
                 text = f"the last {pings} gossip pings got no answer by UDP"
             else:

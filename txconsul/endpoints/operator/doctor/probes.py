@@ -8,7 +8,7 @@ from msgspec.structs import asdict, replace
 
 from txconsul.endpoints.operator.doctor import conditions
 from txconsul.endpoints.operator.doctor.server_summary import best_report, voters_of
-from txconsul.endpoints.operator.doctor.wording import join_names, only_name
+from txconsul.endpoints.operator.doctor.wording import is_timeout, join_names, only_name
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.operator.doctor import (
@@ -82,6 +82,12 @@ _FAILURES = {
         "Check that its OIDC provider runs, that {nodes} can reach it, and OIDCDiscoveryURL and OIDCDiscoveryCACert in "
         "txconsul acl auth-method read. Existing tokens keep working.",
     ),
+}
+#: The titles after a timeout, where the usual one would claim to know the response.
+_TIMEOUTS = {
+    SAME_LEADER: "The servers do not name their leader in time",
+    SIGN: "The mesh's authority does not respond",
+    TOKENS: "Datacenter {subject} does not respond to a request with a token",
 }
 _WORST_FIRST = (PROBE_FAILED, PROBE_OK, PROBE_UNKNOWN)
 
@@ -163,6 +169,8 @@ def _hanging_disk(report: AgentReport, severity: str) -> Finding:
 def _failed_probe(probe: ProbeSummary) -> Finding:
     nodes = join_names(probe.nodes)
     title, action = (text.format(nodes=nodes, subject=probe.subject) for text in _FAILURES[probe.name])
+    if is_timeout(probe.error) and probe.name in _TIMEOUTS:
+        title = _TIMEOUTS[probe.name].format(subject=probe.subject)
     where = "" if probe.name == STORE else f", as tried at {nodes}"
     return Finding(
         problem="failed-probe",

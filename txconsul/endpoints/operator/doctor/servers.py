@@ -7,6 +7,7 @@ from typing import Any
 
 from txconsul.endpoints.operator.doctor import conditions
 from txconsul.endpoints.operator.doctor.links import explained_silence
+from txconsul.endpoints.operator.doctor.measured.links import behind_bad_links
 from txconsul.endpoints.operator.doctor.separate_clusters import check_separate_clusters
 from txconsul.endpoints.operator.doctor.server_summary import best_report, failure_tolerance, lags, voters_of
 from txconsul.endpoints.operator.doctor.warnings import WARNINGS
@@ -86,6 +87,8 @@ def _time_of_failure(servers: Sequence[ServerSummary], count: int) -> bytes | No
 def _check_quorum(examination: Examination, servers: Sequence[ServerSummary]) -> Finding | None:
     best, voters = best_report(examination), voters_of(servers)
     if not best.address:
+        if behind_bad_links(examination):  # a server runs, and nothing is known of the quorum
+            return None
         tried = [f"{silent.node} ({silent.address}): {silent.error}" for silent in examination.silent]
         return Finding(
             problem="no-servers",
@@ -157,7 +160,7 @@ def _without(examination: Examination, missing: Sequence[str]) -> dict[str, Any]
         "nodes": tuple(missing),
         "links": tuple([NodeLink(source=own, target=name) for name in missing]),
         "breaks": (conditions.COMMITS, *unreachable),
-        "needs": unreachable,
+        "needs": (*unreachable, *[conditions.link(own, name) for name in missing]),
     }
 
 

@@ -63,6 +63,11 @@ def plain_error(message: str) -> str:
     return _HOPS.sub("", message).rstrip(".")
 
 
+def is_timeout(error: str) -> bool:
+    """Return whether an error says only that the doctor got no response in time, also in the words of 0.4.0."""
+    return error.startswith(("no response within", "no answer within"))
+
+
 def format_size(count: int) -> str:
     """Return a number of bytes as text in MiB or GiB, such as "1.5 GiB"."""
     return f"{count / (1 << 30):.1f} GiB" if count >= 1 << 30 else f"{count / (1 << 20):.0f} MiB"

@@ -1,0 +1,247 @@
+"""What the doctor says of links that work in part, with TLS and ACLs unless a test says otherwise."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import slow
+from tests.agent.cluster.probed import ProbeTestCase
+from tests.agent.doctor.faults import FaultTestCase, SecuredFaultTestCase
+from txconsul.agent.doctor.measuring import link_probe
+from txconsul.agent.doctor.measuring.link_probe import FIRST_PINGS, LinkProbe
+from txconsul.endpoints.operator.doctor import diagnose
+from txconsul.errors import RemoteError
+from txconsul.language.duration import SECOND
+from txconsul.net.memory import Conditions
+from txconsul.net.memory.stream import MemoryStream
+from txconsul.records.operator.doctor import RPC_PURPOSE, AgentReport, ClosedPort, Examination, KnownServer
+from txconsul.records.operator.link_measurements import LARGE_BYTES, EchoMessage, LinkMeasurement
+
+
+class LinkFaults:
+    """Faults that the simulated network lacks, and the doctor's view of them."""
+
+    def change_streams(self, source, target, change):
+        """Call C{change(stream, data, send)} for all that one agent sends to another by TCP."""
+        emit = MemoryStream._emit
+
+        def changed(stream, data):
+            if (stream.network.name, stream.other.network.name) == (source.name, target.name):
+                change(stream, data, lambda: emit(stream, data))
+            else:
+                emit(stream, data)
+
+        return self.patch(MemoryStream, "_emit", changed)
+
+    def drop_large(self, source, target, size=1200):
+        """A large write never arrives, nor does anything after it on its connection."""
+        hanging = set()
+
+        def drop(stream, data, send):
+            if len(data) > size:
+                hanging.add(stream)
+            if stream not in hanging:
+                send()
+
+        return self.change_streams(source, target, drop)
+
+    def hold_up(self, source, target, seconds):
+        """What is sent on the present connections waits, as behind a large transfer."""
+        busy, clock = {*self.cluster.wire.hosts[source.name].streams}, self.cluster.clock
+        self.change_streams(
+            source, target, lambda stream, _, send: clock.callLater(seconds, send) if stream in busy else send()
+        )
+
+    def examine(self, agent, token=None):
+        self.cluster.advance(2.1)
+        began = self.cluster.clock.now
+        self.said = agent.ask("GET", "/v1/txconsul/diagnosis", b"", {"X-Consul-Token": token or self.token}).json()
+        self.assertLess(self.cluster.clock.now - began, 5)
+        return [finding["Problem"] for finding in self.said["Findings"] or ()]
+
+    def measured(self):
+        return [link for report in self.said["Examination"]["Reports"] for link in report.get("Links", ())]
+
+
+class PlainTests(LinkFaults, ProbeTestCase):
+    """One server and one client agent, without TLS and ACLs."""
+
+    def setUp(self):
+        self.client = self.start(1, 1)["client1"]
+
+    def test_idle(self):
+        """Nothing is measured until the doctor is asked."""
+        runs, run = [], LinkProbe.run
+        self.patch(LinkProbe, "run", lambda *arguments: runs.append(1) or run(*arguments))
+        self.cluster.advance(60)
+        self.assertEqual(runs, [])
+        self.assertEqual((self.examine(self.client), runs), ([], [1]))
+        [link] = self.measured()
+        self.assertEqual((link["Pings"], link["Lost"], link["LargeMessage"]), (FIRST_PINGS, 0, "returns"))
+
+    def test_largeResponses(self):
+        """The server's report hangs too, but the server does not count as silent."""
+        self.drop_large(self.leader, self.client)
+        self.assertEqual(self.examine(self.client), ["large-packets-dropped"])
+        self.assertNotIn("no-servers", str(self.said["Findings"]))
+
+    def test_largeRequests(self):
+        """The connections that hang are closed, and a repair shows at once."""
+        fault = self.drop_large(self.client, self.leader)
+        self.assertEqual(self.examine(self.client), ["large-packets-dropped"])
+        streams = self.cluster.wire.hosts[self.leader.name].streams
+        before = len(streams)
+        for _ in range(5):
+            self.examine(self.client)
+        self.assertLess(len(streams), before + 3)
+        fault.restore()
+        self.assertEqual(self.examine(self.client), [])
+
+    def test_olderServer(self):
+        self.patch(link_probe, "ECHO_RELEASE", (99,))
+        self.assertEqual(self.examine(self.client), [])
+        self.assertIn("large packets from server1", str(self.said["NotChecked"]))
+        self.cluster.advance(30)
+        self.drop_large(self.client, self.leader)
+        self.assertEqual(self.examine(self.client), ["large-packets-dropped"])
+
+    def test_busy(self):
+        """Late responses say nothing about leaders, reads or clocks."""
+        self.hold_up(self.leader, self.client, 2.7)
+        self.assertEqual((self.examine(self.client), self.said["Verdict"]), (["slow-link"], "warning"))
+        probes = self.said["Examination"]["Reports"][0]["Probes"]
+        self.assertEqual({(probe["State"], probe["Error"][:11]) for probe in probes}, {("unknown", "no response")})
+
+    def test_tooBusyForReport(self):
+        self.hold_up(self.leader, self.client, 6)
+        self.assertEqual((self.examine(self.client), self.said["Verdict"]), (["slow-link"], "warning"))
+
+    def test_latePings(self):
+        """UDP is not blocked if responses only come too late for gossip's probes."""
+        self.patch(self.cluster.wire, "datagram_delays", lambda *_: [0.35])
+        self.cluster.advance(10)
+        self.assertEqual(self.examine(self.leader), [])
+
+    def test_broadcastsAreKept(self):
+        """Neither the pings nor their responses use up the transmissions of a broadcast."""
+        own, other = (agent.agent.pools.lan for agent in (self.client, self.leader))
+        for pool in (own, other):
+            pool.change_tags({**pool.tags, "new": "1"})
+        address = other.core.swim.me.address
+        pings = [own.do(lambda node, now: node.time_ping(address, other.name, now, 1)) for _ in range(20)]
+        self.cluster.advance(0.01)
+        self.assertTrue(all(ping.round_trip for ping in pings))
+        self.assertTrue(own.core.swim.queued and other.core.swim.queued)
+
+    def test_echo(self):
+        """A server returns no more than the doctor needs."""
+        routing = self.client.agent.routing
+        [server] = routing.router.locals()
+
+        def echo(size):
+            return self.cluster.result(routing.forwarder.ask(server, "Status.Echo", EchoMessage(text="x" * size)))
+
+        self.assertEqual(len(echo(LARGE_BYTES)), LARGE_BYTES)
+        self.assertRaises(RemoteError, echo, LARGE_BYTES + 1)
+
+
+@slow
+class MeasuredLinkTests(LinkFaults, FaultTestCase):
+    def test_idleServers(self):
+        """Healthy servers measure nothing by themselves."""
+        self.start()
+        self.cluster.advance(60)
+        runs, run = [], LinkProbe.run
+        self.patch(LinkProbe, "run", lambda *arguments: runs.append(1) or run(*arguments))
+        self.cluster.advance(400)
+        self.assertEqual(runs, [])
+
+    def test_loss(self):
+        """All links of one server share a finding, which a client agent gets from the servers' reports."""
+        self.start()
+        lossy, others = self.followers[0].name, (self.leader.name, self.followers[1].name)
+        for other in others:
+            self.cluster.wire.between(lossy, other, Conditions(loss=0.15))
+        self.assertEqual(self.examine(self.client), ["packet-loss"])
+        self.assertEqual(self.said["Findings"][0]["Nodes"], [lossy])
+        for other in others:
+            self.cluster.wire.between(lossy, other, Conditions())
+        self.until_found(self.client, None)
+
+    def test_distance(self):
+        """A long link with a little loss is no fault. Each server of the other datacenter is measured."""
+        self.start(3, 0, ("dc1", "dc2"))
+        for near in "123":
+            for far in "123":
+                self.cluster.wire.between(f"server{near}", f"dc2-server{far}", Conditions(delay=0.12, loss=0.01))
+        for _ in range(10):
+            self.assertEqual(self.examine(self.leader), [])
+        remote = [link for link in self.measured() if link["Datacenter"]]
+        self.assertEqual(sorted(link["Node"] for link in remote), [f"dc2-server{far}" for far in "123"])
+        self.assertApproximates(remote[0]["RoundTrip"] / SECOND, 0.3, 0.1)
+
+    def test_handshake(self):
+        """Already the handshake is too large for the link to another datacenter."""
+        self.start(1, 0, ("dc1", "dc2"))
+        self.cluster.advance(30)
+        self.drop_large(self.cluster["dc2-server1"], self.leader, 700)
+        self.assertEqual(self.examine(self.leader), ["large-packets-dropped"])
+        self.assertEqual(self.said["Findings"][0]["Datacenters"], ["dc2"])
+
+    def test_pausedServer(self):
+        """A server that stops during the measurement has neither lost nor dropped packets."""
+        self.start(1)
+        self.cluster.wire.conditions = Conditions(delay=0.02)
+        self.cluster.clock.callLater(2.18, self.leader.pause, 20)
+        for _ in range(3):
+            self.assertFalse({*self.examine(self.client)} & {"packet-loss", "large-packets-dropped"})
+        self.assertEqual(self.said["Findings"][0]["Problem"], "no-servers")
+
+    def test_uncheckedToken(self):
+        """If the link keeps the token from being checked, the finding has no names."""
+        self.start(1)
+        token = self.do(self.leader, "PUT", "acl/token", {})["SecretID"]
+        self.hold_up(self.leader, self.client, 6)
+        self.assertEqual((self.examine(self.client, token), self.said["Limited"]), (["slow-link"], True))
+        self.assertNotRegex(str(self.said), "server1|client1")
+
+    def test_outsideWANPool(self):
+        """The leader's own view, that the other datacenter has failed, is only a consequence."""
+        self.start(3, 0, ("dc1", "dc2"))
+        for other in self.cluster.agents:
+            for kind in ("TCP", "UDP"):
+                self.cluster.wire.block(other, self.leader.name, kind, 8302)
+                self.cluster.wire.block(self.leader.name, other, kind, 8302)
+        self.cluster.advance(600)
+        self.assertEqual(self.examine(self.followers[0]), ["outside-wan-pool"])
+        self.assertEqual(self.said["Findings"][0]["Nodes"], [self.leader.name])
+        self.cluster.mend()
+        self.until_found(self.leader, None)
+
+
+@slow
+class SecuredLinkTests(LinkFaults, SecuredFaultTestCase):
+    def test_healthy(self):
+        """The servers of both datacenters return a large message."""
+        self.start(1, 1, ("dc1", "dc2"))
+        self.examine(self.client)
+        links = [(link["Datacenter"], link["LargeMessage"], link["Pings"]) for link in self.measured()]
+        self.assertEqual(links, [("", "returns", FIRST_PINGS), ("dc2", "returns", FIRST_PINGS)])
+
+
+class RuleTests(SynchronousTestCase):
+    def test_lossy(self):
+        for lost, gaps, expected in ((18, 18, False), (19, 6, True), (60, 5, False)):
+            self.assertEqual(LinkMeasurement(pings=120, lost=lost, gaps=gaps).is_lossy, expected)
+
+    def test_lateIsNotBlocked(self):
+        """Responses to the measurement show that a port is open, although other probes have timed out."""
+        port = ClosedPort(node="b", address="b:1", purpose=RPC_PURPOSE, error="no response within 2 s")
+        link = LinkMeasurement(node="b", responds=True, round_trip=SECOND, unfinished=True)
+        for links, expected in (((), ["cut-link"]), ((link,), [])):
+            own = AgentReport(
+                node="a", address="a:1", leader="a:1", voters=("a:1",), closed=(port,), unanswered={"b": 5}, links=links
+            )
+            said = diagnose(Examination(reports=(own,), servers=(KnownServer(node="a", address="a:1"),)), "dc1")
+            self.assertEqual([finding.problem for finding in said.findings], expected)
+        self.assertIn("still being measured", said.not_checked[0])

@@ -1,0 +1,1 @@
+"""Measures the links from this agent to servers, while the doctor runs."""
