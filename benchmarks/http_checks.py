@@ -1,10 +1,10 @@
 """
 The CPU time of HTTP checks, without the rest of an agent.
 
-    python -m benchmarks.http_checks PORT [CHECKS [INTERVAL]]
+    python -m benchmarks.http_checks [HOST:]PORT [CHECKS [INTERVAL]]
 
-The checks run in this process, and request a page of an agent at 127.0.0.1:PORT. That agent must accept a connection
-for each check: see C{limits.http_max_conns_per_client}.
+The checks run in this process, and request a page of an agent at HOST, by default 127.0.0.1. That agent must accept a
+connection for each check: see C{limits.http_max_conns_per_client}.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from txconsul.records.health import PASSING
 INTERVALS = 2
 
 
-def main(port: int, count: int = 1000, interval: float = 10.0) -> None:
+def main(address: str, count: int = 1000, interval: float = 10.0) -> None:
     """Run the checks and print what they cost."""
     monotonic(reactor)
     network, rng, results = DirectNetwork(reactor), Random(1), {"all": 0, PASSING: 0}
@@ -48,7 +48,7 @@ def main(port: int, count: int = 1000, interval: float = 10.0) -> None:
         reactor.stop()  # type: ignore[attr-defined]
 
     for _ in range(count):
-        check = HTTPCheck(network, f"http://127.0.0.1:{port}/v1/status/leader")
+        check = HTTPCheck(network, f"http://{address}/v1/status/leader")
         CheckRunner(check, interval, 11.0, Thresholds(0, 0, 0), reactor, rng, notify).start()  # type: ignore[arg-type]
     reactor.callLater(interval * 1.2, start)  # type: ignore[attr-defined]
     reactor.callLater(interval * (1.2 + INTERVALS), end)  # type: ignore[attr-defined]
@@ -56,4 +56,4 @@ def main(port: int, count: int = 1000, interval: float = 10.0) -> None:
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]), *(int(word) for word in sys.argv[2:]))
+    main(sys.argv[1] if ":" in sys.argv[1] else f"127.0.0.1:{sys.argv[1]}", *(int(word) for word in sys.argv[2:]))

@@ -285,6 +285,13 @@ class LayerTests(SynchronousTestCase):
         for mark, home in ("HttpResponseParser", "response_reader"), ('"CONNECT ', "proxy_handshake"):
             self.assertEqual([name for name, text in texts.items() if mark in text], [f"txconsul.net.http.{home}"])
 
+    def test_oneWayToLookUpNames(self) -> None:
+        """In an agent, only its network looks up names. Commands and the Python client have their own sockets."""
+        marks = "getaddrinfo", "gethostby", "getfqdn", "socket.create_connection", "HostnameEndpoint(", "nameResolver"
+        found = {module for module, path in modules().items() if any(map(path.read_text().__contains__, marks))}
+        found = {module.removeprefix("txconsul.") for module in found if package(module) not in ("cli", "client")}
+        self.assertEqual(found, {"net.lookups", "net.reactor", "net.nested_reactor", "net.http.sockets"})
+
     def test_oneRenewalOfSessions(self) -> None:
         """The commands have no locks of their own: only the Python client renews sessions."""
         renewing = {package(module) for module, path in modules().items() if '"/v1/session/renew"' in path.read_text()}

@@ -13,7 +13,7 @@ from simulation.agents_tls import openssl_time
 from tests import slow
 from tests.agent.certificates.issued import SERVER, VERIFIED, Files
 from txconsul.interfaces import INetwork, ISecureNetwork, ITransportProvider
-from txconsul.net.reactor import parse_description
+from txconsul.language.endpoint_strings import parse_description
 from txconsul.testing import MemoryAgent, MemoryCluster
 from txconsul.testing.memory_agent import BEGAN_UTC
 from txconsul.transports.context import ServerName, TransportContext

@@ -19,13 +19,14 @@ from tests.net.protocols import Nobody
 from txconsul.errors import CallLost
 from txconsul.http.response import HTTPResponse
 from txconsul.http.server import HTTPFactory
+from txconsul.language.endpoint_strings import parse_description
 from txconsul.metrics.entrances import Entrances
 from txconsul.net.connection_limit import ConnectionLimit
 from txconsul.net.direct import ACCEPT_PAUSE_SECONDS, TURN_ACCEPTS_MAX, DirectNetwork, DirectPort
 from txconsul.net.listeners import open_listener
 from txconsul.net.memory import Wire
 from txconsul.net.poller import ReactorPoller
-from txconsul.net.reactor import ReactorNetwork, parse_description
+from txconsul.net.reactor import ReactorNetwork
 from txconsul.records.operator.entrances import CONNECTIONS
 from txconsul.testing.contracts.networks import NetworkContract, SocketContract
 from txconsul.testing.contracts.streams import Collector, Echo

@@ -105,7 +105,7 @@ def parse_endpoint(text: str) -> ListenAddress | None:
     >>> parse_endpoint("haproxy:tcp:8500:127.0.0.1")
     Address(host='127.0.0.1', port=8500, path='', description='tcp:8500:interface=127.0.0.1', is_proxied=True)
     """
-    from txconsul.net.reactor import parse_description
+    from txconsul.language.endpoint_strings import parse_description
 
     is_proxied = text.lower().startswith(_PROXIED)
     description = text[len(_PROXIED) :] if is_proxied else text

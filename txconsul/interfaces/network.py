@@ -35,14 +35,14 @@ class INetwork(Interface):
 
     def connect(description, factory):
         """
-        Open one connection.
+        Open one connection. txconsul's own networks try all addresses of a host name.
 
         @return: a Deferred firing with the protocol once it is connected.
         """
 
     def resolve(name):
         """
-        Resolve a host name. An address resolves to itself.
+        Resolve a host name to one address, for datagrams. An address resolves to itself.
 
         @return: a Deferred firing with an address as text, or failing with L{twisted.internet.error.DNSLookupError}.
         """

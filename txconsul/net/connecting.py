@@ -15,15 +15,10 @@ from twisted.internet.interfaces import IDelayedCall, IProtocol, IProtocolFactor
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.net.host_names import DESTINATIONS_MAX, parse_tcp
 from txconsul.net.interfaces import IReactor
 from txconsul.net.poller import Poller
-from txconsul.net.reactor import parse_description
 from txconsul.net.stream import Stream, address_of
-
-#: Twisted's default timeout of a connection attempt.
-CONNECT_SECONDS = 30
-#: Parsed endpoint strings that are kept, since health checks connect to the same ones again and again.
-DESTINATIONS_MAX = 4096
 
 
 class ConnectTarget(NamedTuple):
@@ -43,16 +38,13 @@ def parse_destination(description: str) -> ConnectTarget | None:
     >>> parse_destination("tcp:10.0.0.1:8300").address, parse_destination("tcp:example.org:80")
     (('10.0.0.1', 8300), None)
     """
-    kind, positional, named = parse_description(description)
-    arguments = dict(zip(("host", "port"), positional, strict=False)) | named
-    host, port, source = arguments.pop("host", ""), arguments.pop("port", ""), arguments.pop("bindAddress", "")
-    timeout = arguments.pop("timeout", str(CONNECT_SECONDS))
-    if kind != "tcp" or arguments or not port.isdecimal() or not timeout.isdecimal() or int(port) > 0xFFFF:
+    if (target := parse_tcp(description)) is None:
         return None
+    host, port, timeout, source, _ = target
     is_address = isIPv6Address if ":" in host else isIPAddress
     if not all(is_address(address) and "%" not in address for address in (host, source or host)):
         return None
-    return ConnectTarget(socket.AF_INET6 if ":" in host else socket.AF_INET, (host, int(port)), int(timeout), source)
+    return ConnectTarget(socket.AF_INET6 if ":" in host else socket.AF_INET, (host, port), timeout, source)
 
 
 @implementer(IWriteDescriptor)

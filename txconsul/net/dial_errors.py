@@ -15,6 +15,28 @@ from twisted.python.failure import Failure
 
 from txconsul.net.os_errors import system_error
 
+NO_SUCH_HOST, TIMED_OUT = "no such host", "i/o timeout"
+
+
+class LookupFailed(DNSLookupError):
+    """No address of a name was found."""
+
+    def __init__(self, name: str, reason: str) -> None:
+        super().__init__(f"lookup {name}: {reason}")
+        self.reason = reason
+
+    def __str__(self) -> str:
+        return str(self.args[0])
+
+
+class LookupCancelled(CancelledError):
+    """A connection attempt was cancelled during its lookup. The text is the name."""
+
+
+def lookup_error(error: BaseException | None, host: str) -> str:
+    """Return Go's error message for a L{DNSLookupError} of any network."""
+    return str(error) if isinstance(error, LookupFailed) else f"lookup {host}: {NO_SUCH_HOST}"
+
 
 def as_cancelled(reason: Failure) -> Failure:
     """An errback that replaces Twisted's error for a cancelled connection attempt by L{CancelledError}."""
@@ -34,9 +56,9 @@ def dial_error(reason: Failure, target: str, host: str = "") -> str | None:
     if reason.check(ConnectionRefusedError):
         why = "connect: connection refused"
     elif reason.check(TimeoutError, DeferredTimeout):
-        why = "i/o timeout"
+        why = TIMED_OUT
     elif reason.check(DNSLookupError):
-        why = f"lookup {host}: no such host"
+        why = lookup_error(reason.value, host)
     elif reason.check(ConnectError, OSError):
         number = getattr(reason.value, "osError", None) or getattr(reason.value, "errno", None)
         why = f"connect: {system_error(OSError(number, ''))}" if isinstance(number, int) else reason.getErrorMessage()

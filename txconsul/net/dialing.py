@@ -23,8 +23,9 @@ from zope.interface import implementer
 
 from txconsul.errors import PeerMisbehaved, Unavailable
 from txconsul.interfaces import INetwork
+from txconsul.language.endpoint_strings import escape_argument
 from txconsul.language.host_port import join_address
-from txconsul.net.dial_errors import dial_error
+from txconsul.net.dial_errors import TIMED_OUT, LookupCancelled, LookupFailed, dial_error
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.tls.certificates import ANONYMOUS, Identity
 from txconsul.net.tls.client import ClientTLS
@@ -148,10 +149,6 @@ def factory_for(create: Callable[[], P]) -> Factory[P]:
     return cast("Factory[P]", _QuietFactory(create))
 
 
-def escape_argument(text: str) -> str:
-    return text.replace("\\", "\\\\").replace(":", "\\:").replace("=", "\\=")
-
-
 @implementer(IHandshakeListener)
 class TLSHandshake(Protocol):
     """
@@ -241,7 +238,9 @@ def _end_dial(result: IProtocol | Failure, timer: IDelayedCall, target: DialTarg
         timer.cancel()
     if not isinstance(result, Failure):
         return result
-    if result.check(CancelledError, ConnectingCancelledError):
+    if result.check(LookupCancelled) and not is_in_time:
+        result = Failure(LookupFailed(str(result.value), TIMED_OUT))
+    elif result.check(CancelledError, ConnectingCancelledError):
         result = Failure(CancelledError() if is_in_time else TimeoutError())
     why = dial_error(result, str(target), target.host)
     return result if why is None else Failure(CannotDial(why))

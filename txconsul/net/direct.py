@@ -34,14 +34,17 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
+from txconsul.language.endpoint_strings import parse_datagrams, parse_description
 from txconsul.net.connecting import ConnectionAttempt, parse_destination
 from txconsul.net.connection_limit import LimitedFactory
 from txconsul.net.datagrams import open_datagrams
+from txconsul.net.host_names import NameConnector, parse_tcp
 from txconsul.net.inherited import inherited_listener
 from txconsul.net.interfaces import IReactor
 from txconsul.net.listeners import BACKLOG, open_listener
+from txconsul.net.lookups import SystemLookups
 from txconsul.net.poller import Poller, ReactorPoller, poller_for
-from txconsul.net.reactor import ReactorNetwork, parse_datagrams, parse_description
+from txconsul.net.reactor import ReactorNetwork
 from txconsul.net.stream import SocketName, Stream, address_of
 from txconsul.system.sockets import bind_unix
 
@@ -189,7 +192,7 @@ class DirectNetwork:
         self._poller = poller
         # Outgoing connections are few, and some are Raft's: none waits behind others for a poller's share of a turn.
         self._outgoing = poller or ReactorPoller(reactor)
-        self._others = ReactorNetwork(reactor)
+        self._others = ReactorNetwork(reactor, SystemLookups(reactor).resolve_all)
         self._has_endpoints = _ENDPOINTS in sys.modules
 
     def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
@@ -208,6 +211,8 @@ class DirectNetwork:
     def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
         destination = parse_destination(description)
         if destination is None:
+            if (target := parse_tcp(description)) is not None and target.is_name:
+                return NameConnector(target, factory, self.resolve_all(target.host), self.connect, self.clock).connected
             return self._connect_by_endpoint(description, factory)
         attempt = ConnectionAttempt(destination, factory, self.clock, self._outgoing)
         attempt.start()

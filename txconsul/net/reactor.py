@@ -4,7 +4,7 @@ A network on Twisted's endpoints, with all kinds of endpoint strings.
 
 from __future__ import annotations
 
-import re
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
@@ -16,41 +16,11 @@ from twisted.internet.protocol import DatagramProtocol
 from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
+from txconsul.language.endpoint_strings import parse_datagrams
+from txconsul.net.host_names import NameConnector, datagram_address, parse_tcp
 
 #: The largest datagram that can be received: the limit of UDP's length field.
 DATAGRAM_BYTES_MAX = 65535
-
-
-def parse_description(description: str) -> tuple[str, list[str], dict[str, str]]:
-    r"""
-    Parse an endpoint string into kind, positional and named arguments. C{\:} and C{\=} are escapes.
-
-    >>> parse_description(r"tcp:8500:interface=\:\:1")
-    ('tcp', ['8500'], {'interface': '::1'})
-    """
-    positional: list[str] = []
-    named: dict[str, str] = {}
-    kind, *rest = re.findall(r"(?:^|:)((?:[^:\\]|\\.)*)", description)
-    for part in rest:
-        match = re.fullmatch(r"([a-zA-Z]+)=(.*)", part, re.DOTALL)
-        if match:
-            named[match[1]] = re.sub(r"\\(.)", r"\1", match[2])
-        else:
-            positional.append(re.sub(r"\\(.)", r"\1", part))
-    return kind, positional, named
-
-
-def parse_datagrams(description: str) -> tuple[int, str]:
-    """
-    Port and interface of an endpoint string C{udp:PORT:interface=ADDRESS}.
-
-    @raise ValueError: it is of another kind, or has no port.
-    """
-    kind, positional, named = parse_description(description)
-    port = named.get("port") or (positional[0] if positional else "")
-    if kind != "udp" or not port.isdigit():
-        raise ValueError(f"not a UDP endpoint string: {description}")
-    return int(port), named.get("interface", "")
 
 
 @implementer(IResolutionReceiver)
@@ -90,9 +60,11 @@ class ReactorNetwork:
     An L{INetwork} over Twisted's endpoints.
 
     @param reactor: given to the endpoints; its C{seconds()} is monotonic.
+    @param look_up: finds the addresses of a name, instead of the reactor's resolver.
     """
 
-    def __init__(self, reactor: Any) -> None:
+    def __init__(self, reactor: Any, look_up: Callable[[str], Deferred[list[str]]] | None = None) -> None:
+        self._look_up = look_up
         self.clock = reactor
 
     def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
@@ -103,10 +75,12 @@ class ReactorNetwork:
     def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
         from twisted.internet.endpoints import clientFromString
 
+        if (target := parse_tcp(description)) is not None and target.is_name:
+            return NameConnector(target, factory, self.resolve_all(target.host), self.connect, self.clock).connected
         return maybeDeferred(lambda: clientFromString(self.clock, description).connect(factory)).addCallback(_no_delay)
 
     def resolve(self, name: str) -> Deferred[str]:
-        return self.resolve_all(name).addCallback(lambda addresses: addresses[0])
+        return self.resolve_all(name).addCallback(datagram_address)
 
     def resolve_all(self, name: str) -> Deferred[list[str]]:
         if isIPAddress(name) or isIPv6Address(name):
@@ -117,6 +91,8 @@ class ReactorNetwork:
             possible = False
         if not possible:  # Twisted's resolver would never call back.
             return fail(DNSLookupError(f"{name} is not a host name"))
+        if self._look_up is not None:
+            return self._look_up(name)
         receiver = _Addresses(name)
         self.clock.nameResolver.resolveHostName(receiver, name)
         return receiver.addresses

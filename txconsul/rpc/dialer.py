@@ -24,8 +24,10 @@ from zope.interface import implementer
 
 from txconsul.errors import PeerMisbehaved, ServerUnreachable
 from txconsul.interfaces import INetwork, IServerNetwork
+from txconsul.language.endpoint_strings import escape_argument
 from txconsul.net.dial_errors import dial_error
-from txconsul.net.dialing import escape_argument, factory_for
+from txconsul.net.dialing import factory_for
+from txconsul.net.lookups import names_of_members
 from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_error
@@ -143,7 +145,8 @@ class Dialer:
         description = f"tcp:host={escape_argument(host)}:port={port}:timeout={DIAL_TIMEOUT:g}"
         if self._bind_address:
             description += f":bindAddress={escape_argument(self._bind_address)}"
-        connecting: Deferred[object] = network.connect(description, factory_for(lambda: first))
+        with names_of_members():
+            connecting: Deferred[object] = network.connect(description, factory_for(lambda: first))
         connecting.addCallback(lambda _: on_progress(False))
         if secured is not None:
             ready = secured.ready

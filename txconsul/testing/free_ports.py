@@ -6,9 +6,9 @@ from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IListeningPort, IProtocolFactory
 from twisted.internet.protocol import DatagramProtocol
 
+from txconsul.language.endpoint_strings import parse_datagrams, parse_description
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import IReactor
-from txconsul.net.reactor import parse_datagrams, parse_description
 from txconsul.system.ports import PortReservation
 
 __all__ = ["LOOPBACK", "FreePorts"]

@@ -25,11 +25,12 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
+from txconsul.language.endpoint_strings import parse_datagrams, parse_description
 from txconsul.net.datagrams import RECEIVE_BUFFER_BYTES
 from txconsul.net.dual_stack import strip_ipv4_mapping
 from txconsul.net.factory_wrapper import FactoryWrapper
 from txconsul.net.listeners import BACKLOG, open_listener
-from txconsul.net.reactor import DATAGRAM_BYTES_MAX, ReactorNetwork, parse_datagrams, parse_description
+from txconsul.net.reactor import DATAGRAM_BYTES_MAX, ReactorNetwork
 from txconsul.system.sockets import set_datagram_buffers
 
 
@@ -37,12 +38,12 @@ class TwistedNetwork(ReactorNetwork):
     """
     An L{INetwork} on the reactor of another one.
 
-    @param below: listens for what Twisted's ports cannot do: other kinds of endpoint strings, and datagrams on a
-        wildcard address, where a response must come from the address that got the request.
+    @param below: looks up names, and listens for what Twisted's ports cannot do: other kinds of endpoint strings, and
+        datagrams on a wildcard address, where a response must come from the address that got the request.
     """
 
     def __init__(self, below: INetwork) -> None:
-        super().__init__(below.clock)
+        super().__init__(below.clock, below.resolve_all)
         self._below = below
 
     def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:

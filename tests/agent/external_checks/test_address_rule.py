@@ -106,7 +106,7 @@ class NetworkTests(ExternalTestCase):
 
     def test_unix(self):
         self.launch({}, clients=0)
-        network = RestrictedNetwork(self.site.host, AddressRule([]), 1)
+        network = RestrictedNetwork(self.site.host, AddressRule([]))
         self.site.host.listen("unix:socket", self.site)
         self.failureResultOf(network.connect("unix:path=socket", Factory()), CannotDial)
 

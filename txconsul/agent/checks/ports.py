@@ -19,6 +19,7 @@ from zope.interface import implementer
 from txconsul.errors import CallLost, PeerMisbehaved, drop_frames
 from txconsul.interfaces import ICheck, INetwork
 from txconsul.language.host_port import join_address, split_address
+from txconsul.net.dial_errors import lookup_error
 from txconsul.net.dialing import LOOPBACK, CannotDial, DialTarget, TLSOptions, dial, factory_for
 from txconsul.records.health import CRITICAL, PASSING, CheckResult
 
@@ -122,7 +123,7 @@ class UDPCheck(_PortCheck):
 
     def _error_result(self, reason: Failure) -> CheckResult:
         if reason.check(DNSLookupError):
-            message = f"dial udp: lookup {self._address}: no such host"
+            message = f"dial udp: {lookup_error(reason.value, self._address)}"
         elif reason.check(DeferredTimeout):
             message = f"dial udp: lookup {self._address}: i/o timeout"
         elif reason.check(ValueError):

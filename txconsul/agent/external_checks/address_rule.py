@@ -15,14 +15,13 @@ from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_network
 
 from twisted.internet.defer import Deferred, fail
-from twisted.internet.error import ConnectError
 from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory
 from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
 from txconsul.language.ip_addresses import parse_ip, unmapped
-from txconsul.net.dialing import CannotDial, DialTarget
-from txconsul.net.reactor import parse_description
+from txconsul.net.dialing import CannotDial
+from txconsul.net.host_names import NameConnector, datagram_address, parse_tcp
 
 _SETTING = "external_checks.allowed_cidrs"
 #: No host has these addresses. The unspecified ones lead to the agent's own machine.
@@ -54,8 +53,6 @@ _LOCAL = {
 _TRANSLATED = [*map(ip_network, ("64:ff9b::/96", "64:ff9b:1::/48", "::ffff:0:0:0/96"))]
 #: What precedes the IPv4 address at the end of an ISATAP address.
 _ISATAP = (b"\0\0\x5e\xfe", b"\2\0\x5e\xfe")
-#: The most addresses of one name that are tried.
-_ATTEMPTS_MAX = 4
 
 
 class AddressRule:
@@ -109,13 +106,11 @@ class RestrictedNetwork:
     @ivar refusal: why it has refused an attempt. Its user clears it.
     """
 
-    def __init__(self, network: INetwork, rule: AddressRule, timeout: float) -> None:
-        """@param timeout: seconds that the addresses of a name share."""
+    def __init__(self, network: INetwork, rule: AddressRule) -> None:
         self.clock = network.clock
         self.refusal = ""
         self._network = network
         self._rule = rule
-        self._timeout = timeout
 
     def _refuse(self, reason: str) -> CannotDial:
         self.refusal = reason
@@ -134,27 +129,14 @@ class RestrictedNetwork:
 
     def resolve(self, name: str) -> Deferred[str]:
         """See L{resolve_all}."""
-        return self.resolve_all(name).addCallback(lambda addresses: addresses[0])
+        return self.resolve_all(name).addCallback(datagram_address)
 
     def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
         """Connect to the endpoint string of a L{DialTarget}."""
-        kind, _, named = parse_description(description)
-        if kind != "tcp":
-            return fail(self._refuse(f"{kind} sockets are not allowed"))
-        return Deferred.fromCoroutine(self._connect(named["host"], int(named["port"]), factory))
-
-    async def _connect(self, host: str, port: int, factory: IProtocolFactory) -> IProtocol:
-        *others, last = (await self.resolve_all(host))[:_ATTEMPTS_MAX]
-        seconds = max(int(self._timeout / (len(others) + 1)), 1)
-        connected: Deferred[IProtocol]
-        for address in others:
-            connected = self._network.connect(f"{DialTarget(address, port).description()}:timeout={seconds}", factory)
-            try:
-                return await connected
-            except ConnectError:
-                continue
-        connected = self._network.connect(DialTarget(last, port).description(), factory)
-        return await connected
+        if (target := parse_tcp(description)) is None:
+            return fail(self._refuse(f"{description.partition(':')[0]} sockets are not allowed"))
+        allowed = self.resolve_all(target.host)
+        return NameConnector(target, factory, allowed, self._network.connect, self.clock).connected
 
     def datagrams(self, description: str, receiver: object) -> Deferred[IListeningPort]:
         """See L{INetwork}. The UDP check sends only to the result of L{resolve}."""

@@ -70,7 +70,7 @@ class RestrictedCheck:
         self.interval = environment.probe_interval if kind == PROBE else interval / SECOND
         self.timeout = timeout_of(CheckType() if kind == PROBE else definition)
         self.output_size_max = min(stored.output_max_size or environment.output_size_max, environment.output_size_max)
-        self._network = network = RestrictedNetwork(environment.network, environment.rule, self.timeout)
+        self._network = network = RestrictedNetwork(environment.network, environment.rule)
         self._unsupported = why_unsupported(kind)
         self._check: ICheck | None = None
         if kind == PROBE:

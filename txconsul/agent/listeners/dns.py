@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Callable
 
 from txconsul.agent.environment import Environment
@@ -15,6 +14,8 @@ from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
 from txconsul.language.ip_addresses import parse_ip
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.host_names import datagram_address
+from txconsul.net.lookups import look_up
 from txconsul.sized_cache import Budget
 
 #: The default port of DNS servers.
@@ -39,10 +40,9 @@ def recursor_address(address: str) -> tuple[str, int]:
     if ip := parse_ip(host):
         return str(ip), int(port)
     try:
-        addresses = socket.getaddrinfo(host, int(port), type=socket.SOCK_DGRAM)
+        return datagram_address(look_up(host)), int(port)
     except OSError as error:
         raise ValueError(f"invalid recursor address: {address}: {error}") from error
-    return str(addresses[0][4][0]), int(port)
 
 
 def dns_settings(configuration: AgentConfiguration) -> DNSSettings:

@@ -20,6 +20,8 @@ from txconsul.gossip.addresses import BadAddress, address_of, parse
 from txconsul.gossip.pool import REJOIN_OVERLAP_SECONDS
 from txconsul.interfaces import INetwork
 from txconsul.language.host_port import join_address
+from txconsul.net.dial_errors import lookup_error
+from txconsul.net.lookups import names_of_members
 
 _log = Logger("txconsul.agent.joining")
 
@@ -52,11 +54,13 @@ async def resolve(
         return [(literal, port)]
     ips = [] if nameserver is None else await resolve_over_tcp(network, host, nameserver)
     if not ips:
+        with names_of_members():
+            lookup = network.resolve_all(host)
         try:
-            ips = await network.resolve_all(host)
+            ips = await lookup
         except DNSLookupError as error:
             drop_frames(error)
-            raise CannotResolve(f"lookup {host}: no such host") from None
+            raise CannotResolve(lookup_error(error, host)) from None
     return [(ip, port) for ip in ips]
 
 

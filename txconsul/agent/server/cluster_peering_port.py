@@ -38,6 +38,7 @@ from txconsul.leader.peering.tokens import EXCHANGE
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
 from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial, factory_for
+from txconsul.net.lookups import names_of_members
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.certificates import Identity, TLSUnusable, certificates
 from txconsul.net.tls.contexts import RenewableOptions, TLSLimits, server_options
@@ -197,6 +198,6 @@ def call_peer(
     tls = OutgoingTLS(Identity(trusted=trusted), limits=TLSLimits(curves=curves()), now=now())
     secure = TLSOptions(tls, peering.peer_server_name, protocols=_HTTP2)
     factory = factory_for(lambda: call)
-    return dial(network, DialTarget(host, port, secure), factory, DIAL_SECONDS).addCallback(
-        lambda _: metrics.connected(call.ended)
-    )
+    with names_of_members():
+        dialing = dial(network, DialTarget(host, port, secure), factory, DIAL_SECONDS)
+    return dialing.addCallback(lambda _: metrics.connected(call.ended))

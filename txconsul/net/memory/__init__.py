@@ -27,11 +27,12 @@ from zope.interface import implementer
 
 from txconsul.deprecation import FormerName
 from txconsul.interfaces import INetwork
+from txconsul.language.endpoint_strings import parse_datagrams, parse_description
 from txconsul.language.host_port import PORT_MAX
+from txconsul.net.host_names import NameConnector, datagram_address, parse_tcp
 from txconsul.net.memory.link import LinkQueue
 from txconsul.net.memory.ports import DatagramPort, MemoryConnectionAttempt, Port, StreamPort, is_loopback
 from txconsul.net.memory.stream import RETRY, MemoryStream
-from txconsul.net.reactor import parse_datagrams, parse_description
 
 #: Default timeout of connection attempts, as with Twisted's endpoints.
 CONNECT_SECONDS_MAX = 30.0
@@ -324,7 +325,7 @@ class MemoryNetwork:
 
     def resolve(self, name: str) -> Deferred[str]:
         """See L{INetwork}: the names of all hosts that were ever started are known."""
-        return self.resolve_all(name).addCallback(lambda addresses: addresses[0])
+        return self.resolve_all(name).addCallback(datagram_address)
 
     def resolve_all(self, name: str) -> Deferred[list[str]]:
         if isIPAddress(name) or isIPv6Address(name):
@@ -362,6 +363,8 @@ class MemoryNetwork:
 
     def connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:
         """See L{INetwork}: C{tcp:} and C{unix:}, with C{timeout} and C{bindAddress}."""
+        if (target := parse_tcp(description)) is not None and target.is_name:
+            return NameConnector(target, factory, self.resolve_all(target.host), self.connect, self.clock).connected
         return maybeDeferred(self._connect, description, factory)
 
     def _connect(self, description: str, factory: IProtocolFactory) -> Deferred[IProtocol]:

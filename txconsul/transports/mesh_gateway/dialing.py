@@ -24,6 +24,7 @@ from txconsul.errors import Unavailable
 from txconsul.interfaces import INetwork
 from txconsul.net.dial_errors import dial_error
 from txconsul.net.dialing import DialTarget, factory_for
+from txconsul.net.lookups import names_of_members
 from txconsul.net.protocol_switch import ProtocolSwitch
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.errors import tls_connection, tls_error
@@ -178,7 +179,8 @@ class _Attempt(ProtocolSwitch):
 
     def connect(self, network: INetwork) -> None:
         factory = factory_for(lambda: TLSTransport(self._tls, self, is_client=True))  # type: ignore[type-var]
-        self._connecting = connecting = network.connect(self.gateway.description(), factory)
+        with names_of_members():
+            self._connecting = connecting = network.connect(self.gateway.description(), factory)
         connecting.addBoth(self._on_connected)
 
     def _on_connected(self, result: IProtocol | Failure) -> None:

@@ -14,12 +14,12 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.interfaces import INetwork
+from txconsul.language.endpoint_strings import parse_description
 from txconsul.language.ip_addresses import parse_ip
-from txconsul.net.connecting import CONNECT_SECONDS
 from txconsul.net.dialing import DialTarget
+from txconsul.net.host_names import CONNECT_SECONDS
 from txconsul.net.http.proxy_handshake import TunnelProxy
 from txconsul.net.http.tunnels import ProxyError, open_tunnel
-from txconsul.net.reactor import parse_description
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.transports.context import TransportContext
 from txconsul.transports.providers import refuse_unknown_options

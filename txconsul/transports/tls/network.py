@@ -12,8 +12,7 @@ from twisted.logger import Logger
 from zope.interface import alsoProvides, implementer
 
 from txconsul.interfaces import INetwork, IQueuedDatagramTransport, ISecureNetwork
-from txconsul.net.dialing import escape_argument
-from txconsul.net.reactor import parse_datagrams, parse_description
+from txconsul.language.endpoint_strings import escape_argument, parse_datagrams, parse_description
 from txconsul.transports.context import TransportContext
 from txconsul.transports.tls.connection import GossipConnection
 from txconsul.transports.tls.incoming import Acceptor
