@@ -14,6 +14,7 @@ import socket
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from threading import RLock, Thread
 from weakref import WeakSet
 
@@ -88,8 +89,10 @@ class UnixSender:
             if self._thread is None and self._backlog:
                 self._send_first()
                 if self._backlog and self._socket is not None:
-                    self._thread = Thread(target=self._drain, name="unix-sender", daemon=True)
-                    self._thread.start()
+                    thread = Thread(target=self._drain, name="unix-sender", daemon=True)
+                    with suppress(RuntimeError):  # the next message tries again
+                        thread.start()
+                        self._thread = thread
             return has_room
 
     def close(self) -> None:

@@ -8,9 +8,14 @@ from threading import Thread
 from typing import Any, Protocol, TypeVar
 
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
-from twisted.internet.interfaces import IReactorFromThreads
+from twisted.logger import Logger
 
 T = TypeVar("T")
+
+#: Seconds between two attempts to start a thread.
+RETRY_SECONDS = 1.0
+
+_log = Logger("txconsul.agent")
 
 
 class Worker(Protocol):
@@ -31,11 +36,15 @@ class DiskThread:
     """
     One thread for one store, started with the first task. Unlike in a thread pool, a commit never waits for other work.
 
-    The thread is a daemon, so that a process can exit although its disk hangs.
+    The thread is a daemon, so that a process can exit although its disk hangs. While the system refuses a new
+    thread, the tasks wait as they do for a slow disk.
     """
 
-    def __init__(self, reactor: IReactorFromThreads, name: str) -> None:
-        """@param name: shown by debuggers."""
+    def __init__(self, reactor: Any, name: str) -> None:
+        """
+        @param reactor: an C{IReactorFromThreads} and C{IReactorTime}.
+        @param name: shown by debuggers.
+        """
         self._reactor = reactor
         self._name = name
         self._queue: SimpleQueue[tuple[Callable[..., object], tuple[object, ...], Deferred[Any]] | None] = SimpleQueue()
@@ -47,8 +56,7 @@ class DiskThread:
             raise RuntimeError("the thread was closed")
         done: Deferred[T] = Deferred()
         if self._thread is None:
-            self._thread = Thread(target=self._serve, name=self._name, daemon=True)
-            self._thread.start()
+            self._start()
         self._queue.put((work, arguments, done))
         return done
 
@@ -59,12 +67,18 @@ class DiskThread:
         ended = self.run(lambda: None)
         self._closed = True
         self._queue.put(None)
-        thread = self._thread
+        return ended.addCallback(lambda _: self._thread.join() if self._thread else None)
 
-        def join(_: None) -> None:
-            thread.join()
-
-        return ended.addCallback(join)
+    def _start(self) -> None:
+        is_first, self._thread = self._thread is None, Thread(target=self._serve, name=self._name, daemon=True)
+        try:
+            self._thread.start()
+        except RuntimeError:
+            if is_first:
+                _log.error(
+                    "Work waits, since no thread can start. Raise TasksMax or ulimit -u: {name}", name=self._name
+                )
+            self._reactor.callLater(RETRY_SECONDS, self._start)
 
     def _serve(self) -> None:
         take, call_back = self._queue.get, self._reactor.callFromThread

@@ -9,7 +9,7 @@ import os
 import subprocess
 import sys
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 from urllib.request import Request, urlopen
 
 from twisted.internet import reactor
@@ -139,6 +139,13 @@ class BucketTests(TestCase):
         self.assertIn("the region is missing", str(error))
         error = self.assertRaises(StorageFailed, self.bucket(access_key_id="", secret_access_key="").sizes)
         self.assertIn("Unable to locate credentials", str(error))
+
+    def test_laterCredentials(self) -> None:
+        """Credentials that were missing at first are found later."""
+        bucket = self.bucket(access_key_id="", secret_access_key="")
+        self.assertRaises(StorageFailed, bucket.sizes)
+        with patch.dict(os.environ, {f"AWS_{name.upper()}": value for name, value in KEYS.items()}):
+            self.assertEqual(bucket.sizes(), {})
 
     async def test_server(self) -> None:
         """A server's archive is proved, and the command line restores it. No answer has the secret."""

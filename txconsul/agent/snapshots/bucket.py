@@ -95,11 +95,13 @@ class Bucket:
     @contextmanager
     def _use_client(self) -> Iterator[BaseClient]:
         """Provide the S3 client, and convert its errors to L{StorageFailed}."""
-        from botocore.exceptions import BotoCoreError, ClientError
+        from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
 
         try:
             yield self._client
         except (BotoCoreError, ClientError, ValueError) as error:  # the last is for an invalid URL
+            if isinstance(error, NoCredentialsError):  # a client looks for them only when it is made
+                vars(self).pop("_client", None)
             raise StorageFailed(f"bucket {self._settings.s3_bucket}: {error}") from error
 
     def _location_of(self, name: str) -> dict[str, str]:

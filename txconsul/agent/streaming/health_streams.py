@@ -52,6 +52,8 @@ BYTES_MAX = 256 << 20
 SUBSCRIPTION_BYTES = 9000
 #: The least seconds between two searches for idle subscriptions.
 SEARCH_SECONDS = 1.0
+#: Seconds without subscriptions after their modules could not be loaded.
+IMPORT_RETRY_SECONDS = 60.0
 
 _HEALTH = health_service_nodes.name
 _GONE = (EventKind.FAILED, EventKind.LEAVE, EventKind.REAP)
@@ -97,6 +99,7 @@ class HealthStreams(Service):
         self._connection_arguments = (router, dialer, clock, metrics)
         self._connections: Connections | None = None
         self._is_importing = False
+        self._paused_until = 0.0
         self._is_stopped = False
         self._subscriptions: SizedCache[tuple[ServiceSpecificRequest, str], Subscription] = SizedCache(
             "subscriptions", budget, is_in_use=self._is_in_use, on_evicted=Subscription.close
@@ -152,9 +155,6 @@ class HealthStreams(Service):
     def stopService(self) -> None:
         """End all subscriptions."""
         super().stopService()
-        self._stop()
-
-    def _stop(self) -> None:
         self._is_stopped = True
         for subscription in self._subscriptions.values():
             subscription.close()
@@ -183,7 +183,7 @@ class HealthStreams(Service):
         key = (all_instances, token)
         subscription = self._subscriptions.get(key)
         if subscription is None:
-            if self._is_stopped or self._is_full:
+            if self._is_stopped or self._is_full or self._clock.seconds() < self._paused_until:
                 self._search_soon()
                 return None
             if not self._subscriptions:
@@ -214,7 +214,9 @@ class HealthStreams(Service):
 
     def _on_import_failed(self, failure: Failure) -> None:
         _log.failure("Streaming cannot start, so blocking queries are used", failure)
-        self._stop()
+        self._is_importing, self._paused_until = False, self._clock.seconds() + IMPORT_RETRY_SECONDS
+        for subscription in self._subscriptions.values():
+            subscription.close()
 
     @property
     def _is_full(self) -> bool:
