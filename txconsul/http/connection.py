@@ -154,8 +154,7 @@ class HTTPConnection:
         self._decide_next_step(False)
 
     def writeConnectionLost(self) -> None:
-        """The client no longer receives: no response can be sent."""
-        self.transport.abortConnection()
+        """See L{IHalfCloseableProtocol}: this side's own half-close is complete."""
 
     def connectionLost(self, reason: Failure = DONE) -> None:
         """See L{IProtocol}. Cancel all that waits for this client."""

@@ -64,6 +64,7 @@ class Stream:
         "_close_reason",
         "_family",
         "_half_closeable",
+        "_is_shut_down",
         "_lost",
         "_on_lost",
         "_peer",
@@ -102,7 +103,7 @@ class Stream:
         self._sending = False  # flush is due at the end of this turn
         self._reading = True
         self._writing = False
-        self._write_ended = False
+        self._write_ended = self._is_shut_down = False
         self._lost = False
         self._close_reason: BaseException | None = None
         self._producer: Any = None
@@ -142,15 +143,17 @@ class Stream:
             return ConnectionLost()
         if not data:
             return self._on_end_of_input()
-        self._protocol.dataReceived(data)
+        if not self.disconnecting:  # later input is still read: unread data would turn the close into a reset
+            self._protocol.dataReceived(data)
         return None if self._sending else self._close_reason
 
     def _on_end_of_input(self) -> BaseException | None:
-        if not self._half_closeable:
+        if not (self._half_closeable or self.disconnecting):
             return ConnectionDone()
         self._reading = False
         self._poller.change(self, False, self._writing)
-        self._protocol.readConnectionLost()
+        if not self.disconnecting:
+            self._protocol.readConnectionLost()
         return self._close_reason
 
     def doWrite(self) -> BaseException | None:  # type: ignore[override]
@@ -188,8 +191,8 @@ class Stream:
     # ---- writing ----
 
     def write(self, data: bytes) -> None:
-        """See L{ITCPTransport}. Data is dropped once the connection is lost or closing."""
-        if self._lost or self.disconnecting or self._write_ended or not data:
+        """See L{ITCPTransport}. Data is dropped once the connection is lost, or closes without a producer."""
+        if self._lost or self._write_ended or not data or (self.disconnecting and self._producer is None):
             return
         self._unsent.append(data)
         self._size += len(data)
@@ -262,9 +265,9 @@ class Stream:
         if self._writing is not pulling:
             self._writing = pulling
             self._poller.change(self, self._reading, pulling)
-        if self._write_ended:
+        if self._write_ended and self._close_reason is None:
             self._shutdown()
-        if self.disconnecting:
+        if self.disconnecting and not pulling:
             return self._close_reason or ConnectionDone()
         return self._close_reason
 
@@ -279,21 +282,26 @@ class Stream:
             self.connectionLost(Failure(self._close_reason))
 
     def _shutdown(self) -> None:
+        if self._is_shut_down:
+            return
+        self._is_shut_down = True
         try:
             self._socket.shutdown(socket.SHUT_WR)
         except OSError:
             return  # the connection is lost; the poller will report it
+        if self._half_closeable:
+            self._protocol.writeConnectionLost()
 
     # ---- closing ----
 
     def loseConnection(self) -> None:
-        """See L{ITCPTransport}: close once everything written is sent."""
+        """See L{ITCPTransport}: close once everything written is sent, and the producer has nothing more."""
         if self._lost or self.disconnecting:
             return
         if self._before_send is not None:
             self._before_send()
         self.disconnecting = True
-        if not self._unsent:
+        if not (self._unsent or self._writing):
             self._close_soon(ConnectionDone())
 
     def loseWriteConnection(self) -> None:
@@ -305,10 +313,11 @@ class Stream:
             self._shutdown()
 
     def abortConnection(self) -> None:
-        """See L{ITCPTransport}: close at once; unsent data is lost."""
+        """See L{ITCPTransport}: reset the connection at once; unsent data is lost."""
         if self._lost:
             return
-        self.disconnecting = True
+        self.disconnecting = self._write_ended = True
+        self._set_reset(True)
         self._unsent = []
         self._size = 0
         self._close_soon(ConnectionAborted())

@@ -123,8 +123,10 @@ class MemoryStream:
     # ---- writing ----
 
     def write(self, data: bytes) -> None:
-        """See L{ITCPTransport}. Data is dropped once the connection is lost or closing."""
-        if self._lost or self.disconnecting or self._write_ended or not data:
+        """See L{ITCPTransport}. Data is dropped once the connection is lost, or closes without a producer."""
+        if self.disconnecting and (self._producer is None or self._closing is not None):
+            return
+        if self._lost or self._write_ended or not data:
             return
         if not self._unsent and self._unread + len(data) <= WINDOW_BYTES:
             self._emit(bytes(data))
@@ -194,11 +196,14 @@ class MemoryStream:
                 data = data[:room]
             self._unsent_bytes -= len(data)
             self._emit(data)
-        if self._unsent:
+        has_more = self._producer is not None and (self._producer_paused or not self._producer_streaming)
+        if self._unsent or (self.disconnecting and has_more):
             return
         if (self._write_ended or self.disconnecting) and not self._fin_sent:
             self._fin_sent = True
             self._send_segment(_FIN)
+            if self._write_ended and self._half_closeable:
+                self._protocol.writeConnectionLost()
         if self.disconnecting or (self._write_ended and self._read_over):
             self._close(ConnectionDone())
 
@@ -339,6 +344,7 @@ class MemoryStream:
             self._producer_paused = False
             if self._producer_streaming:
                 self._producer.resumeProducing()
+                self._continue_closing()
             else:
                 self._pull()
 
@@ -431,6 +437,11 @@ class MemoryStream:
     def unregisterProducer(self) -> None:
         self._producer = None
         self._producer_paused = False
+        self._continue_closing()
+
+    def _continue_closing(self) -> None:
+        if self.disconnecting and self._closing is None and not self._lost:
+            self._flush()
 
     def _pull(self) -> None:
         """A pull producer is asked once a turn, for as long as the window takes what it gives."""

@@ -57,6 +57,7 @@ class TLSTransport:
     """
 
     __slots__ = (
+        "_closes_after_producer",
         "_connection",
         "_creator",
         "_handshakes",
@@ -65,6 +66,7 @@ class TLSTransport:
         "_is_established",
         "_is_over",
         "_is_paused",
+        "_is_pulling",
         "_is_queued",
         "_producer",
         "_protocol",
@@ -93,6 +95,7 @@ class TLSTransport:
         self._unsent: list[bytes] = []
         self._size = 0
         self._producer: IProducer | None = None
+        self._is_pulling = self._closes_after_producer = False
         self._reason: Failure | None = None
         self._has_begun = self._is_queued = self._is_paused = False  # during the handshake
         self._is_established = self._is_over = False
@@ -263,8 +266,12 @@ class TLSTransport:
     def loseConnection(self) -> None:
         """
         See L{ITransport}. The peer closes first: to close here could reset the connection before it has read all.
+        A pull producer finishes before, but a push producer does not.
         """
         if self.disconnecting:
+            return
+        if self._is_pulling:
+            self._closes_after_producer = True
             return
         self.disconnecting = True
         if self._is_established:
@@ -283,6 +290,8 @@ class TLSTransport:
             with suppress(SSL.Error):
                 self._connection.shutdown()
             self._send_output()
+            if self._write_ended and IHalfCloseableProtocol.providedBy(self._protocol):
+                self._protocol.writeConnectionLost()
         if self._read_ended and self.disconnecting:
             self._close()
 
@@ -314,13 +323,15 @@ class TLSTransport:
         if self._is_over:
             producer.stopProducing()
         else:
+            self._producer, self._is_pulling = producer, not streaming
             self.transport.registerProducer(producer, streaming)
-            self._producer = producer
 
     def unregisterProducer(self) -> None:
         if self._producer is not None:
-            self._producer = None
+            self._producer, self._is_pulling = None, False
             self.transport.unregisterProducer()
+            if self._closes_after_producer:
+                self.loseConnection()
 
     def pauseProducing(self) -> None:
         self.transport.pauseProducing()
