@@ -134,7 +134,7 @@ class GossipProtocol(DatagramProtocol):
         quoted = host.replace(":", r"\:")
         for tries_left in reversed(range(_PORT_TRIES if requested_port == 0 else 1)):
             streams = yield self._network.listen(f"tcp:{requested_port}:interface={quoted}", StreamFactory(self))
-            port: int = streams.getHost().port
+            port: int = requested_port or streams.getHost().port
             try:
                 packets = yield self._network.datagrams(f"udp:{port}:interface={quoted}", self)
             except CannotListenError:

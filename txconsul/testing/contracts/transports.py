@@ -2,30 +2,37 @@
 
 from __future__ import annotations
 
+import json
 import os
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, NamedTuple
+from uuid import UUID
 
 from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.error import CannotListenError
 from twisted.internet.interfaces import IListeningPort, IReactorTime
 from twisted.internet.protocol import DatagramProtocol, Factory
 from twisted.python.components import proxyForInterface
+from twisted.python.failure import Failure
 from zope.interface.verify import verifyObject
 
 from txconsul.agent.certificates.internal_tls import InternalTLS
 from txconsul.cli.commands.tls.certificates import CLIENT_AUTH, SERVER_AUTH, new_authority, read_authority, save
 from txconsul.configuration import agent_flags, load
+from txconsul.embedding import make_agent
 from txconsul.interfaces import INetwork, ITransportProvider
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.direct import DirectNetwork
+from txconsul.net.http.client import request
 from txconsul.net.interfaces import IReactor
 from txconsul.testing.contracts.hosts import PATIENCE_SECONDS
 from txconsul.testing.contracts.streams import Collector, Connect, Echo, StreamContract, payload
 from txconsul.testing.free_ports import LOOPBACK, FreePorts
+from txconsul.testing.memory_agent import MemoryAgent
+from txconsul.testing.memory_cluster import MemoryCluster
 from txconsul.transports.context import Link, Traffic, TransportContext
 
 _TRAFFIC: Mapping[Link, Sequence[Traffic]] = {
@@ -39,13 +46,10 @@ _PACKET_BYTES = 1400
 _ECHO: Factory[Any] = Factory.forProtocol(Echo)
 
 
-def server_context(directory: Path, node_name: str, datacenter: str, link: Link, traffic: Traffic) -> TransportContext:
-    """
-    Make the context of a server that requires and verifies TLS.
-
-    @param directory: gets its certificate, and a CA if it has none yet.
-    """
-    ca, ca_key, certificate, key = (str(directory / f"{name}.pem") for name in ("ca", "ca-key", node_name, "key"))
+def _server_settings(directory: Path, node_name: str, datacenter: str) -> dict[str, Any]:
+    """Write a server's certificate, and return its configuration."""
+    names = "ca", "ca-key", node_name, f"{node_name}-key"
+    ca, ca_key, certificate, key = (str(directory / f"{name}.pem") for name in names)
     if not os.path.exists(ca):
         directory.mkdir(parents=True, exist_ok=True)
         save(new_authority("", 1, [], ""), ca, ca_key)
@@ -54,7 +58,7 @@ def server_context(directory: Path, node_name: str, datacenter: str, link: Link,
     Path(certificate).write_bytes(pair.certificate)
     Path(key).write_bytes(pair.key)
     checks = dict.fromkeys(("verify_incoming", "verify_outgoing", "verify_server_hostname"), True)
-    keys = {
+    return {
         "server": True,
         "node_name": node_name,
         "datacenter": datacenter,
@@ -62,6 +66,15 @@ def server_context(directory: Path, node_name: str, datacenter: str, link: Link,
         "data_dir": str(directory),
         "tls": {"internal_rpc": {"ca_file": ca, "cert_file": certificate, "key_file": key, **checks}},
     }
+
+
+def server_context(directory: Path, node_name: str, datacenter: str, link: Link, traffic: Traffic) -> TransportContext:
+    """
+    Make the context of a server that requires and verifies TLS.
+
+    @param directory: gets its certificate, and a CA if it has none yet.
+    """
+    keys = _server_settings(directory, node_name, datacenter)
     return TransportContext(
         link=link,
         traffic=traffic,
@@ -310,3 +323,53 @@ class TransportContract(StreamContract):
                 await self._close(caller)
                 await self._close(callee)
                 self.assert_released()
+
+    async def test_cluster(self) -> None:
+        """Whole agents start with the transport. Writes pass from a client agent to both datacenters."""
+        provider = self.make_provider()
+        choice = " ".join([provider.name, *(f"{key}={json.dumps(value)}" for key, value in self.options.items())])
+        agents, ports = [], []
+        for number, datacenter in enumerate(("dc1", "dc2", "dc1")):
+            host, is_server = LOOPBACK if self.reactor else f"10.0.0.{number + 1}", number < 2
+            ports.append({name: next(self._ports) for name in ("http", "server", "serf_lan", "serf_wan")})
+            first = LOOPBACK if self.reactor else "10.0.0.1"
+            keys = _server_settings(self._directory, f"agent{number}", datacenter) | {
+                "server": is_server,
+                "bootstrap": is_server,
+                "primary_datacenter": "dc1",
+                "bind_addr": host,
+                "client_addr": host,
+                "data_dir": str(self._directory / f"agent{number}"),
+                "ports": ports[-1] | dict.fromkeys(("dns", "grpc", "grpc_tls"), -1),
+                "retry_join": [] if is_server else [f"{first}:{ports[0]['serf_lan']}"],
+                "retry_join_wan": [f"{first}:{ports[0]['serf_wan']}"] if number == 1 else [],
+                "leave_on_terminate": False,
+                "transports": {link: choice for link in self.links if is_server or link != "wan"},
+            }
+            agents.append(self._start_agent(keys, provider))
+        network = DirectNetwork(self.reactor) if self.reactor else self.wire.host("user", "10.0.0.4")
+        deadline = network.clock.seconds() + PATIENCE_SECONDS / 2
+        for datacenter in ("dc1", "dc2"):
+            outcome: Any = None
+            while getattr(outcome, "status", 0) != 200:
+                self.assertLess(network.clock.seconds(), deadline, f"no write reaches {datacenter}: {outcome}")
+                await self._sleep(0.1)
+                for raise_failure in agents:
+                    raise_failure()
+                writing = request(network, f"tcp:{host}:{ports[-1]['http']}", "PUT", f"/v1/kv/a?dc={datacenter}", b"")
+                outcome = await self._result_or_failure(writing, "a write")
+
+    def _start_agent(self, keys: dict[str, Any], provider: ITransportProvider) -> Callable[[], object]:
+        """Start an agent until the end of the test. Return a function that raises the error with which it has ended."""
+        if self.reactor is not None:
+            service, failures = make_agent(keys, plugins=[provider], reactor=self.reactor), list[Failure]()
+            service.startService()
+            service.when_stopped().addErrback(failures.append)
+            self.addCleanup(service.stopService)
+            return lambda: failures and failures[0].raiseException()
+        cluster = MemoryCluster(0, plugins=[provider])
+        cluster.clock, cluster.wire = self.clock, self.wire
+        agent = MemoryAgent(cluster, keys["node_name"], keys["bind_addr"], str(UUID(int=keys["ports"]["http"])), keys)
+        agent.start()
+        self.addCleanup(lambda: cluster.result(agent.stop()))
+        return lambda: agent.failure and agent.failure.raiseException()
