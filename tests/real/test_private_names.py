@@ -9,7 +9,7 @@ from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 from tests.net.tls.issued import CA, SERVER, certificate_pem, key_pem
 from tests.real.process import DEADLINE_SECONDS, ROOT, ProcessTestCase
 
-WARNING = "lacks private names"
+WARNING, NEWER = "lacks private names", "is newer than txconsul knows"
 #: A new process: a fork would have the libraries already.
 RUN = "from txconsul.__main__ import run; raise SystemExit(run())"
 
@@ -38,10 +38,10 @@ class PrivateNamesTests(ProcessTestCase):
             self.assertEqual(response.read(), b"x" * 300_000)
         self.stopped(process)
         self.assertNotIn("Traceback", process.output)
-        return [line.rpartition("missing=")[2] for line in process.lines if WARNING in line]
+        return [line.rpartition("missing=")[2] for line in process.lines if WARNING in line or NEWER in line]
 
     def test_present(self):
-        """The installed releases have all names. If this fails, agents have become slower."""
+        """The installed releases are known, and have all names. If this fails, agents have become slower."""
         self.assertEqual(self.serve("_unused"), [])
 
     def test_attributes(self):
@@ -51,6 +51,11 @@ class PrivateNamesTests(ProcessTestCase):
         found = self.serve(f"{reactor} {connection} _stopped _sddaemon")
         self.assertEqual(found[-1], connection.replace(" ", ","))
         self.assertEqual(found[:-1], [reactor.replace(" ", ",") if sys.platform == "linux" else "_doReadOrWrite"])
+
+    def test_newerReleases(self):
+        """Names of releases that were not tested are not used, although they are there."""
+        found = self.serve("_unused", "import twisted, OpenSSL; twisted.__version__ = OpenSSL.__version__ = '99.1.0'\n")
+        self.assertEqual([line.partition(" 99.1.0")[0].split()[-1] for line in found], ["Twisted", "pyOpenSSL"])
 
     def test_modules(self):
         """Names that are imported: pyOpenSSL's binding, and a class of the reactor for systems without epoll."""
