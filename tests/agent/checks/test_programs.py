@@ -234,6 +234,13 @@ class ProgramTests(TestCase):
             error = self.assertRaises(CannotStartProgram, self.start, *arguments)
             self.assertEqual(str(error), text)
 
+    async def test_lostStatus(self) -> None:
+        """An exit status that something else has collected is no success."""
+        program = self.start("true")
+        os.waitpid(program._process.pid, 0)
+        self.assertIsNone(await program.ended)
+        self.assertIn("The exit status is lost", program.output.text_with_note())
+
     async def test_check(self) -> None:
         """The whole of it."""
         check = ScriptCheck(program_starter(reactor), _reactor(), ("/bin/sh", "-c", "echo careful; exit 1"), 10.0, 4096)

@@ -73,7 +73,8 @@ class Program:
     A running program.
 
     @ivar output: receives standard output and standard error.
-    @ivar ended: fires with the exit code when the program has ended and its output is closed; None after a signal.
+    @ivar ended: fires with the exit code when the program has ended and its output is closed; None after a signal,
+        or if the code is lost.
     """
 
     def __init__(self, reactor: IReactor, process: subprocess.Popen[bytes], output: OutputTail) -> None:
@@ -167,7 +168,8 @@ class Program:
         try:
             pid, status = os.waitpid(self._process.pid, os.WNOHANG)
         except ChildProcessError:
-            pid, status = self._process.pid, 0
+            self.output.add(b"\nThe exit status is lost: this process ignores SIGCHLD, or has collected it elsewhere")
+            pid, status = self._process.pid, signal.SIGKILL  # unknown is no success
         if pid:
             self.processEnded(status)
 
