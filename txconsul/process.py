@@ -12,18 +12,26 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
+from types import FrameType
 from typing import TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ReactorNotRunning
 from twisted.internet.interfaces import IReactorCore, IReactorTime
+from twisted.logger import Logger
 
 from txconsul.children import set_child_file_limit
 from txconsul.errors import TxconsulError
 from txconsul.net.interfaces import IReactor
 from txconsul.system.processes import best_file_limit, file_limit, set_file_limit
+from txconsul.system.signals import exit_within, raise_held_signals
 
 T = TypeVar("T")
+
+#: The most seconds from the start of the stop to the exit.
+EXIT_SECONDS = 30
+
+_log = Logger("txconsul.agent")
 
 
 class CannotStart(TxconsulError):
@@ -95,7 +103,10 @@ def _exit_with_failure() -> None:
 
 
 def handle_signals(
-    reactor: IReactor, hang_up: Callable[[], object], leave: Callable[[int], Deferred[T] | None] = lambda number: None
+    reactor: IReactor,
+    hang_up: Callable[[], object],
+    leave: Callable[[int], Deferred[T] | None] = lambda number: None,
+    report: Callable[[], object] | None = None,
 ) -> None:
     """
     Stop the reactor at SIGINT and SIGTERM. If the agent leaves first, a second signal stops it at once; later signals
@@ -104,6 +115,7 @@ def handle_signals(
     @param hang_up: called at SIGHUP, to reload the configuration.
     @param leave: called with the signal's number. It returns a Deferred that fires or fails when the reactor is to
         stop, or None to stop it at once.
+    @param report: called at SIGUSR1, after the handler that this signal already has.
     """
     signals: list[int] = []
 
@@ -121,9 +133,28 @@ def handle_signals(
     def reload(number: int, frame: object) -> None:
         reactor.callFromThread(hang_up)
 
+    def on_report(number: int, frame: FrameType | None) -> None:
+        if callable(former):
+            former(number, frame)
+        reactor.callFromThread(report)  # type: ignore[arg-type]  # it is set
+
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, stop)
     signal.signal(signal.SIGHUP, reload)
+    if report is not None:
+        former = signal.getsignal(signal.SIGUSR1)
+        signal.signal(signal.SIGUSR1, on_report)
+        raise_held_signals()
+
+
+def limit_exit(reactor: IReactor) -> None:
+    """End the process at most L{EXIT_SECONDS} after its reactor begins to stop. Stored data is safe, as at a crash."""
+
+    def start() -> None:
+        exit_within(EXIT_SECONDS)
+        reactor.callLater(EXIT_SECONDS - 1, _log.error, "The agent exits without a complete stop: does a disk hang?")
+
+    reactor.addSystemEventTrigger("before", "shutdown", start)
 
 
 class PidFile:

@@ -38,7 +38,8 @@ from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import FlagError, HelpRequested, defaults_text
 from txconsul.language.ip_addresses import parse_ip
 from txconsul.net.interfaces import global_reactor
-from txconsul.process import handle_signals, monotonic, stop_failed
+from txconsul.process import handle_signals, limit_exit, monotonic, stop_failed
+from txconsul.system.signals import hold_signals
 
 #: The option of C{twist} that makes the observer for its log file.
 _LOG_FACTORY = "fileLogObserverFactory"
@@ -83,6 +84,7 @@ class Options(dict[str, object]):
         @raise UsageError: a flag is invalid; C{twist} ends with status 64.
         @raise SystemExit: the configuration is invalid; C{twist} ends with status 1.
         """
+        hold_signals()
         reactor = global_reactor()
         try:
             self.reread = partial(_load, _with_data_dir(agent_flags(list(options or ()))), reactor)
@@ -270,5 +272,6 @@ def makeService(options: Options) -> IService:
     except (TxconsulError, OSError) as error:
         raise SystemExit(f"txconsul: {explain_error(error)}") from None
     # twist's own handlers would end the process by the signal itself, and SIGHUP would kill it.
-    reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leave_at)
+    reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leave_at, agent.print_metrics)
+    limit_exit(reactor)
     return parent

@@ -43,6 +43,7 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 COMMAND = (sys.executable, "-m", "txconsul")
 AGENT = (*COMMAND, "agent")
 TWIST = (sys.executable, "-c", "import sys; from twisted.application.twist._twist import Twist; Twist.main()")
+TWISTD = (sys.executable, "-c", "from twisted.scripts.twistd import run; run()")
 
 
 def environment(**more: str) -> dict[str, str]:

@@ -12,9 +12,7 @@ import signal
 import sys
 from pathlib import Path
 
-from tests.real.process import ROOT, TWIST, Process, ProcessTestCase, until
-
-TWISTD = (sys.executable, "-c", "from twisted.scripts.twistd import run; run()")
+from tests.real.process import ROOT, TWIST, TWISTD, Process, ProcessTestCase, until
 
 
 class TwistTests(ProcessTestCase):

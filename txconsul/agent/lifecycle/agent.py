@@ -6,6 +6,7 @@ Everything that touches the machine is an argument: the data directory, the netw
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from functools import cached_property, partial
 from random import Random
@@ -23,6 +24,7 @@ from txconsul.agent.introspection.agent_self import agent_info
 from txconsul.agent.joining.retry_join_setup import configured_joins
 from txconsul.agent.lifecycle import reloading
 from txconsul.agent.lifecycle.graceful_leave import GracefulLeave
+from txconsul.agent.lifecycle.installation import InstallationCheck
 from txconsul.agent.lifecycle.parts.basic import BasicParts
 from txconsul.agent.lifecycle.parts.cluster import ClusterParts
 from txconsul.agent.lifecycle.parts.external_checks import ExternalCheckParts
@@ -32,6 +34,8 @@ from txconsul.agent.lifecycle.parts.serving import ServingParts
 from txconsul.agent.local.catalog_sync import registration_of
 from txconsul.agent.local.check_settings import check_identity, check_tls_limits
 from txconsul.agent.logs.file import LogFile
+from txconsul.agent.logs.thread import LogThread
+from txconsul.agent.monitoring.telemetry import as_text
 from txconsul.agent.protection.comparison import EarlierStarts, ProtectionComparison
 from txconsul.agent.reloadable import Change, Part, at_once
 from txconsul.agent.requests.cache_settings import fetch_limits
@@ -202,6 +206,21 @@ class Agent(ReportingMultiService):
         self._serving.auditing.reopen()
         self.reloading.hang_up()
 
+    def print_metrics(self) -> None:
+        """Handle SIGUSR1: write the metrics of the last interval to standard error, in a thread."""
+        if sys.__stderr__ is not None:
+            self._standard_error.write(as_text(self._basic.metrics.document()))
+
+    @cached_property
+    def _standard_error(self) -> LogThread:
+        assert sys.__stderr__ is not None
+        return LogThread(sys.__stderr__, lambda lost: "")
+
+    def watch_installation(self) -> None:
+        """Warn when the installed package changes."""
+        basic = self._basic
+        InstallationCheck(basic.warnings, basic.stores.worker, basic.clock).setServiceParent(self)
+
     def _reloadable(self) -> list[Part]:
         """Return the parts that a reload changes, in their order."""
         parts = [
@@ -326,6 +345,8 @@ class Agent(ReportingMultiService):
                 rng=Random(f"{self._basic.stores.node_id} search"),
             )
             joins.setServiceParent(self)
+            if len(self.stored):  # its services can start without any server
+                self._basic.environment.notify("READY=1")
             self.listening.callback(None)
 
     def _servers_ready(self, _: object) -> None:

@@ -107,6 +107,11 @@ class PendingAgent(Service):
                 "No reload: the agent still waits for {what}. Restart it to change that", what=self._preparation.subject
             )
 
+    def print_metrics(self) -> None:
+        """See L{Agent.print_metrics}. There are none before the agent is made."""
+        if self._agent is not None:
+            self._agent.print_metrics()
+
     def leave_at(self, signal_number: int) -> Deferred[None] | None:
         """See L{Agent.leave_at}."""
         return None if self._agent is None else self._agent.leave_at(signal_number)

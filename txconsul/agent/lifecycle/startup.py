@@ -203,6 +203,7 @@ def assemble(
 
     def on_made(agent: Agent) -> None:
         LongTurns(reactor, agent.context.metrics).setServiceParent(agent)
+        agent.watch_installation()
         # The heap of a server may be so large that a release would delay requests.
         release = (lambda: None) if configuration.server else release_free_memory
         PeriodicFreezer(reactor, release=release).setServiceParent(agent)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from threading import Condition, Thread
@@ -31,6 +32,10 @@ class LogThread:
 
     def __init__(self, out: Out, describe_loss: Callable[[int], str]) -> None:
         """@param describe_loss: returns a line that says how many lines were dropped."""
+        for stream in (sys.__stdout__, sys.__stderr__):
+            # At its exit, Python flushes these. It would wait for ever for the lock of a thread that cannot write.
+            if stream is not None and out is stream:
+                out = os.fdopen(stream.fileno(), "w", encoding=stream.encoding, errors=stream.errors, closefd=False)
         self._out = out
         self._describe_loss = describe_loss
         self._queued: list[str] = []

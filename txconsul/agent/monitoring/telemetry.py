@@ -6,9 +6,10 @@ Source: Consul's documentation of C{/v1/agent/metrics}, C{/v1/agent/metrics/stre
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Literal
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Literal
 
+import msgspec
 from twisted.application.service import Service
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
@@ -48,6 +49,18 @@ def metrics_for(settings: TelemetrySection, hostname: str, now: float, seconds: 
         began=now - now % INTERVAL_SECONDS,
         keep_values=any((settings.statsd_address, settings.statsite_address, settings.dogstatsd_addr, settings.sinks)),
     )
+
+
+def as_text(document: Mapping[str, Any]) -> str:
+    """Format the metrics of an interval with one line each, as Consul prints them."""
+    lines, document = [], msgspec.json.decode(json.encode(document))  # some numbers are encoded already
+    for kind in ("Gauges", "Counters", "Samples"):
+        for row in document[kind]:
+            name = ".".join([row["Name"], *row["Labels"].values()])
+            parts = [f"{key}: {row[key]:.3f}" for key in ("Min", "Mean", "Max", "Stddev", "Sum") if key in row]
+            values = f"{row['Value']:.3f}" if kind == "Gauges" else " ".join([f"Count: {row['Count']}", *parts])
+            lines.append(f"[{document['Timestamp']}][{kind[0]}] {name!r}: {values}\n")
+    return "".join(lines)
 
 
 class Telemetry(Service):

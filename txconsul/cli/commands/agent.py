@@ -23,6 +23,10 @@ def run(call: Call) -> int:
 
           $ txconsul agent -server -bootstrap-expect=1 -data-dir=/var/lib/txconsul
     """
+    from txconsul.system.signals import hold_signals
+
+    hold_signals()
+
     from txconsul.agent.listeners.early_http import open_early
     from txconsul.configuration import load
 
@@ -32,7 +36,7 @@ def run(call: Call) -> int:
         # Before the other imports, which take a while. Other transports are validated first, and open their own ports.
         early = open_early(configuration) if configuration.transports.are_default else {}
 
-        from txconsul.process import handle_signals, monotonic, stop_once
+        from txconsul.process import handle_signals, limit_exit, monotonic, stop_once
         from txconsul.system.memory import collecting_new_garbage
         from txconsul.system.reactors import install_agent_reactor
 
@@ -68,7 +72,8 @@ def run(call: Call) -> int:
         call.print_error(f"==> {explain_error(error)}")
         return 1
     reactor.callWhenRunning(agent.startService)  # type: ignore[attr-defined]
-    reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leave_at)  # type: ignore[attr-defined]
+    reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leave_at, agent.print_metrics)  # type: ignore[attr-defined]
+    limit_exit(reactor)  # type: ignore[arg-type]
     reactor.addSystemEventTrigger("before", "shutdown", agent.stopService)  # type: ignore[attr-defined]
     reactor.run()  # type: ignore[attr-defined]
     return status[0]

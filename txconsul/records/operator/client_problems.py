@@ -18,7 +18,7 @@ FULL_DISK, HANGING_DISK = "full-disk", "hanging-disk"
 REFUSED_TOKEN, REFUSED_CERTIFICATE, UNREACHABLE_SERVERS = "refused-agent-token", "tls-refused", "unreachable-servers"
 #: The codes of warnings, which servers have too. Each has its words in the doctor's table C{WARNINGS}.
 OUTSIDE_GROUP, LOG_SET_ASIDE = "outside-raft-group", "raft-log-set-aside"
-ACLS_OFF = "acls-off"
+ACLS_OFF, NEEDS_RESTART = "acls-off", "needs-restart"
 MANAGEMENT_BY_DEFAULT = "management-by-default"
 WEAKER_ACLS, WEAKER_TLS, WEAKER_GOSSIP = "weaker-acls", "weaker-tls", "weaker-gossip"
 NEW_AUTHORITY, NEW_MANAGEMENT_TOKEN, FOREIGN_INVITATION = "new-authority", "new-management-token", "foreign-invitation"

@@ -40,6 +40,11 @@ WARNINGS: Mapping[str, WarningWords] = {
         "node_id or its folder raft/ is that of another server: stop it, and put back the right one.",
         may_follow=True,
     ),
+    codes.NEEDS_RESTART: WarningWords(
+        "The installation of {} has changed",
+        "txconsul was installed anew or removed under {}. An agent loads some modules late, so requests may fail.",
+        "Restart the agent.",
+    ),
     codes.LOG_SET_ASIDE: WarningWords(
         "The Raft log of {} was set aside",
         "At a start of {}, the Raft log did not continue the newest snapshot. The server uses the snapshot, and keeps "

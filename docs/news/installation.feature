@@ -1,0 +1,1 @@
+An agent whose installation has changed says that it needs a restart.
