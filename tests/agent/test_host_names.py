@@ -165,16 +165,17 @@ class HostNameTests(SynchronousTestCase):
         self.assertReached(FIRST)
 
     def test_silentResolver(self):
-        """Checks name the lookup while the resolver is silent, and all users work when it has recovered."""
+        """Checks and the doctor name the lookup while the resolver is silent. All work when it has recovered."""
 
         def give_up():
             raise LookupFailed(NAME, "temporary failure in name resolution")
 
         self.start(lambda: deferLater(self.cluster.clock, 20, give_up))
         self.use()
-        self.cluster.advance(30)
+        self.cluster.advance(90)
         checks = self.server.ask("GET", "/v1/agent/checks").json()
         for kind in CHECKS:
             self.assertRegex(checks[kind]["Output"], rf"lookup {NAME}\S* i/o timeout")
+        self.assertIn(f"lookup {NAME}: ", str(self.server.ask("GET", "/v1/txconsul/diagnosis").json()["Findings"]))
         self.resolve = lambda: succeed([FIRST])
         self.assertReached(FIRST)

@@ -18,6 +18,15 @@ NEWEST_TESTED = {"Twisted": ("twisted", (26, 10)), "pyOpenSSL": ("OpenSSL", (26,
 _log = Logger("txconsul.agent")
 
 
+def _version_of(library: str) -> str:
+    return str(import_module(NEWEST_TESTED[library][0]).__version__)
+
+
+def is_tested(library: str) -> bool:
+    """Return whether the installed release of a library is not newer than the tested one."""
+    return tuple(map(int, re.findall(r"\d+", _version_of(library))[:2])) <= NEWEST_TESTED[library][1]
+
+
 def has_private_names(owner: object, names: str, library: str, consequence: str) -> bool:
     """
     Return whether a library's release is tested and an object has some attributes, and log a warning if not.
@@ -26,14 +35,12 @@ def has_private_names(owner: object, names: str, library: str, consequence: str)
     @param library: the name of the distribution.
     @param consequence: what the fallback means for the operator.
     """
-    package, newest = NEWEST_TESTED[library]
-    version = import_module(package).__version__
-    if tuple(map(int, re.findall(r"\d+", version)[:2])) > newest:
+    if not is_tested(library):
         _log.warn(
             "{library} {version} is newer than txconsul knows, so only its public API is used. {consequence}."
             " Upgrade txconsul, or install an earlier {library}",
             library=library,
-            version=version,
+            version=_version_of(library),
             consequence=consequence,
         )
         return False

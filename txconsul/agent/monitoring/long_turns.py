@@ -21,6 +21,7 @@ from twisted.logger import Logger
 from txconsul.agent.garbage_collector import reading_frames
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
+from txconsul.system.private_names import is_tested
 
 #: A longer turn is reported.
 LONG_SECONDS = 0.25
@@ -131,7 +132,7 @@ class LongTurns(Service):
         """Measure from the next turn on."""
         super().startService()
         poller = getattr(self._reactor, "_poller", None)  # Twisted has no public hook around its wait
-        if poller is not None:
+        if poller is not None and is_tested("Twisted"):
             self._timer = self._reactor._poller = TurnTimer(poller, self._metrics)
             threading.Thread(target=self._sample, args=(self._timer,), name="long turns", daemon=True).start()
 
