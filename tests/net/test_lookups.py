@@ -17,7 +17,7 @@ from txconsul.net import lookups
 from txconsul.net.dial_errors import LookupCancelled, LookupFailed
 from txconsul.net.dialing import factory_for
 from txconsul.net.direct import DirectNetwork
-from txconsul.net.host_names import STAGGER_SECONDS, NameConnector, parse_tcp
+from txconsul.net.host_names import ADDRESSES_MAX, STAGGER_SECONDS, NameConnector, parse_tcp
 from txconsul.net.lookups import SystemLookups, names_of_members
 from txconsul.transports.twisted_network import TwistedNetwork
 
@@ -117,6 +117,13 @@ class ConnectorTests(SynchronousTestCase):
         self.attempts["10.0.0.2"][0].callback(protocol)
         self.assertIs(self.successResultOf(connected), protocol)
         self.assertEqual((self.attempts["10.0.0.1"][0].called, self.clock.getDelayedCalls()), (True, []))
+
+    def test_manyAddresses(self):
+        """The number of attempts is limited, and both families have some."""
+        connected = self.start(succeed([*(f"10.0.0.{number}" for number in range(200)), "::1"]))
+        self.clock.pump([STAGGER_SECONDS] * 2 * ADDRESSES_MAX)
+        self.assertEqual((len(self.attempts), "::1" in self.attempts), (ADDRESSES_MAX, True))
+        self.failureResultOf(connected)
 
     def test_source(self):
         """A source address allows only its family."""

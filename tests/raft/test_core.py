@@ -25,7 +25,7 @@ from txconsul.raft.messages import (
     SendSnapshot,
     Truncate,
 )
-from txconsul.raft.replication import Mode
+from txconsul.raft.progress import Mode
 from txconsul.raft.window import WINDOW_MAX
 from txconsul.records.raft.log import Entry
 

@@ -13,6 +13,7 @@ from txconsul.raft import window
 from txconsul.raft.replication import Leadership
 from txconsul.rpc.router import Router
 from txconsul.rpc.suspicion import ServerMonitor
+from txconsul.rpc_api import health_subscriptions
 
 
 class LinksTests(SynchronousTestCase):
@@ -23,6 +24,13 @@ class LinksTests(SynchronousTestCase):
         """Each fault is tried three times."""
         reports = [simulate(seed, kind="links") for seed in seeds("links", 3 * len(SCENARIOS))]
         self.assertEqual("\n".join(filter(None, reports)), "")
+
+    def test_agentMovesSubscriptions(self):
+        """Subscriptions leave a server without a leader even if it does not end them."""
+        self.patch(health_subscriptions, "LEADERLESS_SECONDS", float("inf"))
+        first = [*SCENARIOS].index("cut_off_server")
+        for seed in range(first, 4 * len(SCENARIOS), len(SCENARIOS)):
+            self.assertIsNone(simulate(seed, kind="links"))
 
 
 @planted_error

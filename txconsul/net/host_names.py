@@ -1,5 +1,5 @@
 """
-From a host name to a connection: all its addresses are tried, of both families, staggered (RFC 8305).
+From a host name to a connection: its addresses are tried, of both families, staggered (RFC 8305).
 
 Twisted's C{HostnameEndpoint} does that only with Twisted's own resolver and transports.
 """
@@ -28,6 +28,8 @@ CONNECT_SECONDS = 30
 DESTINATIONS_MAX = 4096
 #: Seconds after which the next address is tried too.
 STAGGER_SECONDS = 0.25
+#: Further addresses of a name are not tried: each attempt holds a socket.
+ADDRESSES_MAX = 16
 
 
 class TCPTarget(NamedTuple):
@@ -122,7 +124,7 @@ class NameConnector:
         lookup.addCallbacks(self._on_addresses, self._finish)
 
     def _on_addresses(self, addresses: list[str]) -> None:
-        self._lookup, self._untried = None, _in_order(addresses, self._target.source)
+        self._lookup, self._untried = None, _in_order(addresses, self._target.source)[:ADDRESSES_MAX]
         if not self._untried:
             self._finish(Failure(LookupFailed(self._target.host, f"no address that {self._target.source} can reach")))
         elif not self._is_over:

@@ -37,7 +37,8 @@ from txconsul.raft.messages import (
     TransferFailed,
     VoteReply,
 )
-from txconsul.raft.replication import Leadership, Progress, Transfer
+from txconsul.raft.progress import Progress
+from txconsul.raft.replication import Leadership, Transfer
 from txconsul.records.raft.log import NO_TIME, Configuration, Entry, EntryType
 
 #: Terms are unsigned 64-bit integers on the wire. A term among the last 2**32 comes from a broken peer; accepting it

@@ -14,6 +14,8 @@ WINDOW_MIN = 1 << 14
 WINDOW_MAX = 1 << 22
 #: The most unanswered appends, however small they are.
 APPENDS_MAX = 64
+#: A window is sent in at least so many appends, so that the first reply makes room while the link carries the others.
+APPENDS_PER_WINDOW = 4
 #: The bytes of an entry beside its data.
 ENTRY_BYTES = 64
 #: Appends may wait in a queue for one round trip, but within these seconds.

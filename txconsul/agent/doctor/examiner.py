@@ -276,14 +276,15 @@ class Examiner:
         @param is_own: the caller has this agent's own token or its recovery token, and may know its faults.
         """
         reporting = Deferred.fromCoroutine(self._reporter.report_alone()) if is_own else succeed(AgentReport())
-        measuring = self._reporter.links.measure()
+        server = as_server(self._context)
+        measuring = self._reporter.links.measure() if server is None else succeed(None)
         calls = self._server_calls("Status.Leader", DCSpecificRequest(datacenter=self._datacenter), "")
         replies = await DeferredList([within(CALL_SECONDS, self._clock, call()) for call in calls], consumeErrors=True)
         leaders, own = [reply for succeeded, reply in replies if succeeded], await reporting
         if is_own and not leaders and not own.obstacle:
             errors = [self._routing.refusal(server.address) for server in self._other_servers()]
             own = replace(own, obstacle=obstacle_in(errors + [error_message(reason) for _, reason in replies]))
-        if (server := as_server(self._context)) is not None:
+        if server is not None:
             leaders.append(server.consensus.leader_address)
         if not leaders:
             await measuring

@@ -219,7 +219,7 @@ class Agent(ReportingMultiService):
     def watch_installation(self) -> None:
         """Warn when the installed package changes."""
         basic = self._basic
-        InstallationCheck(basic.warnings, basic.stores.worker, basic.clock).setServiceParent(self)
+        InstallationCheck(basic.warnings, basic.stores.configuration, basic.clock).setServiceParent(self)
 
     def _reloadable(self) -> list[Part]:
         """Return the parts that a reload changes, in their order."""

@@ -57,9 +57,7 @@ class LeaderChecks:
 
     def check(self, server: RoutableServer) -> None:
         """Check a server now, unless that is in progress."""
-        if (key := (server.datacenter, server.address)) not in self._checking:
-            self._checking.add(key)
-            Deferred.fromCoroutine(self._check(server)).addCallback(lambda _: self._checking.remove(key))
+        Deferred.fromCoroutine(self._check(server))
 
     def has_leader(self, server: RoutableServer) -> Deferred[bool | None]:
         """Ask a server whether it has a leader. The result is None if it does not respond."""
@@ -74,8 +72,17 @@ class LeaderChecks:
             self.check(server)
 
     async def _check(self, server: RoutableServer) -> None:
-        if await self.has_leader(server) is not False:
+        if (key := (server.datacenter, server.address)) in self._checking:
             return
+        self._checking.add(key)
+        try:
+            if await self.has_leader(server) is False:
+                await self._leave(server)
+        finally:
+            self._checking.remove(key)
+
+    async def _leave(self, server: RoutableServer) -> None:
+        """Move the reads of a server to the first other one that has a leader, if any."""
         for other in self._router.servers_of(server.datacenter):
             if other.address != server.address and await self.has_leader(other):
                 self._log.warn(
