@@ -201,6 +201,18 @@ class KnownChangeTests(SynchronousTestCase):
                 faults = [f"{client}: {fault}" for client in clients for fault in client.faults()]
                 self.assertEqual(faults, [], (name, number))
 
+    def test_connectedWithGateway(self):
+        """The UI's list follows a gateway from its wildcard to one service, for each token and in any letter case."""
+        server = Server(Random(0))
+        gateway = _register("n1", TERMINATING, "s3", kind="terminating-gateway")
+        server.apply([_register("n1", "web"), _register("n1", "api", "s2"), gateway])
+        for name, linked in (("*", ["api", "web"]), ("web", ["web"]), ("API", ["api"])):
+            server.apply([entry("terminating-gateway", TERMINATING, Services=[{"Name": name}])])
+            for token in TOKENS:
+                client = Client(server, "UI.Services", DCSpecificRequest(), token)
+                for response in (client.cached(), client.fresh()):
+                    self.assertEqual([row.name for row in response.value if row.connected_with_gateway], linked, name)
+
     def test_secondReaderOfTags(self):
         """While one reader of the list of services pauses or has left, another one gets the present tags."""
         self.patch(service_tags, "STEP_ROWS", 1)

@@ -98,12 +98,13 @@ class ServiceRows(Summaries):
         @param behind: the services behind all gateways.
         """
         by_name = self.by_name
-        service_counts = Counter([row.gateway.name for row in behind])
-        linked = {row.service.name for row in behind if row.gateway.name in by_name}
+        service_counts = Counter([row.gateway.name.lower() for row in behind])
+        running = service_counts.keys() & map(str.lower, by_name) if behind else ()
+        linked = {row.service.name.lower() for row in behind if row.gateway.name.lower() in running}
 
         def summary(name: str) -> ServiceSummary:
             # A row is made once. So the sums are freed one by one, and not all with the last row.
-            return listing_summary(by_name.pop(name), name in linked, service_counts[name])
+            return listing_summary(by_name.pop(name), name.lower() in linked, service_counts[name.lower()])
 
         rows = yield from long_reads.map_rows(lambda name: LazyRow(name, summary), sorted(by_name))
         for batch in long_reads.in_steps(rows):
