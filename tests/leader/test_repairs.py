@@ -21,7 +21,7 @@ from txconsul.leader.mesh import config_entry_replication
 from txconsul.leader.repairs import COMMAND_ROWS, RepairCommand, apply_repairs, repairs, tokens_with_lost_rules
 from txconsul.records.acl.builtin_policies import BUILTIN_POLICIES, MANAGEMENT
 from txconsul.records.acl.objects import ACLLink, ACLToken
-from txconsul.records.catalog.services import NodeService, ServiceConnect
+from txconsul.records.catalog.services import ConnectProxyConfig, NodeService, ServiceConnect
 from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
@@ -323,6 +323,15 @@ class CatalogTests(RepairsTestCase):
         for id, tag, name in (("gateway", "consul-virtual:db", "db"), ("web", "consul-virtual", "web")):
             shown: Any = self.store.tables.services.rows["node", id].tagged_addresses
             self.assertEqual(shown[tag].address, self.store.virtual_ips.of_service(name))
+
+    def test_releasedAddress(self) -> None:
+        """A proxy that stays when its service is deregistered shows a released address. That is no old data."""
+        self.it.switch_virtual_ips_on()
+        self.register("web")
+        self.register("proxy", kind="connect-proxy", proxy=ConnectProxyConfig(destination_service_name="web"))
+        self.it.deregister("Node", service_id="web")
+        self.restore()
+        self.assertEqual([*self.commands()], [])
 
     def test_weights(self) -> None:
         """Instances get the default weights, in commands of a limited size."""

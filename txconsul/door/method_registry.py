@@ -301,6 +301,8 @@ class Write(Declaration[Declared], Generic[Declared, Outcome]):
 
     @ivar before: C{(store, request) -> [(command, record)]}: commands that do a part of a large write. They are
         committed first, and then the write is authorized and prepared again.
+    @ivar follow_up: C{(server, request) -> Deferred | None}: commits what must follow the applied command. The reply
+        waits for it. It continues if the caller cancels.
     @ivar after: C{(request, result, leader) -> value}: makes the reply when the request is committed.
     @ivar visible: C{(value, authorizer) -> steps}: these return what of the reply the token may read.
     @ivar refusal: the prefix of the error for a command that the state refused; empty for no prefix.
@@ -313,6 +315,7 @@ class Write(Declaration[Declared], Generic[Declared, Outcome]):
     command: Command
     _: KW_ONLY
     before: Callable[[Store, Declared], list[tuple[Command, Record]]] | None = None
+    follow_up: Callable[[ServerContext, Any], Deferred[None] | None] | None = None
     after: Callable[[Any, Any, LeaderContext], Outcome] | None = None
     refusal: str = ""
     rule: Rule = Rule.WRITE

@@ -96,6 +96,9 @@ class RaftAccess(Protocol):
     def submit(self, data: bytes, record: object, waiter: Waiter) -> None:
         """Like L{propose}, but C{waiter} gets the outcome."""
 
+    def unapplied(self) -> list[object] | None:
+        """Return the records of pending proposals; see L{txconsul.consensus.Consensus.unapplied}."""
+
     def verify(self) -> Deferred[None] | None:
         """Make sure that this server is still the leader; None if that is certain now."""
 

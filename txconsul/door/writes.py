@@ -108,6 +108,13 @@ class _Write(msgspec.Struct, eq=False):
             writes.server.leader.pending.remove(self.pending)
         if endpoint.timer:
             writes.timers[endpoint.name].add((writes.seconds() - self.started) * 1000)
+        if endpoint.follow_up is not None and (following := endpoint.follow_up(writes.server, self.command)):
+            following.addCallbacks(lambda _: self._make_reply(result), self._reply)
+        else:
+            self._make_reply(result)
+
+    def _make_reply(self, result: object) -> None:
+        writes, endpoint = self.writes, self.endpoint
         try:
             if endpoint.after is not None:
                 result = endpoint.after(self.command, result, writes.server.leader)

@@ -16,6 +16,7 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import NoCommit, read, write
 from txconsul.endpoints.acl import filters as acl_filters
 from txconsul.endpoints.acl.write_permissions import WritePermissions, require_service_write
+from txconsul.endpoints.catalog.check_updates import after_transaction
 from txconsul.endpoints.catalog.registration import prepare_check, prepare_node, prepare_service, refuse_peer
 from txconsul.endpoints.kv.keys import STORING_VERBS, WRITE_VERBS, check_verb
 from txconsul.endpoints.mesh import envoy_customizations
@@ -208,7 +209,15 @@ def _readable_response(response: TxnResponse, authorizer: Authorizer) -> Steps[T
     return TxnResponse(results=readable)
 
 
-@write("Txn.Apply", TxnRequest, Command.TXN, visible=_readable_response, timer="txn.apply", reply=TxnResponse)
+@write(
+    "Txn.Apply",
+    TxnRequest,
+    Command.TXN,
+    follow_up=after_transaction,
+    visible=_readable_response,
+    timer="txn.apply",
+    reply=TxnResponse,
+)
 def apply(store: Store, request: TxnRequest, authorizer: Authorizer, leader: LeaderContext) -> TxnRequest | NoCommit:
     """Apply operations together; returns a L{TxnResponse}."""
     ops, errors = _prepare_all(store, request.ops or (), authorizer, leader)

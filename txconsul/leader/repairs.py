@@ -27,11 +27,11 @@ from txconsul.records.command import Command
 from txconsul.records.config_entry.base import ConfigEntry
 from txconsul.records.config_entry.proxy_defaults import ProxyConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
-from txconsul.records.health import HealthCheck
 from txconsul.records.mesh.ca import CARequest
 from txconsul.records.mesh.intentions import IntentionRequest
-from txconsul.records.txn import TxnCheckOp, TxnOp, TxnRequest, TxnResponse, TxnServiceOp
+from txconsul.records.txn import TxnOp, TxnRequest, TxnResponse, TxnServiceOp
 from txconsul.state.acl.hashes import token_hash
+from txconsul.state.catalog.outdated_checks import needs_update, update_request
 from txconsul.state.catalog.virtual_ips import TAG
 from txconsul.state.commands import apply
 from txconsul.state.schema.gateway_kinds import TERMINATING
@@ -264,9 +264,9 @@ def _instances(store: Store) -> Repairs:
 
 
 def _shows_lost_address(store: Store, service: NodeService) -> bool:
-    """Return whether an instance shows a virtual address of a service that has none."""
+    """Return whether an instance shows a virtual address that the restore has dropped."""
     tagged, addresses = service.tagged_addresses, store.virtual_ips
-    if not tagged:
+    if not tagged or service.modify_index > store.tables.old_addresses_index:  # it may show a released one
         return False
     if service.kind == TERMINATING and addresses.reach_gateways:
         behind = store.tables.gateways.services_of_entry(store.config_entries.get(TERMINATING, service.service))
@@ -278,16 +278,11 @@ def _shows_lost_address(store: Store, service: NodeService) -> bool:
 
 def _checks(store: Store) -> Repairs:
     """Write checks again that have no status, or a former name or former tags of their service."""
-    services = store.tables.services.rows
-
-    def is_faulty(check: HealthCheck) -> bool:
-        service = services.get((check.node.lower(), check.service_id.lower())) if check.service_id else None
-        if service is None or not check.status:
-            return not check.status
-        return check.service_name != service.service or (check.service_tags or ()) != (service.tags or ())
-
-    def repair(checks: list[HealthCheck]) -> RepairCommand:
-        request = TxnRequest(ops=tuple([TxnOp(check=TxnCheckOp(verb="cas", check=check)) for check in checks]))
-        return RepairCommand("checks with outdated data of their services", Command.TXN, request)
-
-    return _in_commands(store.tables.checks.rows.values(), is_faulty, repair)
+    tables = store.tables
+    return _in_commands(
+        tables.checks.rows.values(),
+        lambda check: not check.status or needs_update(tables, check),
+        lambda faulty: RepairCommand(
+            "checks with outdated data of their services", Command.TXN, update_request(faulty)
+        ),
+    )

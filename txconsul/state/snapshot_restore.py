@@ -153,7 +153,7 @@ def _readers(store: Store, last: int) -> dict[int, Callable[[object], object]]:
 
     return {
         **{int(type_): _preserving_reader(tables.preserved, int(type_)) for type_ in PRESERVED},
-        **{int(type_): _table_reader(tables, by_name[stored.table], stored) for type_, stored in STORED.items()},
+        **{int(type_): _table_reader(tables, by_name[stored.table], stored, last) for type_, stored in STORED.items()},
         int(Command.REGISTER): lambda value: _restore_registration(store, registration(value)),
         int(Command.COORDINATE_BATCH_UPDATE): read_coordinates,
         int(Command.KVS): read_entry,
@@ -186,14 +186,17 @@ def _restore_registration(store: Store, request: RegisterRequest) -> None:
         tables.raise_index(check.modify_index, "checks", PEER + "checks")
 
 
-def _table_reader(tables: Tables, table: Table[object, Record], stored: StoredTable) -> Callable[[object], object]:
-    """Return the function that stores the values of an ordinary table."""
+def _table_reader(
+    tables: Tables, table: Table[object, Record], stored: StoredTable, last: int
+) -> Callable[[object], object]:
+    """Return the function that stores the values of an ordinary table. @param last: the snapshot's index."""
     read = partial(_decode_message, stored.record) if stored.is_message else from_wire(stored.record)
 
     def take(value: object) -> None:
         row: Any = read(value)
         try:
             if isinstance(row, ServiceVirtualIP) and not row.service.service_name.name:
+                tables.old_addresses_index = last
                 return  # from Consul before 1.13; written back without its name, it would stop Consul's restore
             if isinstance(row, ACLToken) and type(value) is dict and value.get(b"Rules"):
                 tables.tokens_with_old_rules.append(row.accessor_id)

@@ -16,6 +16,7 @@ import msgspec
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import NoCommit, write
 from txconsul.endpoints.acl.write_permissions import WritePermissions, require_service_write
+from txconsul.endpoints.catalog.check_updates import after_registration
 from txconsul.endpoints.catalog.large_removals import before_deregistration, before_registration
 from txconsul.endpoints.mesh import envoy_customizations
 from txconsul.endpoints.mesh.service_validation import check_service
@@ -102,6 +103,7 @@ def prepare_check(check: HealthCheck, node: str) -> HealthCheck:
     RegisterRequest,
     Command.REGISTER,
     before=before_registration,
+    follow_up=after_registration,
     timer="catalog.register",
     reply=NoneType,
 )

@@ -74,6 +74,8 @@ class Tables:
     @ivar preserved: unsupported snapshot records, unchanged: type byte -> values.
     @ivar old_intentions: the intentions among them, converted.
     @ivar tokens_with_old_rules: the accessor IDs of restored tokens that had rules of their own, which are dropped.
+    @ivar old_addresses_index: the index of the restored snapshot, if its virtual addresses had an old form and were
+        dropped; otherwise 0.
     """
 
     def __init__(self, around: Tables | None = None, peer: str = "") -> None:
@@ -88,6 +90,7 @@ class Tables:
         self.preserved: dict[int, list[object]] = {}
         self.old_intentions = OldIntentions(self.note)
         self.tokens_with_old_rules: list[str] = []
+        self.old_addresses_index = 0
 
         #: Consul's index table: name of a table, or of a part of one, in lower case -> index of its last change.
         self.indexes: Table[str, int] = Table("index", journal)
