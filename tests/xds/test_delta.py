@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.xds.envoy import Envoy
 from tests.xds.reading import pieces, versions
 from txconsul.errors import BadRequest
+from txconsul.xds.builders.clusters import aggregate
 from txconsul.xds.delta import NAMES_MAX, Deltas, read_request
 from txconsul.xds.envoy_protobuf import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, encode_message, typed
 from txconsul.xds.resource import Resource, Resources, encode_resource
@@ -118,6 +119,37 @@ class DeltasTests(SynchronousTestCase):
         self.assertEqual(self.envoy.received[0], CLUSTER)
         self.assertEqual(self.envoy.received[-3:], [LISTENER, ROUTE, CLUSTER])
         self.assertEqual([*self.envoy.has[CLUSTER]], ["b"])
+
+    def test_removalWaits(self) -> None:
+        """A cluster stays while the listeners or routes that no longer use it cannot be sent."""
+        for url in (LISTENER, ROUTE):
+            self.change({"a": 1}, {"x": 1})
+            self.deltas.change({**configuration({"a": 1}, {"x": 1}), url: configuration({}, {"x": 2})[url]})
+            delayed = self.deltas.next()
+            self.change({"b": 1}, {"x": 3})
+            self.assertIn("a", self.envoy.has[CLUSTER])
+            self.envoy.hear(delayed)
+            listen(self.envoy, self.deltas)
+            self.assertNotIn("a", self.envoy.has[CLUSTER])
+
+    def test_aggregateWaits(self) -> None:
+        """A cluster becomes an aggregate cluster only when Envoy has accepted the members with their endpoints."""
+        resources = configuration({"b": 1, "c": 1}, {"x": 1})
+        resources[CLUSTER]["a"] = encode_resource(CLUSTER, {"name": "a", **aggregate("a", ["b", "c"])})
+        self.deltas.change(resources)
+        sent = []
+        while (response := self.deltas.next()) is not None:
+            sent += [(pieces(response)[0], name) for name in pieces(response)[1]]
+            self.envoy.hear(response)
+        self.assertEqual(sent, [(CLUSTER, "b"), (CLUSTER, "c"), (ENDPOINT, "b"), (ENDPOINT, "c"), (CLUSTER, "a")])
+
+    def test_warmingKeepsEndpoints(self) -> None:
+        """A cluster that was sent gets its endpoints even if it is no longer needed, since routes still lead to it."""
+        self.deltas.change(configuration({"a": 2}, {"x": 1}))
+        self.envoy.hear(self.deltas.next())
+        self.deltas.change(configuration({"b": 1}, {"x": 2}))
+        url, found, gone, _ = pieces(self.deltas.next())
+        self.assertEqual((url, [*found], gone), (ENDPOINT, ["a"], []))
 
     def test_refused(self) -> None:
         """A rejected resource is reported, and only sent again after a change."""

@@ -222,6 +222,13 @@ class PropertyOverrideTests(SynchronousTestCase):
         found(expected[LISTENER][PUBLIC], "route_config")[0]["validate_clusters"] = True
         self.assertEqual(generated(sidecar(extension("property-override", Patches=patches))), expected)
 
+    def test_failover(self) -> None:
+        """A patch for a service also changes the clusters of its failover targets."""
+        chain = compiled("db", {"Kind": "service-resolver", "Name": "db", "Failover": {"*": {"Service": "other"}}})
+        patches = [patch("cluster", "/connect_timeout/seconds", 9, "outbound", "db")]
+        there = generated(known(reach(chain), envoy_extensions=(extension("property-override", Patches=patches),)))
+        self.assertEqual([one["connect_timeout"] for name, one in there[CLUSTER].items() if DB in name], ["9s"] * 3)
+
     def test_otherFields(self) -> None:
         """Fields that the table lacks need the extra. Without it, no patch applies."""
         patches = [

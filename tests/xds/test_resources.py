@@ -139,7 +139,9 @@ class ResourcesTests(SynchronousTestCase):
         shares = last["route"]["weighted_clusters"]["clusters"]
         self.assertEqual([one["weight"] for one in shares], [9000, 1000])
         both = there[CLUSTER][two]["cluster_type"]["typed_config"]["clusters"]
-        self.assertEqual(both, [f"failover-target~0~{two}", f"failover-target~1~{two}"])
+        in_metrics = [f"failover-target~0~{two}", f"failover-target~1~{two}"]
+        self.assertEqual(both, [in_metrics[0], f"{in_metrics[1]}~to~two.default.default.dc2"])
+        self.assertEqual([there[CLUSTER][name]["alt_stat_name"] for name in both], in_metrics)
         self.assertLessEqual({*both}, {*there[ENDPOINT]})
 
     def test_limits(self) -> None:

@@ -6,6 +6,9 @@ changed or when Envoy subscribes to it again. A cluster is followed by its endpo
 because Envoy drops them together. Listeners wait until Envoy has accepted their clusters. Secrets wait for nothing,
 since Envoy accepts no cluster and opens no listener without them.
 
+No request may meet a cluster that is not ready, or gone. Envoy uses an aggregate cluster at once, so one that replaces
+a cluster waits until Envoy has accepted its members. A cluster is removed when Envoy has accepted all else.
+
 Envoy may reject a whole response if one resource is invalid. Then its resources are sent again in two halves, until the
 invalid one is alone. That one is sent again with the next configuration, or when Envoy subscribes to it.
 
@@ -149,6 +152,8 @@ class Deltas:
         self._kinds: dict[str, _Kind] = {}
         self._there: dict[str, Mapping[str, Resource]] = {}
         self._nonce = 0
+        #: The names of the endpoints that the latest response with clusters needs.
+        self._warming: list[str] = []
         #: Listeners without access logs, by the versions that Envoy has rejected.
         self._replacements: dict[str, Resource] = {}
 
@@ -167,6 +172,10 @@ class Deltas:
                 **resources,
                 LISTENER: {name: earlier.get(one.version, one) for name, one in listeners.items()},
             }
+        if self._awaits_ack(CLUSTER):  # without its endpoints, a cluster would replace a working one and be empty
+            endpoints = self._there.get(ENDPOINT, {})
+            kept = {name: endpoints[name] for name in self._warming if name in endpoints}
+            resources = {**resources, ENDPOINT: {**kept, **resources.get(ENDPOINT, {})}}
         changed = {url for url in _ORDER if resources.get(url) != self._there.get(url)}
         self._there = dict(resources)
         for url, kind in self._kinds.items():
@@ -259,7 +268,9 @@ class Deltas:
             message = self._changes(url, removing=url == LISTENER)
             if message is not None:
                 return message
-        return self._changes(CLUSTER, removing=True) if self._there else None
+        if not self._there or self._awaits_ack(LISTENER) or self._awaits_ack(ROUTE):
+            return None
+        return self._changes(CLUSTER, removing=True)
 
     def _awaits_ack(self, url: str) -> bool:
         """Whether there is an unanswered response. Envoy accepts a cluster only when it has its endpoints as well."""
@@ -283,6 +294,9 @@ class Deltas:
             and (takes_all or name in kind.names)
             and name not in kind.refused
         ]
+        if url == CLUSTER:
+            first = {name for name in changed if not there[name].members}
+            changed = [name for name in changed if name not in known or first.isdisjoint(there[name].members)]
         # Envoy waits for each subscribed name until it receives the resource or the information that there is none.
         gone = [name for name in sorted(kind.names - there.keys() - {_ALL}) if known.get(name) != _ABSENT]
         obsolete = sorted(known.keys() - there.keys() - kind.names - kind.refused) if takes_all else []
@@ -316,8 +330,11 @@ class Deltas:
             self.earlier_secrets = self.earlier_secrets.difference(names)
         kind.sent = names
         kind.is_answered = True
+        needs = [name for resource in changed for name in resource.needs]
+        if url == CLUSTER:
+            self._warming = needs
         if (within := self._kinds.get(_WITHIN.get(url, ""))) is not None:
-            within.forget([name for resource in changed for name in resource.needs])
+            within.forget(needs)
         self._nonce += 1
         kind.pending = f"{self._nonce:08x}"
         rest = encode_message("DeltaDiscoveryResponse", type_url=url, nonce=kind.pending, removed_resources=gone)

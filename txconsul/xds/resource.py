@@ -30,6 +30,7 @@ class Resource(NamedTuple):
     @ivar data: its part of a C{DeltaDiscoveryResponse}; empty if Envoy keeps the version that it has.
     @ivar needs: the names of a cluster's endpoints, or of a listener's routes.
     @ivar authorizes: whether it is a listener that applies intentions.
+    @ivar members: the clusters of an aggregate cluster.
     """
 
     type_url: str
@@ -38,6 +39,7 @@ class Resource(NamedTuple):
     data: bytes
     needs: tuple[str, ...]
     authorizes: bool
+    members: tuple[str, ...] = ()
 
 
 #: By type and name.
@@ -48,7 +50,9 @@ def encode_resource(type_url: str, message: Message, *, authorizes: bool = False
     """Encode a resource. Raises as L{encode} does."""
     name = message["name"] if "name" in message else message["cluster_name"]
     content = encode(NAMES[type_url], message)
-    return wrap_resource(type_url, name, content, (*_needs(type_url, message),), authorizes=authorizes)
+    resource = wrap_resource(type_url, name, content, (*_needs(type_url, message),), authorizes=authorizes)
+    members = ((message.get("cluster_type") or {}).get("typed_config") or {}).get("clusters")
+    return resource._replace(members=(*members,)) if members else resource
 
 
 def wrap_resource(type_url: str, name: str, content: bytes, needs: tuple[str, ...], *, authorizes: bool) -> Resource:

@@ -36,6 +36,7 @@ class Cluster(Record, frozen=True):
     @ivar outlier_detection: Envoy's C{OutlierDetection}; None if instances are never ejected.
     @ivar keepalive: Envoy's C{TcpKeepalive}.
     @ivar is_target: whether it belongs to a discovery chain. Then unhealthy instances get no traffic, even if most are.
+    @ivar stat_name: the name of such a cluster in metrics and access logs, if that differs.
     """
 
     name: str
@@ -47,6 +48,7 @@ class Cluster(Record, frozen=True):
     load_balancer: LoadBalancer | None = None
     keepalive: dict[str, int] | None = None
     is_target: bool = False
+    stat_name: str = ""
 
 
 def add_cluster_with_instances(out: Output, cluster: Cluster, instances: Instances) -> Steps[None]:
@@ -75,7 +77,10 @@ def add_cluster(out: Output, cluster: Cluster, discovery: Message) -> None:
         **_load_balancing_fields(cluster.load_balancer),
     }
     if cluster.is_target:
-        message |= {"alt_stat_name": cluster.name, "common_lb_config": {"healthy_panic_threshold": {}}}
+        message |= {
+            "alt_stat_name": cluster.stat_name or cluster.name,
+            "common_lb_config": {"healthy_panic_threshold": {}},
+        }
     if cluster.limits:
         message["circuit_breakers"] = {"thresholds": [cluster.limits]}
     if cluster.keepalive is not None:

@@ -204,10 +204,14 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
         if resolver is None:
             continue
         name = routing.clusters[resolver.target]
-        members = {name: resolver.target}
+        members, stat_names = {name: resolver.target}, [name]
         if resolver.failover and resolver.failover.targets:
             ids = (resolver.target, *resolver.failover.targets)
-            members = {f"failover-target~{number}~{name}": id for number, id in enumerate(ids)}
+            stat_names = [f"failover-target~{number}~{name}" for number in range(len(ids))]
+            # Another target at a position is another cluster, so that the old one serves until the new one is ready.
+            members = {
+                f"{stat_names[number]}~to~{id}" if number else stat_names[0]: id for number, id in enumerate(ids)
+            }
             cluster = Cluster(name=name, connect_timeout=resolver.connect_timeout)
             policy = resolver.failover.policy
             if policy is not None and policy.regions and policy.mode != ORDER_BY_LOCALITY:
@@ -216,7 +220,7 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
             order = (resolver.target, *upstream.failover_orders.get(resolver.target, resolver.failover.targets))
             in_order = [member for _, member in sorted((order.index(id), member) for member, id in members.items())]
             out.part(add_cluster, f"cluster {name}", cluster, aggregate(name, in_order))
-        for member, id in members.items():
+        for (member, id), stat_name in zip(members.items(), stat_names, strict=True):
             target = upstream.targets[id]
             # A peer may know nothing of the health behind its gateways. Then failures must be able to eject them all.
             # So they must for all instances of a zone.
@@ -224,6 +228,7 @@ def add_upstream_clusters(out: Output, upstream: ResolvedUpstream) -> Steps[None
             ejection = {"max_ejection_percent": 100} if target.peer is not None or (near and near.region) else {}
             cluster = Cluster(
                 name=member,
+                stat_name=stat_name,
                 protocol=routing.chain.protocol,
                 connect_timeout=resolver.connect_timeout,
                 tls=target.tls,

@@ -32,7 +32,7 @@ from txconsul.xds.errors import BadSetting, parsed
 from txconsul.xds.extensions.called_services import CalledServices
 from txconsul.xds.resource_changes import HTTP_MANAGER, Extension, config_of, with_config
 
-_FAILOVER_PREFIX = re.compile("^failover-target~[0-9]+~")
+_FAILOVER_MEMBER = re.compile("^failover-target~[0-9]+~(.*?)(~to~.*)?$")
 
 
 class _Patch(Record, frozen=True):
@@ -56,7 +56,7 @@ class Patches(Extension, frozen=True):
 
     def change_resource(self, type_url: str, direction: str, message: Message) -> Message:
         name = message.get("name") or message.get("cluster_name", "")
-        name = name.partition(":")[0] if type_url == LISTENER else _FAILOVER_PREFIX.sub("", name)
+        name = name.partition(":")[0] if type_url == LISTENER else _FAILOVER_MEMBER.sub(r"\1", name)
         for patch in self.patches:
             if (patch.type_url, patch.direction) == (type_url, direction) and (
                 patch.names is None or name in patch.names
