@@ -94,6 +94,7 @@ class LocalAgent:
         discard: bool = False,
         limits: CheckLimits | None = None,
         writer: FileWriter | None = None,
+        ports: tuple[int, int] = (21000, 21001),
     ) -> None:
         self.served = Served()
         self.clock = self.served.clock
@@ -114,7 +115,6 @@ class LocalAgent:
         )
         self.entries = ServiceEntries(self.served.door, "dc1", self.clock)
         files = DefinitionFiles(directory, writer)
-        ports = (21000, 21001)
         self.registrations = Registrations(
             "a", self.local, self.running, self.entries, files, self.clock, lambda: self.wall, ports, (21500, 21502)
         )

@@ -50,6 +50,7 @@ class DefinitionLoader:
         definitions = finish(
             self._read_files(services, checks, stored, lambda problem: self._log.warn("{problem}", problem=problem))
         )
+        self._table.ports.restore(stored, definitions.service_ids)
         self._table.is_restoring = self._loaded = True
         try:
             with self._local.at_once():
@@ -59,6 +60,7 @@ class DefinitionLoader:
                 finish(self._load_checks(definitions))
                 for persisted_check in self._files.checks():
                     self._restore_check(persisted_check)
+                finish(self._update_automatic_ports())
         finally:
             self._table.is_restoring = False
             self._files.commit_unobserved()
@@ -82,7 +84,10 @@ class DefinitionLoader:
             self.reload(services, checks)
 
     def _reload(self, services: Iterable[Mapping[str, object]], checks: Iterable[Mapping[str, object]]) -> Steps[None]:
-        definitions = yield from self._read_files(services, checks, () if self._loaded else self._files.services())
+        stored = [] if self._loaded else self._files.services()
+        definitions = yield from self._read_files(services, checks, stored)
+        if not self._loaded:
+            self._table.ports.restore(stored, definitions.service_ids)
         try:
             with self._local.at_once():
                 yield from self._replace_definitions(definitions)
@@ -108,6 +113,13 @@ class DefinitionLoader:
         for id in gone:
             if id not in self._table.services:  # a request may have registered it again
                 self._table.remove_checks_of(id)
+            yield
+        yield from self._update_automatic_ports()
+
+    def _update_automatic_ports(self) -> Steps[None]:
+        """Move the sidecars whose ports are taken. A request does not, since it may not change other services."""
+        for id in [id for id, registered in self._table.services.items() if registered.automatic_port]:
+            self._table.update_automatic_port(id)
             yield
 
     def _read_files(
@@ -152,7 +164,11 @@ class DefinitionLoader:
         if not service.kind and service.proxy.destination_service_id == f"{service.id}{SUFFIX}":
             # Earlier releases stored the sidecar as the destination of its own service.
             service = msgspec.structs.replace(service, proxy=ConnectProxyConfig())
-        self._table.put_service(RegisteredService(with_default_port(service), persisted.token, configured=False))
+        self._table.put_service(
+            RegisteredService(
+                with_default_port(service), persisted.token, configured=False, automatic_port=persisted.automatic_port
+            )
+        )
 
     def _restore_check(self, persisted: PersistedCheck) -> None:
         id, service_id = persisted.check.check_id, persisted.check.service_id

@@ -17,7 +17,7 @@ import os
 import re
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
+from typing import Annotated, TypeVar
 from zlib import crc32
 
 from twisted.internet.defer import Deferred
@@ -25,7 +25,7 @@ from twisted.logger import Logger
 
 from txconsul.codec import json
 from txconsul.errors import Corrupt
-from txconsul.records.base import Record
+from txconsul.records.base import OMIT_JSON, Record
 from txconsul.records.catalog.services import CheckType, NodeService
 from txconsul.records.health import HealthCheck
 from txconsul.storage.file_writer import Content, FileName, FileWriter
@@ -37,12 +37,24 @@ _OLD_NAME_LENGTH = 32
 
 
 class PersistedService(Record, frozen=True):
-    """A service from the HTTP API. C{locally_registered_as_sidecar} is not part of the service's JSON."""
+    """
+    A service from the HTTP API. C{locally_registered_as_sidecar} is not part of the service's JSON.
+
+    @ivar automatic_port: whether the agent has chosen its port. Consul and earlier releases do not say so.
+    """
 
     token: str = ""
     service: NodeService = NodeService()
     source: str = "remote"
     locally_registered_as_sidecar: bool = False
+    automatic_port: Annotated[bool, OMIT_JSON] = False
+
+
+class SidecarPort(Record, frozen=True):
+    """The port that the agent has chosen for a sidecar of a configuration file."""
+
+    id: str = ""
+    port: int = 0
 
 
 class PersistedCheck(Record, frozen=True):
@@ -102,6 +114,14 @@ class DefinitionFiles:
         """Store the state of a TTL check."""
         self._queue_change("checks/state", persisted.check_id, persisted)
 
+    def store_sidecar_port(self, persisted: SidecarPort) -> None:
+        """Store the automatic port of a sidecar."""
+        self._queue_change("sidecar-ports", persisted.id, persisted)
+
+    def forget_sidecar_port(self, id: str) -> None:
+        """Delete the file with a sidecar's port, if it exists."""
+        self._queue_change("sidecar-ports", id, None)
+
     def forget_service(self, id: str) -> None:
         """Delete a service's file, if it exists."""
         self._queue_change("services", id, None)
@@ -136,6 +156,10 @@ class DefinitionFiles:
     def checks(self) -> list[PersistedCheck]:
         """Return all stored checks."""
         return self._read_all("checks", PersistedCheck, lambda persisted: persisted.check.check_id)
+
+    def sidecar_ports(self) -> list[SidecarPort]:
+        """Return all stored ports of sidecars."""
+        return self._read_all("sidecar-ports", SidecarPort, lambda persisted: persisted.id)
 
     def state(self, id: str) -> CheckState | None:
         """Return the stored state of a TTL check."""
@@ -200,7 +224,7 @@ class DefinitionFiles:
             return None
         except (json.BadJSON, TypeError, Corrupt) as error:
             self._log_ignored(path, error)
-            if record is not CheckState:
+            if record in (PersistedService, PersistedCheck):
                 self._damaged.add(f"{self._root}/{path.parent.name}/{path.name}")
                 self._on_damage(bool(self._damaged))
             return None

@@ -18,9 +18,9 @@ from txconsul.agent.local.maintenance import maintenance_id
 from txconsul.agent.local.persistence import CheckState, DefinitionFiles, PersistedCheck, PersistedService
 from txconsul.agent.local.registration_rules import STATUSES, tagged_addresses, validate_runnable
 from txconsul.agent.local.running_checks import RunningChecks
+from txconsul.agent.local.sidecar_ports import SidecarPorts
 from txconsul.configuration.definitions.plan import ServicePlan, complete_sidecar
-from txconsul.configuration.definitions.sidecar import free_port, ids_of, with_sidecars
-from txconsul.connect.proxy_listeners import listeners_of
+from txconsul.configuration.definitions.sidecar import LISTENING_CHECK, ids_of, with_sidecars
 from txconsul.endpoints.mesh.service_validation import dns_name_warning, port_problem
 from txconsul.errors import NotFound
 from txconsul.language.duration import SECOND, format_duration
@@ -40,6 +40,7 @@ class RegisteredService(msgspec.Struct, eq=False):
     service: NodeService
     token: str
     configured: bool
+    automatic_port: bool = False
 
 
 class RegisteredCheck(msgspec.Struct, eq=False):
@@ -99,7 +100,7 @@ class RegistrationTable:
         self._files = files
         self._clock = clock
         self._wall = wall
-        self._sidecar_ports = sidecar_ports
+        self.ports = SidecarPorts(*sidecar_ports, files)
         self._exposed_checks = exposed_checks
         self._deregister_sidecars_after = deregister_sidecars_after
         self.services: dict[str, RegisteredService] = {}
@@ -119,27 +120,46 @@ class RegistrationTable:
         for check in registration.checks:
             self._running.validate(check, configured)
         if (sidecar := registration.sidecar) is not None:
-            port = sidecar.service.port or self._sidecar_port(sidecar.service, registration.service.port)
+            named, before = sidecar.service.port, self._local.service(sidecar.service.id)
+            port = named or self.ports.choose(sidecar.service, before.port if before else 0, registration.service)
             sidecar = complete_sidecar(sidecar, port, self._deregister_sidecars_after, self.dual_stack)
             for check in sidecar.checks:
                 self._running.validate(check, configured)
-            self._add_service(sidecar, sidecar.definition.token or token, replace_checks, configured)
+            self._add_service(sidecar, sidecar.definition.token or token, replace_checks, configured, not named)
         self._add_service(registration, token, replace_checks, configured)
 
-    def _sidecar_port(self, sidecar: NodeService, service_port: int) -> int:
-        low, high = self._sidecar_ports
-        used = {service_port, *(listener.port for listener in listeners_of(sidecar))}
-        before = self._local.service(sidecar.id)
-        if before is not None and low <= before.port <= high and before.port not in used:
-            return before.port
-        return free_port(low, high, used | {service.port for service in self._local.current_services().values()})
+    def update_automatic_port(self, id: str) -> None:
+        """Give a sidecar and its default check another port, if the agent has chosen one that it cannot keep."""
+        registered = self.services.get(id)
+        if registered is None or not registered.automatic_port:
+            return
+        old, replace = registered.service, msgspec.structs.replace
+        port = self.ports.choose(old, old.port)
+        if port == old.port:
+            return
+        addresses = old.tagged_addresses and {
+            tag: replace(one, port=port) if (one.address, one.port) == (old.address, old.port) else one
+            for tag, one in old.tagged_addresses.items()
+        }
+        self.store_service(replace(registered, service=replace(old, port=port, tagged_addresses=addresses)))
+        for check in [self.checks[one.check_id] for one in self._local.checks_of(id) if one.name == LISTENING_CHECK]:
+            if check.definition is not None and check.definition.tcp.endswith(f":{old.port}"):
+                target = check.definition.tcp.removesuffix(str(old.port)) + str(port)
+                self.store_check(replace(check, definition=replace(check.definition, tcp=target)))
 
-    def _add_service(self, registration: ServicePlan, token: str, replace_checks: bool, configured: bool) -> None:
+    def _add_service(
+        self,
+        registration: ServicePlan,
+        token: str,
+        replace_checks: bool,
+        configured: bool,
+        automatic_port: bool = False,
+    ) -> None:
         service, checks = registration.service, registration.checks
         addresses = tagged_addresses(service)
         weights = service.weights or Weights(passing=1, warning=1)
         service = msgspec.structs.replace(service, tagged_addresses=addresses, weights=weights)
-        self.store_service(RegisteredService(service, token, configured))
+        self.store_service(RegisteredService(service, token, configured, automatic_port))
         ids = ids_of(service.id, checks)
         # Of two checks with the same ID, the last one counts.
         for id, check_type in dict(zip(ids, checks, strict=True)).items():
@@ -166,9 +186,13 @@ class RegistrationTable:
         service = registered.service
         before = self.services.get(service.id)
         if not registered.configured:
-            as_sidecar = service.locally_registered_as_sidecar
             self._files.store_service(
-                PersistedService(token=registered.token, service=service, locally_registered_as_sidecar=as_sidecar)
+                PersistedService(
+                    token=registered.token,
+                    service=service,
+                    locally_registered_as_sidecar=service.locally_registered_as_sidecar,
+                    automatic_port=registered.automatic_port,
+                )
             )
         elif before is not None and not before.configured:
             self._files.forget_service(service.id)
@@ -186,6 +210,7 @@ class RegistrationTable:
         if self.replaced is not None:
             self.replaced.services.setdefault(id, before)
         self.services[id] = registered
+        self.ports.put(registered.service, registered.automatic_port, registered.configured)
         self._apply_merged_service(self._entries.follow(registered.service, registered.token))
 
     def _apply_merged_service(self, service: NodeService) -> None:
@@ -227,6 +252,7 @@ class RegistrationTable:
         registered, service = self.services.pop(id, None), self._local.service(id)
         if registered is None or service is None:
             return
+        self.ports.remove(id)
         self._entries.forget(id)
         self._local.remove_service(id)
         if not registered.configured:

@@ -25,6 +25,8 @@ from txconsul.records.catalog.services import (
 from txconsul.records.copying import FieldsOf, copier
 
 SUFFIX = "-sidecar-proxy"
+#: The name of the default check of a sidecar's port.
+LISTENING_CHECK = "Connect Sidecar Listening"
 _NO_CHECK = CheckType()
 _NO_CONNECT = ServiceConnect()
 _service_of = copier(
@@ -143,7 +145,7 @@ def checks_or_defaults(
         return (alias,)
     address = f"[{host}]" if ":" in host else host
     listening = CheckType(
-        name="Connect Sidecar Listening",
+        name=LISTENING_CHECK,
         tcp=f"{address}:{sidecar.port}",
         interval=10_000_000_000,
         deregister_critical_service_after=deregister_after,
