@@ -157,6 +157,34 @@ class MemberTests(SerfCase):
             pool.run(120.0)
             self.assertEqual(pool.status("n4"), status)
 
+    def test_prunedWhileAlive(self) -> None:
+        """A running node refutes a forced leave with prune, and stays. Its later failure is an ordinary one."""
+        pool = self.pool(3)
+        node = pool.nodes["n1"]
+        pool.do(node, lambda: node.force_leave("n2", pool.now, prune=True))
+        pool.run(20.0)
+        self.assertEqual(pool.status("n2"), {MemberStatus.ALIVE})
+        pool.kill("n2")
+        pool.run(40.0)
+        self.assertEqual(pool.status("n2"), {MemberStatus.FAILED})
+
+    def test_prunedWithoutHearingIt(self) -> None:
+        """A running node that has missed the intent refutes it after a push/pull."""
+        pool = self.pool(3)
+        node = pool.nodes["n1"]
+        node.force_leave("n2", pool.now, prune=True)
+        pool.do(node, lambda: node.queues[0].prune(0))
+        pool.run(90.0)
+        self.assertEqual(pool.status("n2"), {MemberStatus.ALIVE})
+
+    def test_prunedBeforeItsFailureIsKnown(self) -> None:
+        """Such a node is forgotten as soon as its failure is known."""
+        pool = self.pool(3)
+        pool.kill("n2")
+        node = pool.nodes["n1"]
+        pool.do(node, lambda: node.force_leave("n2", pool.now, prune=True))
+        self.assertTrue(pool.until(lambda: pool.status("n2") == {None}, 15.0))
+
     def test_forcedWhileAlive(self) -> None:
         """A running node refutes a forced leave, and stays."""
         pool = self.pool()

@@ -33,13 +33,11 @@ class Intents:
         *,
         staying: Callable[[], bool],
         emit: Callable[[MemberEvent], None],
-        later: Callable[[float, Callable[[float], object]], None],
     ) -> None:
         """
         @param name: this node's name.
         @param staying: whether this node is not leaving. If so, it refutes leave intents about itself.
         @param emit: receives member events.
-        @param later: calls a function at a given time.
         """
         self.queue = Broadcasts()
         self.clock = LamportClock()
@@ -48,7 +46,7 @@ class Intents:
         self._members = members
         self._staying = staying
         self._emit = emit
-        self._later = later
+        #: The leaving members that are forgotten when they are gone.
         self._erasing: set[str] = set()
 
     # ---- this node's intents ----
@@ -89,6 +87,7 @@ class Intents:
         if self._members.receive_join(name, l_time, now) is IntentOutcome.OLD:
             return False
         if before is not None and before.status is MemberStatus.LEAVING:
+            self._erasing.discard(name)
             self._emit(MemberEvent(EventKind.UPDATE, replace(before, status=MemberStatus.ALIVE)))
         return True
 
@@ -108,7 +107,7 @@ class Intents:
             assert member is not None
             self._emit(MemberEvent(EventKind.LEAVE, member))
         if intent.prune and outcome in (IntentOutcome.NEW, IntentOutcome.FORCED):
-            self._prune(intent.node, now)
+            self._prune(intent.node)
         return outcome in (IntentOutcome.NEW, IntentOutcome.FORCED)
 
     def receive_times(self, times: Mapping[str, int], left: Sequence[str], now: float) -> None:
@@ -141,15 +140,21 @@ class Intents:
         except (KeyError, ValueError):
             return self._settings.reconnect_timeout
 
-    def _prune(self, name: str, now: float) -> None:
-        """Forget a member. If it is still leaving, wait until it had time to finish."""
+    def _prune(self, name: str) -> None:
+        """
+        Forget a member. If SWIM still counts it as alive, wait until it is gone: SWIM would not report it again, so it
+        could never return.
+        """
         member = self._members.get(name)
         if member is None or member.status is not MemberStatus.LEAVING:
             self._erase(name)
-        elif name not in self._erasing:
+        else:
             self._erasing.add(name)
-            wait = self._settings.broadcast_timeout + self._settings.leave_propagate_delay
-            self._later(now + wait, lambda _: self._erase(name))
+
+    def finish_prune(self, name: str) -> None:
+        """Forget a member that is now gone, if it was pruned and has not refuted that."""
+        if name in self._erasing:
+            self._erase(name)
 
     def _erase(self, name: str) -> None:
         self._erasing.discard(name)

@@ -120,7 +120,6 @@ class SerfNode:
             self.members,
             staying=lambda: self._leaving is None,
             emit=self._emit_member_event,
-            later=self._alarms.set,
         )
         self._user_events = UserEventQueue(settings, self._emit)
         self.queues = (self._intents.queue, self._queries.queue, self._user_events.queue)
@@ -439,6 +438,7 @@ class SerfNode:
             if gone is not None:
                 kind = EventKind.LEAVE if gone.status is MemberStatus.LEFT else EventKind.FAILED
                 self._emit(MemberEvent(kind, gone))
+                self._intents.finish_prune(gone.name)
 
     def _member(self, member: SwimMember) -> Member:
         try:
