@@ -40,6 +40,7 @@ nav:
       - docs/operating.md
       - docs/containers.md
       - docs/outages.md
+      - docs/clocks.md
       - docs/backups.md
       - docs/datacenters.md
       - docs/rate-limits.md

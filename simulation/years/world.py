@@ -27,16 +27,20 @@ HOUR, YEAR = 3600.0, 365 * DAY
 #: The length of a world.
 YEARS = 25.0
 #: The weights of rounds, and of the machines that are off.
-ROUNDS = {"next_end": 12.0, "absence": 2.0, "shutdown": 0.3, "jump_of_all": 2.0, "jump_of_one": 2.0}
+ROUNDS = {"next_end": 12.0, "absence": 2.0, "shutdown": 0.3, "jump_of_all": 2.0, "jump_of_one": 2.0, "wrong_year": 0.5}
 GROUPS = {"client": 1.0, "server": 1.0, "datacenter": 1.0}
 #: The ranges of seconds for an absence, for a shutdown of all machines, and for a jump of clocks.
 ABSENCES = ((HOUR, 12 * HOUR), (7 * DAY, 25 * DAY), (31 * DAY, 70 * DAY))
 SHUTDOWNS = (*ABSENCES, (200 * DAY, 1.5 * YEAR))
 JUMPS = ((3.0, 50.0), (HOUR, 12 * HOUR), (DAY, 12 * DAY))
+#: The years by which a clock may be wrong for a minute.
+WRONG_YEARS = (-30.0, -9.0, -1.1, 1.1, 9.0, 30.0)
 #: The roots are replaced so long before their ends, as the manual says.
 MESH_ROOT_SECONDS, AGENTS_ROOT_SECONDS = 2 * YEAR, 5 * YEAR
 #: The weights of the writes after which the leader that replaces the mesh's root is killed; 0 is for none.
 INTERRUPTIONS = {"0": 1.0, "1": 1.0, "2": 1.0}
+#: After so many steps of 16 days, no replaced root is trusted, also if another one is replaced on the way.
+OUTLASTING_STEPS = 10
 #: All must work so many seconds after a step or the end of a fault, and the doctor's findings end so much later.
 RECOVERY_SECONDS, FINDINGS_SECONDS = 120.0, 90.0
 
@@ -238,7 +242,43 @@ class YearsWorld:
         self._check()
         self._wait_for_renewals()
 
+    def _wrong_year(self) -> None:
+        """Let a leader's clock, or all clocks, be wrong by years for a minute. Old roots must leave in due time."""
+        deployment, rng = self._deployment, self._rng
+        self._outlast_old_roots()
+        leader, before = deployment.cluster.leader(rng.choice(DATACENTERS)), self._trusted_roots()
+        assert leader is not None
+        for years in rng.sample(WRONG_YEARS, 2):  # the second error meets the waits that the first has begun
+            agents = rng.choice(([leader], deployment.members))
+            deployment.trace(f"wrong by {years} years: {', '.join(agent.name for agent in agents)}")
+            for agent in agents:
+                agent.wall_offset += years * YEAR
+            deployment.advance(61.0)
+            self._step(0.0)
+            self._check()
+            after = self._trusted_roots()
+            lost = [name for name in before if before[name] - after[name]]
+            deployment.require("waits_are_not_shortened", not lost, f"a root of {lost} is no longer trusted")
+            before = after
+        self._wait_for_renewals()
+        self._outlast_old_roots()
+
     # ---- the replacement of roots ----
+
+    def _trusted_roots(self) -> dict[str, set[str]]:
+        """Return the roots of the mesh, and those of each datacenter's agents."""
+        mesh = {root for sidecar in self._users.sidecars for root in sidecar.roots}
+        return {"mesh": mesh} | {dc: set(self._agents_roots(dc)) for dc in DATACENTERS}
+
+    def _outlast_old_roots(self) -> None:
+        """Let time pass as on machines that are often suspended, until only the active roots are trusted."""
+        for _ in range(OUTLASTING_STEPS):
+            if not (kept := [name for name, roots in self._trusted_roots().items() if len(roots) > 1]):
+                break
+            self._step(16 * DAY)
+            self._deployment.advance(61.0)
+        self._deployment.require("old_roots_are_removed", not kept, f"{kept} still trust an old root")
+        self._check()
 
     def _watch_replacements(self) -> None:
         """Step past the time for new roots. Each sidecar must accept all certificates of services at all times."""
@@ -248,11 +288,6 @@ class YearsWorld:
         later = deployment.now_utc() + HOUR
         earlier = [chain for chain in chains if not verification_error(chain, old_roots, later)]
         due = [name for name, time in self._replacements().items() if time <= deployment.now_utc()]
-        for name in due:
-            trusted = (
-                max((one.roots for one in users.sidecars), key=len) if name == "mesh" else self._agents_roots(name)
-            )
-            deployment.require("old_roots_are_removed", len(trusted) == 1, f"{name} has {len(trusted)} roots")
 
         def problem() -> str:
             distrust = users.distrust(earlier, ending=set(chains) - set(earlier))
@@ -274,6 +309,7 @@ class YearsWorld:
         if due:  # the clocks were ahead
             self._step(-self._rng.uniform(*self._rng.choice(JUMPS[1:])))
             self._check()
+            self._outlast_old_roots()
 
     def _interrupt_leader(self, writes: int) -> None:
         """Restart the primary's leader when it has applied one or two of the three writes for a new root."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import deque
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.seeds import simulate
@@ -11,6 +13,7 @@ from tests import SEED_BASE, long_search, planted_error, slow, tries
 from txconsul.agent.secure import secured_agent
 from txconsul.connect import agents_authority, root_records
 from txconsul.connect.leaf_renewal import Leaf
+from txconsul.leader import waits
 from txconsul.leader.secure import root_rotation
 from txconsul.providers.builtin_ca import BuiltinCA
 
@@ -22,13 +25,21 @@ def shorten(case, off=4 * YEAR):
     case.patch(world, "SHUTDOWNS", ((off, off),))
 
 
+def with_wrong_years(case, *years):
+    """Return the report of a world with one round of clocks that are wrong by these years; None if all is right."""
+    case.patch(world, "YEARS", 0.1)
+    case.patch(world, "ROUNDS", {"wrong_year": 1})
+    case.patch(world, "WRONG_YEARS", years)
+    return simulate(1, 1, kind="years")
+
+
 class YearsTests(SynchronousTestCase):
     """No rule is violated."""
 
     @slow
     def test_eachRoot(self):
-        """Each kind of round, and then eight years in which each root is replaced; that of the mesh by two leaders."""
-        rounds = [*world.ROUNDS]
+        """The usual rounds, and then eight years in which each root is replaced; that of the mesh by two leaders."""
+        rounds = [name for name in world.ROUNDS if name != "wrong_year"]
         shorten(self)
         self.patch(world, "INTERRUPTIONS", {"2": 1})
         self.patch(world, "ABSENCES", world.ABSENCES[-1:])
@@ -36,6 +47,11 @@ class YearsTests(SynchronousTestCase):
         short.run()
         for rule in ("new root of mesh", "new root of dc1", "new root of dc2", "tokens_end", "interruptions"):
             self.assertGreater(short.checked[rule], 0, rule)
+
+    @slow
+    def test_wrongYears(self):
+        """Clocks that are wrong by years for a minute."""
+        self.assertIsNone(with_wrong_years(self, 9.0, -9.0))
 
     @long_search
     def test_seeds(self):
@@ -68,8 +84,15 @@ class MissingRenewalTests(SynchronousTestCase):
 
     def test_agentsRootBeginsLate(self):
         """A new root of the agents that is not valid after the clocks are set back."""
-        self.patch(root_rotation, "with_new_root", lambda *given, is_renewal: agents_authority.with_new_root(*given))
+        certificate = agents_authority._authority_certificate
+        self.patch(agents_authority, "_authority_certificate", lambda *given: certificate(*given[:-1], 0.0))
         self.assertFinds("doctor_is_healthy|users_succeed", "")
+
+    def test_waitsByTheClock(self):
+        """Leaders that count each jump of the time of day."""
+        self.patch(waits, "SUSPENSION_SECONDS_MAX", 99 * YEAR)
+        self.patch(waits, "deque", lambda jumps, maxlen: deque(maxlen=1))
+        self.assertIn("(waits_are_not_shortened)", with_wrong_years(self, 9.0, 9.0))
 
     def test_leaf(self):
         """Agents that do not notice that the time of day has passed the end of a service's certificate."""

@@ -109,15 +109,15 @@ def link(root: str, signer_root: str, signer_key: str, now: float, entropy: Entr
     )
 
 
-def with_new_root(cluster: SecureCluster, now: float, entropy: Entropy, *, is_renewal: bool = False) -> SecureCluster:
+def with_new_root(cluster: SecureCluster, now: float, entropy: Entropy) -> SecureCluster:
     """
     Make a new root the active one. The earlier roots stay trusted.
 
-    @param is_renewal: no operator has asked for it. Its validity then begins with that of the present root: if this
-        clock is ahead, the agents must still accept each other after it is set back.
+    Its validity begins with that of the present root: if this clock is ahead, the agents must still accept each other
+    after it is set back.
     """
     old = cluster.authority
-    earlier = max(now - read_certificate(old.roots[-1]).not_valid_before_utc.timestamp(), 0.0) if is_renewal else 0.0
+    earlier = max(now - read_certificate(old.roots[-1]).not_valid_before_utc.timestamp(), 0.0)
     root, key = new_root(old.datacenter, now, entropy, earlier)
     links = (*old.links, link(root, old.roots[-1], cluster.private_key, now, entropy, earlier))[-LINKS_MAX:]
     authority = replace(old, roots=(*old.roots, root), links=links, version=old.version + 1)

@@ -1,7 +1,7 @@
 """
 When the roots of the agents' authority are replaced, and when they leave the trust.
 
-These times follow from the certificates, so nothing else is stored. They are seconds since 1970.
+Times are seconds since 1970.
 """
 
 from __future__ import annotations
@@ -18,18 +18,6 @@ ROOTS_MAX = 16
 
 def _created(root: str) -> float:
     return read_certificate(root).not_valid_after_utc.timestamp() - ROOT_SECONDS
-
-
-def trusted_until(authority: PublicAuthority) -> list[float]:
-    """For each root, the end of the trust: for a replaced one, when the last certificate that it has signed ends."""
-    ends = [_created(successor) + LAST_CERTIFICATE_SECONDS for successor in authority.roots[1:]]
-    return [*ends, _created(authority.roots[-1]) + ROOT_SECONDS]
-
-
-def needed_roots(authority: PublicAuthority, now: float) -> tuple[str, ...]:
-    """The active root, and the earlier ones whose certificates may still be valid."""
-    earlier = zip(authority.roots[:-1], trusted_until(authority), strict=False)
-    return (*(root for root, end in earlier if now < end), authority.roots[-1])
 
 
 def is_due_for_renewal(authority: PublicAuthority, now: float) -> bool:

@@ -43,13 +43,10 @@ def with_active(roots: Iterable[CARoot], root: CARoot, now: float) -> tuple[CARo
     return (*[replace(other, active=False, rotated_out_at=moment) if other.active else other for other in others], root)
 
 
-def without_old(roots: Iterable[CARoot], oldest: float) -> tuple[CARoot, ...]:
-    """The roots without those that were replaced before a time."""
-    return tuple(
-        root
-        for root in roots
-        if root.active or root.rotated_out_at == NO_TIME or unpack_time(root.rotated_out_at) > oldest * SECOND
-    )
+def replacements(roots: Iterable[CARoot]) -> dict[str, str]:
+    """Return the IDs of the replaced roots, by names that differ if a root is replaced again."""
+    replaced = (root for root in roots if not root.active and root.rotated_out_at != NO_TIME)
+    return {f"{root.id}/{unpack_time(root.rotated_out_at)}": root.id for root in replaced}
 
 
 def announced(roots: Iterable[CARoot]) -> CARoot | None:

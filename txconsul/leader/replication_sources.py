@@ -190,7 +190,7 @@ class VerifiedSource(ReplicationSource):
 
     def succeeded(self, job: Job) -> None:
         self._successes[_success_key(job)] = self._now()
-        if self._now() - self._stored_success(job) >= STORE_SUCCESS_SECONDS:
+        if abs(self._now() - self._stored_success(job)) >= STORE_SUCCESS_SECONDS:  # a clock may have been ahead
             self._store_success(job)
 
     def failed(self, job: Job) -> None:

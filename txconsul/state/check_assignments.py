@@ -17,6 +17,7 @@ from typing import NamedTuple
 from msgspec import msgpack
 
 from txconsul.errors import InvalidRequest
+from txconsul.language.duration import SECOND
 from txconsul.records.catalog.external_checks import (
     EXTERNAL_NODE,
     LEASE_SECONDS,
@@ -189,8 +190,8 @@ class CheckAssignments:
             checker.assign(key, None if is_taken else _Assignment(row, is_refused, place == len(permitted)))
             is_taken = is_taken or not is_refused
 
-    def reply(self, store: Store, node: str, wall: int) -> ShareReply:
-        """The next changes of an agent's share. @param wall: a Unix time in ns."""
+    def reply(self, store: Store, node: str, now: float) -> ShareReply:
+        """The next changes of an agent's share. C{now} is monotonic."""
         checker = self._checkers.get(node)
         if checker is None:
             raise InvalidRequest("the agent has lost its share while the request was waiting")
@@ -200,7 +201,7 @@ class CheckAssignments:
             if key not in checker.share:
                 removed.append(key)
                 continue
-            changed.append(_record(store, key, checker.share[key], wall))
+            changed.append(_record(store, key, checker.share[key], now))
             size += len(msgpack.encode(changed[-1]))
             if size > _PAGE_BYTES:
                 break
@@ -235,14 +236,14 @@ class CheckAssignments:
         return ""
 
 
-def _record(store: Store, key: Pair, assignment: _Assignment, wall: int) -> AssignedCheck:
+def _record(store: Store, key: Pair, assignment: _Assignment, now: float) -> AssignedCheck:
     node, check, service_index = assignment.row
-    since = store.failure_times.since(key) if check.status == CRITICAL else None
+    seconds = store.failure_times.observed_seconds(key, now) if check.status == CRITICAL else 0.0
     return AssignedCheck(
         node=node,
         check=check,
         service_index=service_index,
-        critical_for=max(wall - since[0], 0) if since and since[0] else 0,
+        critical_for=int(seconds * SECOND),
         is_refused=assignment.is_refused,
         is_last=assignment.is_last,
     )

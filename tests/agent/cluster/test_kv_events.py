@@ -62,6 +62,17 @@ class EventsTests(SynchronousTestCase):
         ]
         self.assertEqual([event["Type"] for line in lines for event in line["Events"]], ["put", "expire"])
 
+    def test_wrongClock(self) -> None:
+        """A clock that is a year ahead deletes no events, also after a restart."""
+        written, server = self.put("a"), self.cluster["server3"]
+        self.cluster.advance(3)
+        self.cluster.result(server.stop())
+        server.wall_offset = 365 * 86400
+        server.start()
+        written += self.put("b")
+        self.cluster.advance(10)
+        self.settled(server, written)
+
     def test_restart(self) -> None:
         """The history survives a restart, and what happened meanwhile is added."""
         first = self.put("a", "b")

@@ -166,7 +166,7 @@ class BuiltinTests(PromotionTestCase):
             self.assertEqual(len(agent.agent.server.store.tables.ca_builtin.rows), 1)
         self.done(old, "PUT", "config", ENTRY)
         self.done(new, "GET", "config/service-defaults/web")
-        for hours in (100, 40, 10):
+        for hours in (70, 70, 70, 70, 10):  # leaders count jumps from the third on
             self.assertIn(self.old, self.root_ids("server1"))
             for agent in (old, new):
                 agent.wall_offset += hours * 3600

@@ -87,7 +87,7 @@ class ResultTests(ExternalTestCase):
 
     @slow
     def test_removal(self):
-        """A service and then its node are removed. The time counts on when another agent takes over."""
+        """A service and then its node are removed. The time counts on at another agent, with any time of day."""
         settings = {"node_reconnect_timeout": "4m"}
         self.launch({"client1": settings})
         self.register(
@@ -100,6 +100,7 @@ class ResultTests(ExternalTestCase):
         self.site.host.kill(silent=True)
         self.cluster.advance(70)
         self.cluster["client1"].kill()
+        self.cluster.leader().wall_offset += 400 * 86400
         self.configure("client2", **settings)
         self.cluster.advance(55)
         self.assertEqual(self.checks(), {"c": "critical", PROBE: "critical"})

@@ -126,6 +126,13 @@ class OperatedTestCase(SynchronousTestCase):
         for agent in self.cluster.agents.values():
             agent.wall_offset += seconds
 
+    def pass_days(self, days):
+        """Let the leader observe so many days, as jumps of at most 30 days. The first two jumps do not count."""
+        number = -(-days // 30)
+        for seconds in (-60, *[days * DAY / number] * (number + 2)):
+            self.step_clocks(seconds)
+            self.cluster.advance(11)
+
 
 def secured(agent):
     """The credentials and the trust of a running agent."""

@@ -3,7 +3,7 @@
 import json
 
 from tests import long_search, slow
-from tests.agent.secure.operated import DAY, OperatedTestCase, SteadyLoad, secured
+from tests.agent.secure.operated import OperatedTestCase, SteadyLoad, secured
 from txconsul.agent.secure.renewal import CredentialsRenewal
 from txconsul.leader.secure import removal
 
@@ -87,8 +87,7 @@ class ClientRemovalTests(OperatedTestCase):
 
         def agents_after(days):
             cluster.advance(20)
-            self.step_clocks(days * DAY)
-            cluster.advance(20)
+            self.pass_days(days)
             return sorted(self.state().agents)
 
         leave(gone)
@@ -108,6 +107,7 @@ class ClientRemovalTests(OperatedTestCase):
     def test_stays_in_gossip(self):
         """An agent that goes on with gossip does not return to the catalog. Its key is forgotten after 30 days."""
         self.patch(CredentialsRenewal, "_on_error", lambda self, error: True)
+        self.patch(removal, "SEARCH_SECONDS", 10.0)
         cluster = self.start(1, 2)
         server, lost = cluster["server1"], cluster["client1"]
         output = self.command(lost, "remove-agent", "client1")
@@ -120,11 +120,9 @@ class ClientRemovalTests(OperatedTestCase):
         self.assertEqual(self.nodes(server), ["client2", "server1"])
         self.assertRegex(self.command(server, "doctor", status=2), r"(?s)client1\..*rotate-gossip-key")
         self.assertFalse(self.works(lost))
-        self.step_clocks(29 * DAY)
-        cluster.advance(61)
+        self.pass_days(29)
         self.assertEqual(len(self.state().removed), 1)
-        self.step_clocks(2 * DAY)
-        cluster.advance(61)
+        self.pass_days(2)
         self.assertEqual(self.state().removed, {})
         self.assertEqual(self.nodes(server), ["client2", "server1"])
         self.assertFalse(self.works(lost))

@@ -4,6 +4,7 @@ from tests import slow
 from tests.agent.secure.operated import DAY, OperatedTestCase, SteadyLoad, secured
 from txconsul.connect.certificate_parsing import read_certificate
 from txconsul.connect.root_lifetimes import ROOTS_MAX
+from txconsul.leader.secure import root_rotation
 
 
 class RotationTests(OperatedTestCase):
@@ -41,12 +42,13 @@ class RotationTests(OperatedTestCase):
     @slow
     def test_by_themselves(self):
         """An earlier root is trusted for as long as its certificates last. A root is replaced at half of its life."""
+        self.patch(root_rotation, "CHECK_SECONDS", 10.0)
         cluster = self.start(1, 1)
         client = cluster["client1"]
         self.command(client, "rotate-authority")
-        for days, roots in ((29, 2), (2, 1), (1790, 1), (5, 2), (31, 1)):
-            self.step_clocks(days * DAY)
-            cluster.advance(61)
+        for jump, days, roots in ((0, 29, 2), (0, 2, 1), (1725, 1, 1), (2, 1, 2), (0, 31, 1)):
+            self.step_clocks(jump * DAY)
+            self.pass_days(days)
             self.wait_for_all(roots)
             self.assertTrue(self.works(client))
         self.assertEqual(len(self.state().cluster.authority.links), 3)

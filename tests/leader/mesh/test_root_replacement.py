@@ -71,7 +71,8 @@ class RootReplacementTests(TwoAuthoritiesTestCase):
         self.assertEqual(self.root(), old)
         earlier, written = self.leaf(), len(self.primary.consensus.proposed)
         self.set_clocks(8 * YEAR)
-        self.assertEqual([record.op for _, record in self.primary.consensus.proposed[written:]], WRITES)
+        operations = [record.op for _, record in self.primary.consensus.proposed[written:]]
+        self.assertEqual(operations, [*WRITES, "upsert", "upsert"])  # the old root begins its wait
         self.assertNotEqual(self.root().signing_key_id, old.signing_key_id)
         self.assertEqual([state.root_cert for state in tables.ca_builtin.rows.values()], [self.root().root_cert])
         self.assertEqual(tables.ca_config.rows[""], configuration)

@@ -79,7 +79,7 @@ class RemovalTests(FoundedTestCase):
         self.clock.advance(DEREGISTER_SECONDS)
         cluster = self.writer.cluster
         self.assertEqual((cluster.leaving, cluster.distrusts, cluster.authority.removed_keys), ("", True, (agent.key,)))
-        self.clock.advance(LAST_CERTIFICATE_SECONDS)
+        self.clock.pump([removal.SEARCH_SECONDS, LAST_CERTIFICATE_SECONDS])
         self.assertEqual((self.state.removed, self.writer.cluster.authority.removed_keys), ({}, ()))
 
     def test_leader(self):
@@ -117,13 +117,14 @@ class RemovalTests(FoundedTestCase):
     def test_oldKeys(self):
         """A removed key is forgotten after its last certificate, but not while its agent has a record."""
         self.change_cluster(authority=replace(self.writer.cluster.authority, removed_keys=(record("old").key, "other")))
-        self.put(record("c1"), *(removed_key(record(name), NOW - LAST_CERTIFICATE_SECONDS) for name in ("old", "c1")))
+        self.put(removed_key(record("old"), 1.0), removed_key(record("c1"), 1.0), removed_key(record("late"), 2 * NOW))
         self.start(self.removal)
+        self.clock.pump([removal.SEARCH_SECONDS, LAST_CERTIFICATE_SECONDS - 60])
+        self.assertEqual(len(self.state.removed), 3)
+        self.put(record("c1"))
+        self.clock.advance(60)
         self.assertEqual(self.writer.cluster.authority.removed_keys, ("other",))
-        self.writer.now = lambda: 2 * NOW  # the time of day jumps
-        self.change_cluster(domain="other")
-        self.clock.advance(0)
-        self.assertEqual([row.name for row in self.state.removed.values()], ["c1"])
+        self.assertEqual(sorted(row.name for row in self.state.removed.values()), ["c1", "late"])
 
     def test_failedStep(self):
         """There is one step at a time, and one that has failed is repeated after a pause."""

@@ -10,6 +10,7 @@ Source: the README of consul-esm, for the thresholds.
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import inf
 from random import Random
 from typing import NamedTuple
 
@@ -89,6 +90,8 @@ class ExternalCheck:
         self._status = ""
         self._count = 0
         self._failing_since: float | None = None
+        #: Since when this agent sees the stored check critical. A leader that has restarted may have observed less.
+        self._seen_critical_since = inf
         timeout = check.timeout + TIMEOUT_GRACE_SECONDS
         self._runner = CheckRunner(
             check,
@@ -112,6 +115,8 @@ class ExternalCheck:
         """Use a newer version. If another writer has changed the target or the status, the check soon runs again."""
         before, check = self._assigned, assigned.check
         self._take(assigned)
+        if check.status != CRITICAL:
+            self._seen_critical_since = inf
         is_changed = (assigned.node, check) != (before.node, before.check)
         if _target_of(assigned) != _target_of(before) or (is_changed and self._status not in ("", check.status)):
             self.stop()
@@ -205,7 +210,8 @@ class ExternalCheck:
             index = self._assigned.service_index
             service = NodeService(id=check.service_id, service=check.service_name, modify_index=index)
             deletion = TxnOp(service=TxnServiceOp(verb="delete-cas", node=node.node, service=service))
-        is_due = now - self._critical_since >= seconds > 0
+        self._seen_critical_since = since = min(self._seen_critical_since, now)
+        is_due = now - min(since, self._critical_since) >= seconds > 0
         if not is_due or now - self._failing_since < min(seconds, _OWN_FAILURE_SECONDS):
             return None
         return CatalogChange((TxnOp(check=TxnCheckOp(verb="cas", check=check)), deletion), what)

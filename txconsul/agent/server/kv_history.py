@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
@@ -13,7 +14,9 @@ from twisted.python.failure import Failure
 from txconsul.agent.server.stores import Stores
 from txconsul.agent.timers import cancel
 from txconsul.consensus import Consensus
-from txconsul.errors import DiskFailed, DiskFull
+from txconsul.errors import DiskFailed, DiskFull, TxconsulError
+from txconsul.language.duration import SECOND
+from txconsul.language.go.time import unpack_time
 from txconsul.metrics.jobs import Job
 from txconsul.state.kv_events.history import EventHistory, HistoryLimits
 from txconsul.state.kv_events.publisher import Feed
@@ -41,7 +44,11 @@ class EventRecorder(Service):
         assert stores.kv_events is not None
         self._store = log = stores.kv_events
         self._clock = clock
-        history = EventHistory(log, limits, wall_ns)
+        # The history's time goes on from its last entry, so a wrong time of day neither deletes nor keeps entries.
+        last, opened = wall_ns(), clock.seconds()
+        with suppress(KeyError, TxconsulError):  # it is empty, or damaged, which must not stop the server
+            last = unpack_time(log.entry(log.last).appended_at)
+        history = EventHistory(log, limits, lambda: last + int((clock.seconds() - opened) * SECOND))
         snapshot = next((meta.index for meta in stores.snapshots.list()), 0)
         if history.last > max(stores.log.last, snapshot):  # it is of another Raft log, or the end of the log was lost
             history.start_after(snapshot)

@@ -94,7 +94,7 @@ class _Machine(MeasuredMachine):
             add, now = self._lock_delays.add, self._now()
             for key, delay in delays:
                 add(key, delay / SECOND, now)
-        self.store.failure_times.note(index, self._time_of)
+        self.store.failure_times.note(index, self._time_of, self._now())
         super().applied(index)
 
 

@@ -48,7 +48,7 @@ async def share_checks(server: ServerContext, request: ShareRequest, authorizer:
     assignments, now = server.check_assignments, server.leader.now
     assignments.take(request, authorizer.may, authorizer.decision, now)
     await server.slices.run(assignments.update(server.store, now))
-    return assignments.reply(server.store, request.node, server.leader.wall())
+    return assignments.reply(server.store, request.node, server.leader.now)
 
 
 @server("Health.NotRun", FailingRequest, Rule.READ, reply=ChecksNotRun)

@@ -37,15 +37,18 @@ from txconsul.leader.mesh.leaf_signing import LeafSigner
 from txconsul.leader.mesh.provider_maintenance import ProviderMaintenance
 from txconsul.leader.mesh.root_replacement import end_replacement, replace_root_if_due
 from txconsul.leader.proposals import Propose
+from txconsul.leader.waits import ObservedWaits
 from txconsul.metrics.jobs import Job
 from txconsul.providers.builtin_ca import BuiltinCA, provider_state
 from txconsul.providers.ca_context import CAUnavailable
 from txconsul.providers.ca_providers import CAPlugins, CAProviders
 from txconsul.providers.plugin_calls import PluginTimedOut
 from txconsul.providers.verified_ca import VerifiedExternalCA, current_intermediate
+from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration, CARequest, CARoot
 from txconsul.records.mesh.certificate_requests import IssuedCert
 from txconsul.records.weak_decode import folded
+from txconsul.state.commands import encode_command
 from txconsul.state.store import Store
 from txconsul.storage.disk_thread import Worker
 
@@ -96,6 +99,9 @@ class CertificateAuthority(Service):
         self._new_id = new_id
         self._now = now
         self._clock = clock
+        self._propose = propose
+        self._is_restoring = is_restoring
+        self._waits = ObservedWaits(store, "mesh-roots", clock.seconds, now)
         self._job = Job("ca_maintenance", clock.seconds)
         provider_job = Job("ca_provider", clock.seconds)
         changes = CAChanges(store, propose, is_restoring)
@@ -123,7 +129,7 @@ class CertificateAuthority(Service):
         )
         self.is_configuring = False
         self._timer: IDelayedCall | None = None
-        self._clock_check = LoopingCall(self._check_after_jump)
+        self._clock_check = LoopingCall(self._observe_time)
         self._clock_check.clock = clock
         #: The difference between the time of day and the reactor's clock at the last check.
         self._offset = 0.0
@@ -140,6 +146,7 @@ class CertificateAuthority(Service):
         """Leadership was gained."""
         super().startService()
         self.is_configuring = True
+        self._waits.resume()
         self._clock_check.start(CLOCK_CHECK_SECONDS, now=False)
         self._check()
 
@@ -154,7 +161,12 @@ class CertificateAuthority(Service):
         self._maintenance.stop()
         super().stopService()
 
-    def _check_after_jump(self) -> None:
+    def _observe_time(self) -> None:
+        """Count the time of the replaced roots, and check the CA after a jump of the time of day."""
+        if not self._is_restoring():
+            for request in self._waits.writes(root_records.replacements(self._state.roots())):
+                writing = self._propose(encode_command(Command.SYSTEM_METADATA, request), request)
+                writing.addErrback(lambda reason: reason.trap(TxconsulError))  # the next call repeats it
         if abs(self._now() - self._clock.seconds() - self._offset) > CLOCK_CHECK_SECONDS:
             self._check_within(0)
 
@@ -365,9 +377,13 @@ class CertificateAuthority(Service):
 
     async def _remove_old_roots(self) -> None:
         """Remove old roots when all of their leaf certificates have expired."""
-        await self._state.store_roots(
-            root_records.without_old(self._state.roots(), self._now() - 2 * self._leaf_seconds())
-        )
+        old = self._old_roots()
+        await self._state.store_roots([root for root in self._state.roots() if root.id not in old])
+
+    def _old_roots(self) -> set[str]:
+        """Return the IDs of the roots that were replaced twice the lifetime of leaf certificates ago."""
+        replaced, seconds = root_records.replacements(self._state.roots()), 2 * self._leaf_seconds()
+        return {id for name, id in replaced.items() if self._waits.waited(name) >= seconds}
 
     def _leaf_seconds(self) -> float:
         return AuthoritySettings.read(self._state.configuration().config).leaf_cert_ttl / SECOND

@@ -139,11 +139,9 @@ class SecondaryAuthority(CertificateAuthority):
             ]
             await self._state.store_roots(root_records.with_trusted(self._state.roots(), listed, self._now()))
 
-    async def _remove_old_roots(self) -> None:
-        listed, roots = {root.id for root in self._primary_roots}, self._state.roots()
-        recent = root_records.without_old(roots, self._now() - 2 * self._leaf_seconds())
-        if listed:  # otherwise it is not known which are in use
-            await self._state.store_roots([root for root in roots if root in recent or root.id in listed])
+    def _old_roots(self) -> set[str]:
+        listed = {root.id for root in self._primary_roots}
+        return super()._old_roots() - listed if listed else set()  # otherwise it is not known which are in use
 
     # ---- the intermediate certificate ----
 

@@ -28,6 +28,7 @@ from txconsul.leader.secure.invitations import invitation_info, is_open
 from txconsul.leader.secure.root_rotation import begin_distrust
 from txconsul.leader.secure.stored_phases import CHECK_SECONDS, PhaseStep, StoredPhases
 from txconsul.leader.secure.writer import SecureWriter
+from txconsul.leader.waits import ObservedWaits
 from txconsul.metrics.jobs import Job
 from txconsul.records.catalog.nodes import DeregisterRequest
 from txconsul.records.command import Command
@@ -75,6 +76,16 @@ def removed_key(agent: AgentRecord, now: float) -> RemovedKey:
     )
 
 
+def _absence(agent: AgentRecord) -> str:
+    """Return the name of the wait for an agent that is gone. The time only tells its absences apart."""
+    return f"gone/{agent.key}/{agent.gone_since}"
+
+
+def _refusal(row: RemovedKey) -> str:
+    """Return the name of the wait after which a removed key is forgotten."""
+    return f"key/{row.key}/{row.removed}"
+
+
 class AgentRemoval(StoredPhases):
     """
     Begins and finishes the removal of agents, while this server is the leader. A removed agent's key is refused until
@@ -107,6 +118,8 @@ class AgentRemoval(StoredPhases):
         #: By key: when this leader has deleted the tokens of an agent that still has a record.
         self._shut_out_at: dict[str, float] = {}
         self._search_at = 0.0
+        #: Those of the agents that are gone, and of the removed keys.
+        self._waits = ObservedWaits(self._store, "removals", self._clock.seconds, writer.now)
 
     def startService(self) -> None:
         """
@@ -114,6 +127,7 @@ class AgentRemoval(StoredPhases):
         snapshot was restored.
         """
         self._shut_out_at.clear()
+        self._waits.resume()
         self._search_at = self._clock.seconds() + SEARCH_SECONDS
         super().startService()
 
@@ -238,6 +252,7 @@ class AgentRemoval(StoredPhases):
     # ---- the phases ----
 
     def _next_step(self, cluster: SecureCluster) -> PhaseStep | float:
+        self._waits.observe()
         state = self._writer.state
         server = state.agent_with_key(cluster.leaving)
         if server is not None and (step := self._raft_step(server)) is not None:
@@ -256,33 +271,50 @@ class AgentRemoval(StoredPhases):
             node = nodes.get(row.name.lower())
             if node is not None and node.id.lower() == row.node_id.lower() and state.agent(row.name) is None:
                 return partial(self._deregister, row.name)  # a snapshot has brought it back
-            if row.until <= time_of_day and state.agent_with_key(row.key) is None:
+            has_ended = row.until <= time_of_day and self._waits.waited(_refusal(row)) >= LAST_CERTIFICATE_SECONDS
+            if has_ended and state.agent_with_key(row.key) is None:
                 return partial(self._forget_key, row)
         return self._remove_gone_agents if now >= self._search_at else min(pause, self._search_at - now)
 
     async def _remove_gone_agents(self) -> None:
         """Note which client agents are gone, and remove those that have been for too long."""
         writer, now = self._writer, self._writer.now()
-        found = await writer.server.slices.run(self._find_gone_agents(now))
+        found = await writer.server.slices.run(self._find_gone_agents())
         for agent in found:
             if not self._is_gone(agent):
                 await writer.put(replace(agent, gone_since=0.0))
             elif not agent.gone_since:
                 await writer.put(replace(agent, gone_since=now))
-            else:
+            elif self._is_long_gone(agent):
                 self._log.info("Removing an agent that has been gone for a year: node={node}", node=agent.name)
                 await self._shut_out(agent)
-        self._search_at = self._clock.seconds() + (SEARCH_SECONDS if len(found) < FOUND_MAX else 1.0)
+        writes = self._waits.writes(await writer.server.slices.run(self._names_of_waits()))
+        await self._store_waits(writes)
+        self._search_at = self._clock.seconds() + (1.0 if found or writes else SEARCH_SECONDS)
+
+    def _names_of_waits(self) -> Steps[list[str]]:
+        state, names = self._writer.state, []
+        for row in [*state.removed.values()]:
+            names.append(_refusal(row))
+            yield
+        for agent in [*state.agents.values()]:
+            if agent.gone_since:
+                names.append(_absence(agent))
+            yield
+        return names
+
+    def _is_long_gone(self, agent: AgentRecord) -> bool:
+        return self._waits.waited(_absence(agent)) >= GONE_SECONDS_MAX
 
     def _is_gone(self, agent: AgentRecord) -> bool:
         """Return whether an agent is a client agent that has no node in the catalog."""
         return agent.role != SERVER and agent.name.lower() not in self._store.tables.nodes.rows
 
-    def _find_gone_agents(self, now: float) -> Steps[list[AgentRecord]]:
+    def _find_gone_agents(self) -> Steps[list[AgentRecord]]:
         """Return agents that have gone or returned since the last search, or that have been gone for too long."""
         state, found = self._writer.state, []
         for agent in [*state.agents.values()]:
-            is_due = self._is_gone(agent) != bool(agent.gone_since) or 0 < agent.gone_since <= now - GONE_SECONDS_MAX
+            is_due = self._is_gone(agent) != bool(agent.gone_since) or self._is_long_gone(agent)
             if is_due and not is_being_removed(state, agent):
                 found.append(agent)
             if len(found) == FOUND_MAX:

@@ -12,13 +12,15 @@ from functools import partial
 from msgspec.structs import replace
 
 from txconsul.connect.agents_authority import fingerprint, with_new_root
-from txconsul.connect.root_lifetimes import ROOTS_MAX, is_due_for_renewal, needed_roots, trusted_until
+from txconsul.connect.certificate_parsing import read_certificate
+from txconsul.connect.root_lifetimes import LAST_CERTIFICATE_SECONDS, ROOTS_MAX, is_due_for_renewal
 from txconsul.endpoints.secure.errors import RotationRefused
 from txconsul.language.duration import SECOND
 from txconsul.language.go.time import pack_time
 from txconsul.leader.secure.admission import agents_being_removed
 from txconsul.leader.secure.stored_phases import CHECK_SECONDS, PhaseStep, StoredPhases
 from txconsul.leader.secure.writer import SecureWriter
+from txconsul.leader.waits import ObservedWaits
 from txconsul.metrics.jobs import Job
 from txconsul.records.secure.cluster import SecureCluster
 from txconsul.records.secure.operator import AuthorityStatus, TrustedRoot
@@ -79,6 +81,12 @@ class RootRotation(StoredPhases):
         self._outdated = outdated
         #: The root that is to be the only one, and since when this leader waits for that.
         self._waiting = "", 0.0
+        self._waits = ObservedWaits(self._store, "agents-roots", self._clock.seconds, writer.now)
+
+    def startService(self) -> None:
+        """Go on with the waits of the earlier roots, as a new leader or after a restore."""
+        self._waits.resume()
+        super().startService()
 
     async def rotate(self, distrust: bool) -> AuthorityStatus:
         """
@@ -88,7 +96,7 @@ class RootRotation(StoredPhases):
         await self._writer.exclusively(partial(self._rotate, distrust))
         return self.status()
 
-    async def _rotate(self, distrust: bool = False, *, is_renewal: bool = False) -> None:
+    async def _rotate(self, distrust: bool = False) -> None:
         writer, cluster = self._writer, self._writer.cluster
         if distrust:
             await begin_distrust(writer, cluster)
@@ -98,7 +106,7 @@ class RootRotation(StoredPhases):
                 " its rotation; with -distrust they all leave it now"
             )
         else:
-            await writer.put(with_new_root(cluster, writer.now(), writer.entropy, is_renewal=is_renewal))
+            await writer.put(with_new_root(cluster, writer.now(), writer.entropy))
         self._log.info(
             "The agents' authority has a new root: fingerprint={root}",
             root=fingerprint(writer.cluster.authority.roots[-1]),
@@ -114,13 +122,18 @@ class RootRotation(StoredPhases):
         """
         state, cluster = self._writer.state, self._writer.cluster
         authority = cluster.authority
+        if not self.running:  # a follower knows only the stored count
+            self._waits.resume()
+        self._waits.observe()
+        ends = [self._writer.now() + self._seconds_left(root) for root in authority.roots[:-1]]
+        ends.append(read_certificate(authority.roots[-1]).not_valid_after_utc.timestamp())
         roots = [
             TrustedRoot(
                 fingerprint=fingerprint(root),
                 active=root == authority.roots[-1],
                 trusted_until=pack_time(int(end) * SECOND),
             )
-            for root, end in zip(authority.roots, trusted_until(authority), strict=True)
+            for root, end in zip(authority.roots, ends, strict=True)
         ]
         removing = {agent.name for agent in agents_being_removed(state)}
         if cluster.leaving in state.removed:
@@ -139,9 +152,17 @@ class RootRotation(StoredPhases):
         authority, now = cluster.authority, self._writer.now()
         if cluster.distrusts:
             return self._distrust if self._is_overdue(cluster) or not self._late(cluster) else POLL_SECONDS
-        if (needed := needed_roots(authority, now)) != authority.roots:
+        *earlier, active = authority.roots
+        if writes := self._waits.writes(map(fingerprint, earlier)):
+            return partial(self._store_waits, writes)
+        needed = (*(root for root in earlier if self._seconds_left(root) > 0), active)
+        if needed != authority.roots:
             return partial(self._trust_only, needed)
-        return partial(self._rotate, is_renewal=True) if is_due_for_renewal(authority, now) else CHECK_SECONDS
+        return self._rotate if is_due_for_renewal(authority, now) else CHECK_SECONDS
+
+    def _seconds_left(self, root: str) -> float:
+        """Return how much longer a replaced root is trusted: until its last certificate has ended."""
+        return LAST_CERTIFICATE_SECONDS - self._waits.waited(fingerprint(root))
 
     def _is_overdue(self, cluster: SecureCluster) -> bool:
         root, now = cluster.authority.roots[-1], self._clock.seconds()

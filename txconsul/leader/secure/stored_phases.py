@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 
 from twisted.python.failure import Failure
 
 from txconsul.leader.secure.writer import SecureWriter
 from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
+from txconsul.records.command import Command
+from txconsul.records.operator.autopilot import SystemMetadataRequest
 from txconsul.records.secure.cluster import SecureCluster
 from txconsul.state.db.watches import Key
 
@@ -61,6 +63,10 @@ class StoredPhases(StateWatcher):
         step = self._next_step(self._writer.cluster)  # again, since others may have written meanwhile
         if callable(step):
             await step()
+
+    async def _store_waits(self, requests: Iterable[SystemMetadataRequest]) -> None:
+        for request in requests:
+            await self._writer.propose(Command.SYSTEM_METADATA, request)
 
     def _on_step_done(self, result: Failure | None) -> None:
         self._is_writing = False

@@ -4,11 +4,14 @@ Since when each check that is not passing has had its status.
 This is no part of the replicated state: no command reads it, and no snapshot has it. The times are those that the
 leader wrote into the log entries. So servers agree on them, also one that applies an entry late, or again after a
 restart. Of a check that was failing in a snapshot, it is only known that it has been since the first entry after it.
+
+A leader's clock may be wrong, so those times are only shown. Deregistrations use this server's monotonic clock.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import inf
 
 from txconsul.records.health import PASSING
 from txconsul.state.catalog.check_history import CheckHistory
@@ -35,32 +38,39 @@ class FailureTimes:
         self._history = history
         self._times: dict[Pair, Since] = {}
         self.first_entry: Since | None = None
+        #: The same moments on the monotonic clock: when this server has applied the entries.
+        self._applied: dict[Pair, float] = {}
+        self._first_applied = inf
 
-    def note(self, index: int, time_of: Callable[[int], Since]) -> None:
+    def note(self, index: int, time_of: Callable[[int], Since], now: float) -> None:
         """
         Note the changes of a batch of entries, while the journal has them.
 
         @param index: of its last entry.
         @param time_of: returns the time of the log entry with an index.
+        @param now: the time of the monotonic clock.
         """
         tables = self._tables
         checks, indexes = tables.checks, tables.indexes
         if self.first_entry is None:  # after a restart, one batch may have the entries of days
             written = (after for table, key, _, after in tables.journal if table is indexes and key in _BUSY)
             self.first_entry = time_of(next(filter(None, written), index))[0], True
+            self._first_applied = now
             tables.note(watches.table("checks"))  # cached responses lack this time
         session_index = 0  # a check that follows a session keeps its own index
         for table, key, before, after in tables.journal:
             if table is checks:
                 if after is None:
                     self._times.pop(key, None)
+                    self._applied.pop(key, None)
                     self._history.remove(key)
                 elif (PASSING if before is None else before.status) != after.status:
                     since = time_of(max(after.modify_index, session_index))
                     if after.status == PASSING:
                         self._times.pop(key, None)
+                        self._applied.pop(key, None)
                     else:
-                        self._times[key] = since
+                        self._times[key], self._applied[key] = since, now
                     if before is not None:
                         self._history.add(key, after, since[0])
             elif table is indexes and key == "sessions":
@@ -69,3 +79,7 @@ class FailureTimes:
     def since(self, check: Pair) -> Since | None:
         """When a failing check got its status; None if that is not known."""
         return self._times.get(check, self.first_entry)
+
+    def observed_seconds(self, check: Pair, now: float) -> float:
+        """Return for how long this server has seen a failing check with its status. C{now} is monotonic."""
+        return max(now - self._applied.get(check, self._first_applied), 0.0)

@@ -54,15 +54,15 @@ class EventHistory:
     @ivar last: the index up to which it is complete.
     """
 
-    def __init__(self, log: IHistoryStore, limits: HistoryLimits, wall_ns: Callable[[], int]) -> None:
+    def __init__(self, log: IHistoryStore, limits: HistoryLimits, now_ns: Callable[[], int]) -> None:
         """
         @param log: for this history alone. C{Entry.term} is the size of the history when the entry was added, in
             L{SIZE_UNIT}s, so that the size of any part is known without reading it.
-        @param wall_ns: the time of day, in ns since 1970.
+        @param now_ns: the time by which entries age, in ns. It never goes back.
         """
         self._log = log
         self._limits = limits
-        self._wall_ns = wall_ns
+        self._now_ns = now_ns
         self.last: int = log.last
         self._bytes = log.term(log.last) * SIZE_UNIT if log.last else 0
 
@@ -87,7 +87,7 @@ class EventHistory:
         """
         if upto <= self.last:
             return
-        time = pack_time(self._wall_ns())
+        time = pack_time(self._now_ns())
         entries = []
         index = self.last + 1
         for at, encoded in events:
@@ -114,7 +114,7 @@ class EventHistory:
         smallest = log.term(log.last) - limits.bytes // SIZE_UNIT
         if log.term(keep) < smallest:
             keep = retained[bisect_left(retained, smallest, key=log.term)]
-        oldest = self._wall_ns() - int(limits.seconds * SECOND)
+        oldest = self._now_ns() - int(limits.seconds * SECOND)
         if self._time(keep) < oldest:
             retained = range(keep, log.last + 1)
             keep += bisect_left(retained, oldest, key=self._time)
