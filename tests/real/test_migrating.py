@@ -142,6 +142,7 @@ class MigrationTestCase(ProcessTestCase):
         leaders = [server["Node"] for server in self.group() if server["Leader"]]
         for server in sorted(self.servers, key=lambda server: server.name in leaders)[:count]:
             server.run("leave")
+            server.settings["bootstrap_expect"] = 1 if program is TXCONSUL else 0  # it must not found a cluster
             server.replace(program)
             self.comes(lambda server=server: bool(server.request("GET", "kv/colour?stale")), True)  # type: ignore[misc]
             self.wait_for_voters()

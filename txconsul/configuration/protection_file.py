@@ -18,6 +18,7 @@ class ProtectionRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     @ivar initial_management: a hash of the last value of that token.
     @ivar raft: empty if there never was Raft data.
     @ivar founded_anew: the server has lost its Raft data, and has then founded a cluster.
+    @ivar copied_from_group: C{migrate copy} has made the directory from that of one of several servers.
     """
 
     secured_key: str = ""
@@ -26,6 +27,7 @@ class ProtectionRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     initial_management: str = ""
     raft: str = ""
     founded_anew: bool = False
+    copied_from_group: bool = False
 
 
 def decode_record(data: bytes | None) -> ProtectionRecord | None:

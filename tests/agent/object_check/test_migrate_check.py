@@ -224,6 +224,7 @@ CASES = {
 #: Configuration files, and the beginnings of their findings.
 FILES = {
     "": (),
+    "bootstrap = true": (),
     "a = {": ("fails configuration",),
     'retry_join = ["provider=gce tag_value=a"]': ("fails setting retry_join: It finds no agent",),
     'retry_join_wan = ["provider=aws tag_key=a"]': ("differs setting retry_join_wan: provider=aws",),
@@ -252,6 +253,18 @@ class CheckTests(SynchronousTestCase):
             (folder / "a.hcl").write_text(f'server = true\nbind_addr = "127.0.0.1"\n{text}')
             self.assert_findings(archive, expected, f"-config-dir={folder}")
         self.assertEqual([path.name for path in folder.iterdir()], ["a.hcl"])
+
+    def test_bootstrapMode(self):
+        """Both settings for it are named if there are several servers."""
+        archive = State().service("consul").archive()
+        path = Path(self.mktemp() + ".hcl")
+        for text, expected in (
+            ("bootstrap = true", ["differs setting bootstrap: The cluster has 2"]),
+            ("bootstrap_expect = 1", ["differs setting bootstrap_expect: The cluster has 2"]),
+            ("bootstrap_expect = 3", []),
+        ):
+            path.write_text(f'server = true\nbind_addr = "127.0.0.1"\n{text}')
+            self.assert_findings(archive, expected, f"-config-file={path}")
 
     def test_overriddenDefault(self):
         """An overridden intention makes no difference if its action is that of the default policy."""

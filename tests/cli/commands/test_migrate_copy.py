@@ -2,6 +2,7 @@
 
 import errno
 import fcntl
+import json
 import os
 from pathlib import Path
 
@@ -9,6 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.invoking import invoke
 from txconsul.cli.commands.migrate import copy
+from txconsul.codec import gomsgpack
+from txconsul.records.raft.log import Configuration, Entry, Server
 from txconsul.storage.directory import DataDirectory
 from txconsul.system import IS_LINUX
 
@@ -28,10 +31,27 @@ LEFT = ("raft/raft.db", "raft/wal/wal-meta.db", "serf/local.snapshot", "checkpoi
 def tree(root):
     """Return the mode, the owner and the content of a folder and of everything in it."""
     return {
-        str(path.relative_to(root)): (status.st_mode, status.st_uid, status.st_gid, path.is_file() and path.read_text())
+        str(path.relative_to(root)): (
+            status.st_mode,
+            status.st_uid,
+            status.st_gid,
+            path.is_file() and path.read_bytes(),
+        )
         for path in [root, *root.rglob("*")]
         for status in [path.lstat()]
     }
+
+
+def entry(index, ids):
+    """Return a configuration entry as BoltDB has it."""
+    group = Configuration(servers=tuple(Server(id=id, address=id) for id in ids))
+    return gomsgpack.encode(Entry(index=index, data=gomsgpack.encode(group)))
+
+
+def snapshot(index, ids):
+    """Return the name and the content of a snapshot's metadata."""
+    meta = {"Index": index, "Configuration": {"Servers": [{"ID": id} for id in ids]}}
+    return {"snapshots/1/meta.json": json.dumps(meta).encode()}
 
 
 class CopyTests(SynchronousTestCase):
@@ -65,6 +85,31 @@ class CopyTests(SynchronousTestCase):
         self.assertIn(f" txconsul agent -config-dir=YOUR_CONFIG_DIR -data-dir='{self.new}'", outcome.out.decode())
         self.assertIn("list-peers", outcome.out.decode())
         self.assertNotIn("set-agent-token", outcome.out.decode())
+
+    def test_group(self):
+        """The copy records whether the last group of the server a had another server."""
+        (self.old / "node-id").write_text("a")
+        cases = (
+            (False, {"wal/1.wal": entry(1, "a"), "wal/2.wal": b""}),
+            (False, {"wal/1.wal": entry(1, "x")}),
+            (True, {"wal/1.wal": entry(1, "a") + entry(5, "ab") + entry(9, "a")[:60]}),
+            (True, {"wal/1.wal": entry(1, "ab"), "wal/2.wal": entry(5, "b")}),
+            (False, {"wal/1.wal": entry(9, "a"), **snapshot(7, "ab")}),
+            (True, {"raft.db": entry(300, "abc") + entry(1, "a")}),
+            (True, {"raft.db": entry(1, "a"), **snapshot(7, "abc")}),
+            (False, {"raft.db": entry(1, "abc"), **snapshot(7, "a")}),
+            (False, {"snapshots/1/meta.json": b"[]"}),
+        )
+        (self.old / "raft/snapshots/1").mkdir(parents=True)
+        for number, (expected, files) in enumerate(cases):
+            for name, data in files.items():
+                (self.old / "raft" / name).write_bytes(data)
+            new = self.new / str(number)
+            self.assertIn(b"'bootstrap_expect = 1'", invoke("migrate", "copy", str(self.old), str(new)).out)
+            record = (0o100600, *tree(self.old)["."][1:3], b'{"copied_from_group":true}\n')
+            self.assertEqual(tree(new).get("protection"), record if expected else None, number)
+            for name in files:
+                (self.old / "raft" / name).unlink()
 
     def test_back(self):
         """A client agent's directory is refused while it is open. Then it is copied, also to a new file system."""
@@ -128,6 +173,7 @@ class CopyTests(SynchronousTestCase):
         def full(descriptor):
             raise OSError(errno.ENOSPC, "No space left on device")
 
+        (self.old / "raft/raft.db").write_bytes(entry(1, "abc"))
         self.patch(copy, "sync", full)
         self.refused("no space left on device")
         self.assertEqual(os.listdir(self.new), [])

@@ -13,6 +13,7 @@ from txconsul.agent.protection.settings import initial_management_hash, protecti
 from txconsul.agent.server.last_seen import last_seen_file
 from txconsul.agent.server.stores import Stores
 from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.own_files import PROTECTION_FILE
 from txconsul.configuration.protection_file import IN_GROUP
 from txconsul.records.operator.client_problems import FORMER_SERVER, NEW_AUTHORITY, NEW_MANAGEMENT_TOKEN
 
@@ -36,16 +37,28 @@ class EarlierStarts:
     def __init__(self, configuration: AgentConfiguration, stores: Stores, secured: SecuredAgent | None) -> None:
         self.file, self.secured = ProtectionFile(configuration.data_dir, stores), secured
         had_data = _had_raft_data(configuration, secured) if self.file.is_new else bool(self.file.record.raft)
-        self.has_lost_raft_data = configuration.server and had_data and not (stores.log.last or stores.snapshots.list())
+        self._is_empty_server = configuration.server and not (stores.log.last or stores.snapshots.list())
+        self.has_lost_raft_data = had_data and self._is_empty_server
 
     def restrict(self, configuration: AgentConfiguration) -> AgentConfiguration:
         """Return the configuration without C{bootstrap}, if the server would found a second cluster with it."""
-        if not (configuration.bootstrap and self.has_lost_raft_data and self.file.record.raft == IN_GROUP):
+        record = self.file.record
+        if not (configuration.bootstrap and self._is_empty_server):
             return configuration
-        _log.warn(
-            "bootstrap has no effect: this server has lost its Raft data, and waits for the other servers."
-            " To found a new cluster, start it with an empty data directory"
-        )
+        if record.raft == IN_GROUP:
+            _log.warn(
+                "bootstrap has no effect: this server has lost its Raft data, and waits for the other servers."
+                " To found a new cluster, start it with an empty data directory"
+            )
+        elif record.copied_from_group:
+            _log.warn(
+                "bootstrap has no effect: the data directory was copied from one of several servers, so this server"
+                " waits for the others. To found a new cluster for a snapshot, stop all old servers. Then set"
+                " bootstrap_expect to the number of new servers; or stop this one, and delete {path}",
+                path=os.path.join(configuration.data_dir, PROTECTION_FILE),
+            )
+        else:
+            return configuration
         return replace(configuration, bootstrap=False)
 
 

@@ -76,7 +76,7 @@ def _open(call: Call) -> AbstractContextManager[tuple[SnapshotMeta, BinaryIO]]:
 def _check(call: Call, state: BinaryIO) -> tuple[list[ObjectProblem], list[str]]:
     """Return the problems, those that fail first, and the notes."""
     from txconsul.agent.object_check.snapshot_file import load_state, problems_of_state
-    from txconsul.cli.commands.migrate.configuration_files import check_files
+    from txconsul.cli.commands.migrate.configuration_files import bootstrap_problems, check_files
 
     paths, progress = [*call.flags["config-dir"], *call.flags["config-file"]], ProgressLines(call)
     configuration, problems = check_files(paths) if paths else (None, [])
@@ -86,6 +86,7 @@ def _check(call: Call, state: BinaryIO) -> tuple[list[ObjectProblem], list[str]]
         action = "If it is from Consul Enterprise or a later release, move the data through the HTTP API."
         refusal = ObjectProblem(kind="snapshot", effect=FAILS, cause=f"It cannot be restored: {error}", action=action)
         return [refusal, *problems], []
+    problems += bootstrap_problems(configuration, len(store.catalog.service_nodes(SERVERS_SERVICE)[1]))
     problems += problems_of_state(store, configuration, progress.show)
     return sorted(problems, key=lambda problem: problem.effect != FAILS), [*_notes(store, bool(paths))]
 
@@ -95,6 +96,8 @@ def _notes(store: Store, has_files: bool) -> Iterator[str]:
     servers = store.catalog.service_nodes(SERVERS_SERVICE)[1]
     versions = {(server.service_meta or {}).get("version", "") for server in servers}
     yield "Each agent needs a new data directory: see 'txconsul migrate copy'."
+    if len(servers) > 1:
+        yield "Remove 'bootstrap' and 'bootstrap_expect = 1' from the files and flags of every server."
     if others := sorted({version or "an unknown version" for version in versions if not version.startswith("1.21.")}):
         yield f"Servers run {', '.join(others)}. Move by a snapshot: only Consul 1.21 can be mixed with txconsul."
     if store.tables.acl.tokens.rows:

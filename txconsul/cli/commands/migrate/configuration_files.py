@@ -41,6 +41,20 @@ def check_files(paths: Sequence[str]) -> tuple[AgentConfiguration | None, Proble
     return configuration, problems
 
 
+def bootstrap_problems(configuration: AgentConfiguration | None, servers: int) -> Problems:
+    """Return a problem if one of several servers is in bootstrap mode."""
+    if configuration is None or not configuration.bootstrap or servers < 2:
+        return []
+    problem = differs(
+        f"The cluster has {servers} servers. On a new data directory, this setting founds a second, empty cluster."
+        " txconsul ignores it only in a directory from 'migrate copy'.",
+        f"Replace it with bootstrap_expect = {servers}, and set retry_join.",
+    )
+    return [
+        replace(problem, kind=_KIND, name="bootstrap" if configuration.raw.get("bootstrap") else "bootstrap_expect")
+    ]
+
+
 def _auto_join_problems(entry: str) -> Iterator[ObjectProblem]:
     with suppress(BadAutoJoinSettings):  # a program, or what Consul cannot use either
         settings = parse(entry)

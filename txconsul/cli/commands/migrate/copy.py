@@ -11,8 +11,12 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+import msgspec
+
 from txconsul.cli.command_call import Call, Failed, command
-from txconsul.configuration.own_files import LISTENERS_FILE, SECURED_AGENT_FILE
+from txconsul.cli.commands.migrate.old_group import had_other_servers
+from txconsul.configuration.own_files import LISTENERS_FILE, PROTECTION_FILE, SECURED_AGENT_FILE
+from txconsul.configuration.protection_file import ProtectionRecord
 from txconsul.net.os_errors import file_error
 from txconsul.system.file_locks import lock_shared
 from txconsul.system.files import sync
@@ -59,12 +63,13 @@ def run(call: Call) -> None:
         _validate_old(old)
         _validate_new(old, new)
         found = [name for name in _COPIED if os.path.lexists(old / name)]
-        _copy(old, new, found)
+        is_from_group = had_other_servers(old)
+        _copy(old, new, found, is_from_group)
     except OSError as error:
         advice = ". Run this command as root or as the agent's user" if isinstance(error, PermissionError) else ""
         raise Failed(f"Nothing was copied: {file_error(error, str(error.filename or new))}{advice}") from None
     call.print(f"Copied to {new}: {', '.join(found)}" if found else f"Created {new}. The agent has no files to copy.")
-    call.print_lines(_next_steps(old, new, found))
+    call.print_lines(_next_steps(old, new, found, is_from_group))
 
 
 def _validate_old(old: Path) -> None:
@@ -93,8 +98,12 @@ def _validate_new(old: Path, new: Path) -> None:
         raise Failed(f"{new} is not empty. Name a new directory.")
 
 
-def _copy(old: Path, new: Path, found: list[str]) -> None:
-    """Copy these files and folders durably. After an error, remove what was copied."""
+def _copy(old: Path, new: Path, found: list[str], is_from_group: bool) -> None:
+    """
+    Copy these files and folders durably. After an error, remove what was copied.
+
+    @param is_from_group: also record that the server must not found a cluster alone.
+    """
     parents = {Path(name).parent for name in found} - {Path()}
     names = [*parents, *(name for top in found for name in _walk(old, Path(top)))]
     facts = {name: (old / name).lstat() for name in (Path(), *names)}
@@ -103,6 +112,8 @@ def _copy(old: Path, new: Path, found: list[str]) -> None:
             raise Failed(f"Nothing was copied: {old / name} is a link or a special file. Put a plain one in its place.")
     new.mkdir(0o700, parents=True, exist_ok=True)
     try:
+        if is_from_group:
+            _record_group(new / PROTECTION_FILE, facts[Path()])
         for name in names:
             if stat.S_ISDIR(facts[name].st_mode):
                 (new / name).mkdir(0o700)
@@ -111,10 +122,19 @@ def _copy(old: Path, new: Path, found: list[str]) -> None:
         for name in reversed(facts):
             _finish(new / name, facts[name])
     except BaseException:
+        with suppress(OSError):
+            os.unlink(new / PROTECTION_FILE)
         for name in reversed(names):
             with suppress(OSError):
                 (os.rmdir if stat.S_ISDIR(facts[name].st_mode) else os.unlink)(new / name)
         raise
+
+
+def _record_group(path: Path, directory: os.stat_result) -> None:
+    """Write the record durably, as a file that only the owner of the old directory can read."""
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+        file.write(msgspec.json.encode(ProtectionRecord(copied_from_group=True)) + b"\n")
+    _finish(path, os.stat_result((0o600, *directory[1:])))
 
 
 def _walk(root: Path, name: Path) -> Iterator[Path]:
@@ -152,7 +172,7 @@ def _finish(path: Path, original: os.stat_result) -> None:
         os.close(descriptor)
 
 
-def _next_steps(old: Path, new: Path, found: list[str]) -> Iterator[str]:
+def _next_steps(old: Path, new: Path, found: list[str], is_from_group: bool) -> Iterator[str]:
     program = "consul" if (old / "format").exists() else "txconsul"
     yield "Start the new agent with the old agent's configuration, and with retry_join:"
     yield f"    {program} agent -config-dir=YOUR_CONFIG_DIR -data-dir={shlex.quote(str(new))}"
@@ -160,5 +180,7 @@ def _next_steps(old: Path, new: Path, found: list[str]) -> Iterator[str]:
         yield "If you used 'acl set-agent-token' without acl.enable_token_persistence, set those tokens again."
     if any((old / name).exists() for name in _RAFT_DATA):
         yield "This server gets its Raft data from the other servers, or from a snapshot that you restore."
+        condition = "It was one of several servers, so" if is_from_group else "If the cluster has other servers,"
+        yield f"{condition} remove 'bootstrap' and 'bootstrap_expect = 1': they are for founding an empty cluster."
         yield f"Before you replace the next one, wait until '{program} operator raft list-peers' shows it as a voter."
     yield f"Keep {old} until the migration is complete."

@@ -1,0 +1,63 @@
+"""Finds the last Raft group in the data directory of a stopped server, without opening its stores."""
+
+from __future__ import annotations
+
+import mmap
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import msgpack
+import msgspec
+
+#: How the data of a configuration entry begins. Each backend stores that data unchanged.
+_CONFIGURATION = re.compile(rb"\x81\xa7Servers(?:[\x91-\x9f]|\xdc..)\x83\xa7Address", re.DOTALL)
+#: The most bytes that are read for such an entry.
+_ENTRY_BYTES = 1 << 16
+#: What reading a damaged entry or file may raise.
+_DAMAGE = (ValueError, KeyError, TypeError, msgpack.UnpackException, msgspec.MsgspecError)
+
+
+def had_other_servers(directory: Path) -> bool:
+    """
+    Return whether the last group of a server had another one. That of a server which has left has only the others.
+
+    @raise OSError: a file cannot be read.
+    """
+    raft, id_file = directory / "raft", directory / "node-id"
+    logs = [path for path in sorted([*raft.glob("*"), *raft.glob("wal/*.wal")]) if path.is_file()]
+    groups = [*_groups_of_snapshots(raft), *[group for path in logs for group in _groups_of_log(path)]]
+    _, ids = max(reversed(groups), key=lambda group: group[0], default=(0, []))
+    if len(ids) == 1 and id_file.is_file() and (own := id_file.read_text(errors="replace").strip().lower()):
+        return ids != [own] and any(own in earlier for _, earlier in groups)  # node_id may override the file
+    return len(ids) > 1
+
+
+def _groups_of_snapshots(raft: Path) -> Iterator[tuple[float, list[str]]]:
+    """Yield the index of each snapshot, and the IDs of its servers."""
+    for path in filter(Path.is_file, raft.glob("snapshots/*/meta.json")):
+        with suppress(*_DAMAGE):
+            meta = msgspec.json.decode(path.read_bytes())
+            yield int(meta["Index"]), [server["ID"] for server in meta["Configuration"]["Servers"]]
+
+
+def _groups_of_log(path: Path) -> Iterator[tuple[float, list[str]]]:
+    """
+    Yield the index and the IDs of each configuration in a file.
+
+    BoltDB has the entries in any order, also deleted ones, and the index is the second field after the data. Segments
+    have them in order, so the last one counts: their index is given as infinite.
+    """
+    if not path.stat().st_size:
+        return
+    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
+        for start in [match.start() for match in _CONFIGURATION.finditer(data)]:
+            values = msgpack.Unpacker(max_buffer_size=_ENTRY_BYTES)
+            values.feed(data[start : start + _ENTRY_BYTES])
+            with suppress(*_DAMAGE):
+                ids = [server["ID"] for server in values.unpack()["Servers"]]
+                if path.name == "raft.db":
+                    yield int({values.unpack(): values.unpack() for _ in range(2)}["Index"]), ids
+                else:
+                    yield float("inf"), ids
