@@ -17,6 +17,7 @@ from txconsul.raft.messages import (
     InstallSnapshot,
     InstallSnapshotReply,
     Message,
+    OtherClusterReply,
     PreVoteReply,
     RequestVote,
     VoteReply,
@@ -404,6 +405,20 @@ def reads_continue_with_full_disks(leader: str, serving: str) -> None:
             f"most disks are full, and {leader or 'any new leader'} does not serve reads and renewals",
             (leader,) if leader else (),
         )
+
+
+def histories_never_merge(founder: str, leader: str) -> None:
+    """A server that has founded a cluster alone continues to lead it when another cluster adds it."""
+    if leader != founder:
+        raise InvariantViolated(
+            "histories_never_merge", f"{founder} has founded a cluster, and now follows {leader or 'nobody'}"
+        )
+
+
+def own_leaders_are_accepted(server: str, to: str, message: Message) -> None:
+    """No server takes a leader of its own group for that of another cluster."""
+    if type(message) is OtherClusterReply:
+        raise InvariantViolated("own_leaders_are_accepted", f"{server} refuses {to}", (server, to))
 
 
 def returning_server_disturbs_nobody(server: str, before: tuple[str, int], after: tuple[str, int]) -> None:

@@ -7,7 +7,7 @@ seeds give equal transcripts.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from random import Random
@@ -16,20 +16,24 @@ from simulation import invariants
 from simulation.clients import KEYS, RaftClient
 from simulation.failure_report import Transcript
 from simulation.invariants import Facts, InvariantViolated
-from simulation.network import Network
+from simulation.network import Network, Transport
 from simulation.raft_faults import Faults
 from simulation.raft_full_disks import FullDisks
 from simulation.server import SimulatedServer
-from txconsul.consensus import SnapshotPolicy
+from simulation.state_machine import ListMachine
+from txconsul.consensus import Consensus, SnapshotPolicy
 from txconsul.raft.messages import Message
 from txconsul.raft.timing import Timing
 from txconsul.records.raft.log import Configuration, Server
+from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 from txconsul.testing.clock import SimulatedClock
 
 #: How long the recovery may take: about thirty election timeouts.
 _HEALING_SECONDS = 10.0
 #: The interval between two checks of the servers.
 _CHECK_SECONDS = 0.05
+#: The ID of a server that founds another cluster.
+_FOUNDER = "z"
 
 
 class _Interrupted(Exception):
@@ -63,7 +67,7 @@ class RaftWorld:
         self.until = rng.uniform(6.0, 16.0)
         self.network = Network(self.clock, Random(f"network {seed}"), self.trace)
         self.network.sent = self._on_send
-        self.network.paused_until = lambda id: self.servers[id].clock.paused_until
+        self.network.paused_until = lambda id: 0.0 if id == _FOUNDER else self.servers[id].clock.paused_until
         policy = SnapshotPolicy(
             threshold=rng.choice((10, 40, 1000)), interval=rng.choice((0.3, 1.0)), trailing=rng.choice((0, 5, 30))
         )
@@ -130,7 +134,8 @@ class RaftWorld:
             server.start()
 
     def _on_send(self, sender: str, to: str, message: Message) -> None:
-        self.servers[sender].check_message(to, message)
+        if sender != _FOUNDER:
+            self.servers[sender].check_message(to, message)
 
     # ---- the run ----
 
@@ -162,7 +167,7 @@ class RaftWorld:
     def _heal(self, end: float) -> None:
         """
         After the faults: the group must respond, every member must catch up, and a returning server must not disturb
-        the others. At last, reads must continue while most disks are full.
+        the others. At last, reads must continue while most disks are full, and another cluster must stay separate.
         """
         self.trace("*> peace")
         self.faults.stop()
@@ -187,6 +192,8 @@ class RaftWorld:
         with suppress(_Interrupted):
             if (leader := self._leader()) is not None:
                 FullDisks(self, self._rng, partial(self._run_for, end)).check(leader)
+            if (leader := self._leader()) is not None and leader.consensus is not None:
+                _add_founder(self, leader.consensus, self._rng, partial(self._run_for, end))
 
     def _run_for(self, end: float, seconds: float) -> None:
         """@raise _Interrupted: the run has reached C{end}."""
@@ -238,3 +245,35 @@ class RaftWorld:
         after = self._leader()
         now = (after.id, after.consensus.term) if after is not None and after.consensus is not None else ("", 0)
         invariants.returning_server_disturbs_nobody(cut, before, now)
+
+
+def _add_founder(world: RaftWorld, leader: Consensus, rng: Random, run: Callable[[float], None]) -> None:
+    """
+    Found a cluster with one server, add that server to the group without asking it, as Consul does, and restart it.
+
+    @param run: runs the simulation for some seconds.
+    @raise InvariantViolated: it has followed the group's leader.
+    """
+    disk, address = MemoryDisk(world.clock), world.address(_FOUNDER)
+    world.trace(f"*> {_FOUNDER} founds a cluster, and {leader.id} adds it")
+    for start in range(2):
+        founder = world.network.servers[_FOUNDER] = Consensus(
+            _FOUNDER,
+            log_store=MemoryLogStore(disk),
+            stable_store=MemoryStableStore(disk),
+            snapshot_store=MemorySnapshotStore(disk),
+            machine=ListMachine(lambda *_: None),
+            transport=Transport(world.network, _FOUNDER),
+            clock=world.clock,
+            rng=rng,
+            timing=world.timing,
+        )
+        founder.start(Configuration(servers=(Server(id=_FOUNDER, address=address),)))
+        if not start:
+            leader.add_nonvoter(_FOUNDER, address).addErrback(lambda _: None)
+        run(world.timing.heartbeat)
+        invariants.histories_never_merge(_FOUNDER, founder.leader_id)
+        if rng.random() < 0.5:
+            founder.snapshot().addErrback(lambda _: None)
+            run(world.timing.retry)
+        founder.stop()

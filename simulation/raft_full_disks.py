@@ -1,4 +1,4 @@
-"""The last phase of a simulated Raft group: most disks are full, and the leader is restarted or lost meanwhile."""
+"""A late phase of a simulated Raft group: most disks are full, and the leader is restarted or lost meanwhile."""
 
 from __future__ import annotations
 

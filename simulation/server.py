@@ -252,6 +252,7 @@ class SimulatedServer(Observer):
         """Check the invariants for a Raft message that this server sends."""
         world = self._world
         invariants.sent_terms_are_stored(self.id, message, self.disk)
+        invariants.own_leaders_are_accepted(self.id, to, message)
         invariants.claims_are_durable(self.id, message, self.disk)
         if type(message) is AppendEntries:
             invariants.sent_entries_stay(world.facts, self.id, message.entries)

@@ -74,6 +74,8 @@ class SlowVoteTests(SynchronousTestCase):
         self.worker.release()
         self.clock.advance(0.1)
         self.assertTrue(self.consensus.is_leader)
+        self.consensus.add_voter("a", "a:8300").addErrback(lambda _: None)
+        self.clock.advance(0.01)
         self.consensus.receive("a", AppendEntries(5, "a:8300", 1, 1, 0, ()))
         self.clock.advance(0.001)
         self.assertEqual((self.consensus.is_leader, self.host.disk.stable), (False, (2, "b")))

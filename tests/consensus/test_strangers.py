@@ -1,4 +1,4 @@
-"""Servers with other data than their group's get the group's data, without an operator."""
+"""Servers with other data than their group's get the group's data, unless they belong to another cluster."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation.network import Network
 from tests.consensus.host import Host
 from txconsul.errors import LeadershipLost
+from txconsul.raft.messages import AppendEntries, InstallSnapshot
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.memory import MemoryDisk
 from txconsul.testing.clock import SimulatedClock
@@ -85,3 +86,63 @@ class StrangerTests(SynchronousTestCase):
         self.clock.advance(3.0)
         self.assertEqual(follower.machine.words, [b"x"])
         self.assertEqual(follower.consensus.configuration, self.first.consensus.configuration)
+
+    def add(self, id: str) -> None:
+        """Add a voter without data."""
+        self.hosts[id] = Host(self.clock, self.network, id)
+        self.hosts[id].start()
+        self.leader().consensus.add_voter(id, f"{id}:8300")
+        self.clock.advance(1.0)
+
+    def test_allOthersReplaced(self) -> None:
+        """A server that was off while all others were replaced follows a leader of which it has never heard."""
+        self.first.crash()
+        self.clock.advance(2.0)
+        for old, new in zip(sorted({*"abc"} - {self.first.id}), "de", strict=True):
+            self.add(new)
+            self.leader().consensus.remove(old)
+            self.clock.advance(2.0)
+            self.hosts.pop(old).crash()
+        self.leader().consensus.propose(b"y")
+        self.first.start()
+        self.assertAlike([b"x", b"y"])
+        self.assertIsNone(self.first.consensus.refused_leader)
+
+    def test_founderWithEmptiedDisk(self) -> None:
+        """A founder follows another leader while it receives again the entries from when it was alone."""
+        founder = Host(self.clock, self.network, "d")
+        founder.start("d")
+        self.clock.advance(0.1)
+        entries = tuple(founder.disk.log.entries)
+        founder.crash()
+        founder.disk = MemoryDisk(self.clock)
+        founder.start()
+        founder.consensus.receive("e", AppendEntries(3, "e:8300", 0, 0, 2, entries))
+        founder.consensus.receive("f", AppendEntries(4, "f:8300"))
+        self.assertEqual((founder.consensus.last_index, founder.consensus.leader_id), (2, "f"))
+
+    def test_founder(self) -> None:
+        """A server that has founded a cluster takes no snapshot, in a lower or a higher term, and deposes nobody."""
+        self.first.consensus.transfer_leadership()
+        founder = Host(self.clock, self.network, "d")
+        founder.start("d")
+        self.clock.advance(1.0)
+        founder.consensus.propose(b"own")
+        leader, term = self.leader(), self.leader().consensus.term
+        leader.consensus.add_nonvoter("d", "d:8300")
+        for _ in range(term):
+            self.clock.advance(1.0)
+            self.assertEqual(founder.consensus.refused_leader, (leader.id, f"{leader.id}:8300"))
+            receiver = founder.consensus.receive_snapshot(leader.id, InstallSnapshot(term, "", 50, term))
+            receiver.finished()
+            self.clock.advance(0.1)
+            self.assertEqual((founder.machine.words, leader.consensus.term), ([b"own"], term))
+            founder.crash()
+            founder.start()
+
+    def test_secondLeaderOfATerm(self) -> None:
+        """Each server of a larger group refuses an unknown leader of its own leader's term."""
+        for host in self.hosts.values():
+            host.consensus.receive("z", AppendEntries(host.consensus.term, "z:8300"))
+            self.assertEqual(host.consensus.leader_id, self.first.id)
+            self.assertEqual(host.consensus.refused_leader, ("z", "z:8300"))

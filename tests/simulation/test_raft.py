@@ -12,6 +12,7 @@ from simulation.raft_cluster import RaftWorld
 from simulation.seeds import simulate
 from tests import ROOT, seeds, slow
 from tests.waiting import DEADLINE_SECONDS
+from txconsul.raft.core import RaftCore
 
 
 @slow
@@ -53,6 +54,11 @@ class RaftTests(SynchronousTestCase):
         for world in worlds:
             world.run(until=2.0)
         self.assertNotEqual(worlds[0].transcript.hash, worlds[1].transcript.hash)
+
+    def test_withoutCheckOfLeaders(self) -> None:
+        """The simulation finds a server that follows the leader of another cluster."""
+        self.patch(RaftCore, "_leads_other_cluster", lambda *_: False)
+        self.assertIn("histories_never_merge", simulate(3) or "")
 
     def test_seeds(self) -> None:
         """Groups with random faults."""

@@ -20,6 +20,8 @@ from txconsul.records.raft.log import NO_TIME, Configuration, Suffrage
 #: How many entries at the start of the log may be read for the time of the oldest one, and how many bytes.
 _OLDEST_ENTRIES = 4
 _OLDEST_BYTES = 1 << 16
+#: For how many seconds after its last message a leader of another cluster is reported.
+_REFUSED_SECONDS = 30.0
 
 
 class ConsensusStatus:
@@ -67,6 +69,21 @@ class ConsensusStatus:
         if not self.is_running or self.is_blank or self.core.id in self.core.members:
             return False
         return not self.core.leader or self.core.has_caught_up()
+
+    @property
+    def is_lone_founder(self) -> bool:
+        """Whether the log shows that this server has founded its group, and that the group never had another one."""
+        ids = [server.id for server in self.configuration.servers]
+        return (
+            self.is_running and ids == [self.core.id] and self.core.members.latest_index == self._log_store.first == 1
+        )
+
+    @property
+    def refused_leader(self) -> tuple[str, str] | None:
+        """The ID and the address of a leader of another cluster, while that sends to this server."""
+        if self._driver is None or self._seconds() > self.core.refused_at + _REFUSED_SECONDS:
+            return None
+        return self.core.refused_leader
 
     @property
     def stored_vote(self) -> tuple[int, str]:

@@ -159,6 +159,10 @@ class Membership:
         earlier = (server for _, configuration in self._history for server in configuration.servers)
         return self.is_alone(id) and all(server.suffrage != Suffrage.VOTER or server.id == id for server in earlier)
 
+    def was_voter(self, id: str) -> bool:
+        """Return whether C{id} is a voter in any configuration that is kept."""
+        return any(id in voters_of(configuration) for _, configuration in self._history)
+
     @property
     def changing(self) -> bool:
         """Whether the latest configuration is not committed yet."""

@@ -67,6 +67,10 @@ class RaftCore(Elections, Follower):
         if not 0 <= getattr(message, "term", 0) <= TERM_MAX:
             return
         match message:
+            case AppendEntries() | InstallSnapshot() if sender != self.leader and self._leads_other_cluster(
+                sender, message.term
+            ):
+                self._refuse_leader(message, sender, now)
             case AppendEntries():
                 self._on_append(message, sender, now)
             case AppendEntriesReply():

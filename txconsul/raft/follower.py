@@ -13,6 +13,7 @@ from txconsul.raft.messages import (
     AppendEntriesReply,
     InstallSnapshot,
     InstallSnapshotReply,
+    OtherClusterReply,
     ReceiveSnapshot,
     Role,
     Send,
@@ -23,6 +24,30 @@ from txconsul.records.raft.log import Entry
 
 class Follower(ServerState):
     """The part of a server that follows a leader."""
+
+    # ---- leaders of other clusters ----
+
+    def _leads_other_cluster(self, sender: str, term: int) -> bool:
+        """
+        Return whether it is proved that the leader of a term has another history than this server.
+
+        An unknown leader is no proof: all other servers may have been replaced. Neither is a log in which this server
+        is alone: a founder that has lost its data receives such entries again.
+        """
+        members = self.members
+        if members.was_voter(sender):
+            return False
+        if term == self.term and self.leader:  # a term has one leader (Raft 5.2)
+            return True
+        # Nobody is elected without the only voter. Term 1 is before its first election. A leader of an earlier term may
+        # have been removed, unless the group has never changed.
+        has_elected_itself = members.is_alone(self.id) and (self.vote == self.id or self.term == 1)
+        return has_elected_itself and (term >= self.term or members.latest_index == 1)
+
+    def _refuse_leader(self, message: AppendEntries | InstallSnapshot, sender: str, now: float) -> None:
+        """Refuse a message from another cluster. Term, role and log stay as they are."""
+        self.refused_leader, self.refused_at = (sender, message.leader), now
+        self._emit(Send(sender, OtherClusterReply(message.round)))
 
     # ---- entries ----
 

@@ -181,6 +181,12 @@ class TimeoutNow(msgspec.Struct, frozen=True):
     term: int = 0
 
 
+class OtherClusterReply(msgspec.Struct, frozen=True):
+    """The reply to a leader of another cluster. On the wire it is an error, which has no term and confirms nothing."""
+
+    round: int = 0
+
+
 Message = (
     AppendEntries
     | AppendEntriesReply
@@ -191,6 +197,7 @@ Message = (
     | InstallSnapshot
     | InstallSnapshotReply
     | TimeoutNow
+    | OtherClusterReply
 )
 
 

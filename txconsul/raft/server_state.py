@@ -73,6 +73,7 @@ class ServerState:
     @ivar leader_address: the leader's address.
     @ivar last_contact: time of the last message from the leader, or of the end of its own leadership; minus infinity
         before the first.
+    @ivar refused_leader: id and address of the last leader of another cluster that it refused, at C{refused_at}.
     @ivar log: its log, L{RaftLog}.
     @ivar members: the configurations in its log, L{Membership}.
     """
@@ -108,6 +109,7 @@ class ServerState:
         self.leader = ""
         self.leader_address = ""
         self.last_contact = float("-inf")
+        self.refused_leader, self.refused_at = ("", ""), float("-inf")
         self.heartbeat_timeouts = 0
         self._out: list[Output] = []
         self._emit = self._out.append

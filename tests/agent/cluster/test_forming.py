@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from tests import slow
 from tests.agent.cluster.secured import LoggingTestCase
+from txconsul.endpoints.operator import status
+from txconsul.endpoints.operator.doctor.separate_clusters import check_separate_clusters
+from txconsul.records.operator.doctor import AgentReport, Examination, GroupMember
+from txconsul.records.raft.status import RaftStats
 from txconsul.testing import MemoryCluster
 
 NEW_ID = "0b6d3a52-6f0e-4b7a-9d55-3c1f2e8a7b10"
@@ -108,3 +114,84 @@ class SeparateClustersTests(FormingTestCase):
         self.last.ask("PUT", "/v1/agent/join/server1")
         self.assertSeparate("server3; server4")
         self.assertEqual([len(one.ask("GET", "/v1/status/peers").json()) for one in (self.first, self.last)], [3, 1])
+
+    def test_doctorComparesIDs(self):
+        """An address that two groups have does not make them one cluster."""
+        reports = [
+            AgentReport(node=id, address=id, leader=id, voters=("x",), group=(GroupMember(id=id),)) for id in "ab"
+        ]
+        self.assertIsNotNone(check_separate_clusters(Examination(reports=tuple(reports))))
+
+    def test_clusterWithoutLeader(self):
+        """A server that was always alone does not take over the servers of a cluster that has no leader just now."""
+        expecting = {"bootstrap_expect": 2, "retry_join": ["server1", "server2"]}
+        self.begin(expecting, expecting, {"bootstrap": True})
+        self.cluster["server2"].kill()
+        self.cluster.advance(20)
+        self.last.ask("PUT", "/v1/agent/join/server1")
+        self.cluster.advance(5)
+        self.assertEqual(len(self.last.ask("GET", "/v1/status/peers").json()), 1)
+
+    def test_addedWithoutAsking(self):
+        """If a leader adds it as Consul's does, a server refuses the log, gets no vote, and says how to repair that."""
+        self.begin({"bootstrap": True}, {"bootstrap": True})
+        self.last.ask("PUT", "/v1/agent/join/server1")
+        consensus = self.first.agent.server.consensus
+        consensus.add_nonvoter(self.last.node_id, self.last.agent.server.consensus.leader_address)
+        self.cluster.advance(40)
+        self.assertEqual(consensus.core.members.voters, {self.first.node_id})
+        self.assertEqual(self.last.ask("GET", "/v1/kv/owner?raw").text, "server2")
+        (line,) = self.lines("leads another cluster")
+        self.assertIn("move their data directories away", line)
+        self.assertTrue(self.lines("has the data of another cluster"))
+        findings = self.first.ask("GET", "/v1/txconsul/diagnosis").json()["Findings"]
+        self.assertIn("foreign-leader", [finding["Problem"] for finding in findings])
+        self.first.kill()
+        self.cluster.advance(40)
+        self.assertNotIn("foreign-leader", self.last.ask("GET", "/v1/txconsul/diagnosis").text)
+
+
+@slow
+class ExchangedAddressesTests(FormingTestCase):
+    """Three servers restart together, at each other's addresses."""
+
+    def test_restarts(self):
+        """They stay one cluster, and soon all vote at their new addresses."""
+        servers = self.make(*[{"bootstrap_expect": 3, "retry_join": ["server1", "server2"]}] * 3)
+        self.cluster.advance(20)
+        for order in ((1, 2, 0), (2, 0, 1), (1, 0, 2), (0, 2, 1)):
+            addresses = [servers[number].address for number in order]
+            for number, server in enumerate(servers, 1):
+                server.kill()
+                server.start(f"10.9.0.{number}")  # frees its address
+                server.kill()
+            for server, address in zip(servers, addresses, strict=True):
+                server.start(address)
+            self.cluster.advance(45)
+            group = servers[0].ask("GET", "/v1/operator/raft/configuration").json()["Servers"]
+            self.assertEqual(self.lines("separate clusters") + self.lines("another cluster"), [])
+            self.assertEqual(
+                {one["Node"]: one["Address"] for one in group if one["Voter"]},
+                {server.name: f"{server.address}:8300" for server in servers},
+            )
+
+    def test_oldAddressOfLeader(self):
+        """A server that was removed to free an address still knows the leader's old one. It is added again."""
+        servers = self.make(*[{"bootstrap_expect": 3, "retry_join": ["server1", "server2"]}] * 3)
+        self.cluster.advance(20)
+        leader = self.cluster.leader()
+        removed = next(server for server in servers if server is not leader)
+        consensus = leader.agent.server.consensus
+        self.cluster.result(consensus.remove(removed.node_id))
+        self.cluster.advance(0.1)
+        removed.agent.server.consensus.core.leader_address = f"{removed.address}:8300"
+        member = next(one for one in leader.agent.server.duties.reconcile._group.members() if one.name == removed.name)
+        leader.agent.server.duties.reconcile.member_changed(member)
+        self.cluster.advance(20)
+        self.assertEqual(self.lines("separate clusters"), [])
+        self.assertIn(removed.node_id, consensus.core.members)
+
+    def test_byAddress(self):
+        """The same if it names its leader only by its address, as Consul and 0.4.0 do."""
+        self.patch(status, "RaftStats", lambda **fields: replace(RaftStats(**fields), leader_id=""))
+        self.test_oldAddressOfLeader()

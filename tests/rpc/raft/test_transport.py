@@ -117,6 +117,14 @@ class AskingTests(TransportTestCase):
         wire.give(second[9:])
         self.assertEqual(self.heard.messages[1:], [(B.id, AppendEntriesReply(7, False, 6, True, 7, 6, 7))])
 
+    def test_oneServerAtTwoAddresses(self) -> None:
+        """The vote of a server that has got the address of another one counts only for itself."""
+        for id in (B.id, "id-c"):
+            self.transport.send(id, B.address, RequestVote(8, A.address, 4, 7))
+        for number in range(2):
+            self.dialled.connect(number).give(encode_reply(VoteReply(8, True), B))
+        self.assertEqual(self.heard.messages, [(B.id, VoteReply(8, True))])
+
     def test_connectionsOfTheirOwn(self) -> None:
         """Heartbeats, entries and votes do not wait for each other."""
         self.send(HEARTBEAT, append(5), RequestVote(8, A.address, 4, 7), append(6), TimeoutNow(7))

@@ -214,7 +214,7 @@ class ServerDelegate(ReportingMultiService):
             MissingBootstrap(has_retry_join, self.server.consensus, network.clock).setServiceParent(self)
         reconcile = self.server.duties.reconcile.member_changed
         self._separate: SeparateClusters = SeparateClusters(
-            pools.lan, routing, self.server.consensus, network.clock, reconcile
+            pools.lan, group.parts, routing, self.server.consensus, network.clock, reconcile
         )
         self._separate.setServiceParent(self)
         if configuration.issues_agent_certificates:

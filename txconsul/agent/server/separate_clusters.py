@@ -9,7 +9,7 @@ Departure: Consul refuses such a server only while both are in bootstrap mode, s
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
@@ -22,7 +22,7 @@ from txconsul.backoff import Backoff
 from txconsul.consensus import Consensus
 from txconsul.endpoints.operator import status
 from txconsul.endpoints.operator.doctor.separate_clusters import WAY_OUT
-from txconsul.errors import TxconsulError
+from txconsul.errors import TxconsulError, Unavailable
 from txconsul.gossip.pool import GossipPool
 from txconsul.metrics.jobs import NoJob
 from txconsul.net.throttled_log import ThrottledLog
@@ -43,6 +43,7 @@ class SeparateClusters(Service):
     def __init__(
         self,
         pool: GossipPool,
+        servers: Callable[[], Iterable[ServerParts]],
         routing: Routing,
         consensus: Consensus,
         clock: IReactorTime,
@@ -50,6 +51,7 @@ class SeparateClusters(Service):
     ) -> None:
         """@param reconcile: called with a server that may now be added."""
         self._pool = pool
+        self._servers = servers
         self._routing = routing
         self._consensus = consensus
         self._clock = clock
@@ -112,10 +114,11 @@ class SeparateClusters(Service):
 
     async def _is_separate(self, server: ServerParts) -> bool | None:
         """
-        Whether a server follows a leader that is not in this group, or is a group alone. A server that was removed from
-        this group does neither.
+        Return whether a server follows a leader outside this group, or has a group that cannot have been this one. A
+        server that was removed from this group does neither.
 
         @return: None while it is reading its data.
+        @raise TxconsulError: it does not respond, or its leader is not certain.
         """
         ask, request = self._routing.forwarder.ask, DCSpecificRequest(datacenter=server.datacenter)
         stats = await ask(server, status.raft_stats.name, request)
@@ -123,7 +126,30 @@ class SeparateClusters(Service):
             return None
         if not stats.last_index:
             return False
-        leader = await ask(server, status.leader.name, request)
-        if leader:
-            return all(known.address != leader for known in self._consensus.configuration.servers)
-        return [*await self._routing.peers(server)] == [server.address]
+        if leader := stats.leader_id or await ask(server, status.leader.name, request):
+            return await self._leads_other_group(leader)
+        peers = {*await self._routing.peers(server)}
+        if self._consensus.is_lone_founder and peers - {server.address, self._consensus.leader_address}:
+            return True
+        return peers == {server.address}
+
+    async def _leads_other_group(self, leader: str) -> bool:
+        """
+        Return whether a server's leader is outside this group. It must confirm that it leads: it may have been removed
+        just now, or have got the address of a leader.
+
+        @param leader: its ID; its address if the server does not tell the ID.
+        @raise TxconsulError: it does not confirm that.
+        """
+        group = {known.id for known in self._consensus.configuration.servers}
+        if leader in group:
+            return False
+        alive = (server for server in self._servers() if server.status is MemberStatus.ALIVE)
+        named = next((server for server in alive if leader in (server.id, server.address)), None)
+        if named is not None:
+            if named.id in group:
+                return False
+            stats = await self._routing.forwarder.ask(named, status.raft_stats.name, DCSpecificRequest())
+            if stats.leader_id == named.id or stats.last_contact == "0":
+                return True
+        raise Unavailable(f"it names {leader} as its leader, which is not known to lead")

@@ -58,8 +58,8 @@ def identity(server: ServerContext, request: DCSpecificRequest, authorizer: Auth
 @server("Status.RaftStats", DCSpecificRequest, checks_token=False)
 def raft_stats(server: ServerContext, request: DCSpecificRequest, authorizer: Authorizer) -> RaftStats:
     """
-    The last log index and term of this server, for autopilot. During its start, it has no contact and no log. A read
-    replica reports no contact while its leader would promote a healthy one.
+    The last log index and term of this server, for autopilot. During its start, it has no contact and no log. It
+    reports no contact while a leader would wrongly promote a healthy server.
     """
     stats = server.consensus.stats()
     if not stats:
@@ -68,6 +68,7 @@ def raft_stats(server: ServerContext, request: DCSpecificRequest, authorizer: Au
         last_contact="never" if server.risks_promotion() else stats["last_contact"],
         last_index=int(stats["last_log_index"]),
         last_term=int(stats["last_log_term"]),
+        leader_id=server.consensus.leader_id,
     )
 
 

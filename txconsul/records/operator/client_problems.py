@@ -17,7 +17,7 @@ FULL_DISK, HANGING_DISK = "full-disk", "hanging-disk"
 #: The reasons why an agent cannot report. They are the values of L{UNREPORTED_TAG}.
 REFUSED_TOKEN, REFUSED_CERTIFICATE, UNREACHABLE_SERVERS = "refused-agent-token", "tls-refused", "unreachable-servers"
 #: The codes of warnings, which servers have too. Each has its words in the doctor's table C{WARNINGS}.
-OUTSIDE_GROUP, LOG_SET_ASIDE = "outside-raft-group", "raft-log-set-aside"
+OUTSIDE_GROUP, LOG_SET_ASIDE, FOREIGN_LEADER = "outside-raft-group", "raft-log-set-aside", "foreign-leader"
 ACLS_OFF, NEEDS_RESTART = "acls-off", "needs-restart"
 MANAGEMENT_BY_DEFAULT = "management-by-default"
 WEAKER_ACLS, WEAKER_TLS, WEAKER_GOSSIP = "weaker-acls", "weaker-tls", "weaker-gossip"

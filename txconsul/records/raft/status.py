@@ -63,9 +63,11 @@ class RaftStats(Record, frozen=True):
         or C{never}.
     @ivar last_index: of the newest entry of its log, and C{last_term} its term.
     @ivar is_starting: it is still reading its data, so its log only seems to be empty. Consul does not send this.
+    @ivar leader_id: of its leader, if it has one. Consul and releases up to 0.4.0 do not send this.
     """
 
     last_contact: str = ""
     last_index: Uint = 0
     last_term: Uint = 0
     is_starting: Annotated[bool, OMIT_JSON, OMIT_WIRE] = False
+    leader_id: Annotated[str, OMIT_JSON, OMIT_WIRE] = ""

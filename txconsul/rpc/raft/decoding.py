@@ -130,6 +130,11 @@ class RaftResponse(NamedTuple):
         """
         return _read_header(self.body or {})
 
+    @property
+    def sender(self) -> str:
+        """Return only the ID of the L{header}; empty if the response has none."""
+        return _string_field(self.body or {}, b"ID")
+
     def reply(self, request: Message) -> Message | None:
         """
         Return the response to C{request}, with the fields that are not transmitted; None for the response to a

@@ -21,7 +21,7 @@ from txconsul.interfaces import ISnapshotReceiver
 from txconsul.metrics.instruments import Sample
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address, host_of
-from txconsul.raft.messages import InstallSnapshot, InstallSnapshotReply, Message, TimeoutNow
+from txconsul.raft.messages import InstallSnapshot, InstallSnapshotReply, Message, OtherClusterReply, TimeoutNow
 from txconsul.rpc.raft.decoding import (
     NOBODY,
     PROTOCOL_VERSION,
@@ -42,6 +42,8 @@ PENDING_MAX = 64
 SILENCE_SECONDS = 60.0
 #: hashicorp/raft's error for a request with an unsupported protocol version.
 UNSUPPORTED_PROTOCOL = "operation not supported with current protocol version"
+#: The error for a leader with another history, which appears in that leader's log.
+OTHER_CLUSTER = "the server has the data of another cluster; its log says how to repair that"
 
 
 class ResponseSlot(msgspec.Struct, eq=False):
@@ -228,6 +230,9 @@ class RaftResponder(TimeoutMixin, Protocol):
         self._rounds.discard(number)
         for timer in slot.timers:
             timer.add((self._raft.clock.seconds() - slot.started_at) * 1000)
+        if isinstance(message, OtherClusterReply):
+            self._set_response(slot, encode_error(OTHER_CLUSTER))
+            return
         header = NOBODY if isinstance(message, InstallSnapshotReply) else self._raft.header
         self._set_response(slot, encode_reply(message, header))
 

@@ -85,7 +85,7 @@ class RaftTransport:
     @ivar factory: of the protocol for incoming Raft connections, after the first byte.
     @ivar responders: the incoming connections.
     @ivar held: the size of their incomplete requests.
-    @ivar warnings: the log for their protocol errors.
+    @ivar warnings: the log for their protocol errors, and for refusals.
     @ivar clock: monotonic.
     @ivar metrics: for the metrics of each server.
     """
@@ -191,6 +191,10 @@ class RaftTransport:
         if response.error:
             self._on_refusal(consensus, id, request, response.error)
             return
+        responder = response.sender
+        if responder != id and responder in self._peers:  # its vote or its log must not count twice
+            self._on_refusal(consensus, id, request, f"server {responder} has its address now")
+            return
         reply = response.reply(request)
         if reply is not None:
             consensus.receive(id, reply)
@@ -199,7 +203,8 @@ class RaftTransport:
         if isinstance(request, RequestPreVote) and _UNEXPECTED_COMMAND in error:
             consensus.receive(id, PreVoteReply(request.term, True, request.round))
             return
-        self.log.warn("{id} refused a message message={name}: {error}", name=type(request).__name__, id=id, error=error)
+        name = type(request).__name__
+        self.warnings.warn(id, "{id} refused a message message={name}: {error}", name=name, id=id, error=error)
         if isinstance(request, AppendEntries):
             consensus.unreachable(id)
 

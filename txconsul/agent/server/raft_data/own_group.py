@@ -1,4 +1,4 @@
-"""Says why a server that is not in its own Raft group neither votes nor leads."""
+"""Warns if a server is not in its own Raft group, or if another cluster has added it."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ from twisted.internet.interfaces import IReactorTime
 from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.timers import PeriodicService
 from txconsul.consensus import Consensus
+from txconsul.endpoints.operator.doctor.separate_clusters import WAY_OUT
 from txconsul.metrics.jobs import NoJob
-from txconsul.records.operator.client_problems import OUTSIDE_GROUP
+from txconsul.records.operator.client_problems import FOREIGN_LEADER, OUTSIDE_GROUP
 
 #: Seconds between two checks.
 CHECK_SECONDS = 5.0
@@ -19,7 +20,7 @@ CHECKS_IN_A_ROW = 2
 
 
 class OwnGroupCheck(PeriodicService):
-    """Warns for as long as a server has Raft data whose group lacks its ID."""
+    """Warns for as long as a server has Raft data whose group lacks its ID, or refuses a leader."""
 
     jobs = NoJob("it only compares IDs, and the doctor reports its warning")
 
@@ -33,6 +34,20 @@ class OwnGroupCheck(PeriodicService):
         self._times_outside = 0
 
     def _act(self) -> None:
+        self._check_leader()
+        self._check_membership()
+
+    def _check_leader(self) -> None:
+        if (leader := self._consensus.refused_leader) is None:
+            self._warnings.remove(FOREIGN_LEADER)
+            return
+        self._warnings.add(
+            FOREIGN_LEADER,
+            f"Server {' at '.join(leader)} leads another cluster, and sends its log to this server. This server refuses"
+            f" it and keeps its own data, because the two cannot be merged. {WAY_OUT}",
+        )
+
+    def _check_membership(self) -> None:
         if not self._consensus.is_outside_group or self._is_leaving():
             self._times_outside = 0
             self._warnings.remove(OUTSIDE_GROUP)

@@ -42,6 +42,7 @@ def check_separate_clusters(examination: Examination) -> Finding | None:
 
 
 def _share_a_server(one: AgentReport, other: AgentReport) -> bool:
-    """Return whether two servers' Raft groups overlap. Addresses may be changing, so IDs count too."""
-    ids = {member.id for member in one.group}
-    return not set(one.voters).isdisjoint(other.voters) or any(member.id in ids for member in other.group)
+    """Return whether two servers' Raft groups overlap. Addresses count only if a report has no IDs."""
+    if one.group and other.group:
+        return not {member.id for member in one.group}.isdisjoint(member.id for member in other.group)
+    return not {one.address, *one.voters}.isdisjoint({other.address, *other.voters})

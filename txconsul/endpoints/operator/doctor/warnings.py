@@ -8,6 +8,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from txconsul.endpoints.operator.doctor import conditions
+from txconsul.endpoints.operator.doctor.separate_clusters import WAY_OUT
 from txconsul.endpoints.operator.doctor.wording import join_names
 from txconsul.records.operator import client_problems as codes
 from txconsul.records.operator.doctor import AGENT, CRITICAL, WARNING, AgentReport, Finding
@@ -39,6 +40,13 @@ WARNINGS: Mapping[str, WarningWords] = {
         "If the server is new or was removed, it waits until a leader adds it. Otherwise its file node-id, its setting "
         "node_id or its folder raft/ is that of another server: stop it, and put back the right one.",
         may_follow=True,
+    ),
+    codes.FOREIGN_LEADER: WarningWords(
+        "Another cluster has added {}",
+        "The leader of another cluster sends its log to {}. Such a server refuses it and keeps its own data, which "
+        "client agents may use. Its log names that leader.",
+        WAY_OUT,
+        CRITICAL,
     ),
     codes.NEEDS_RESTART: WarningWords(
         "The installation of {} has changed",
