@@ -3,7 +3,7 @@ An agent that measures its longest turn of the reactor, in CPU time of the react
 
     python -m benchmarks.timed_agent FILE AGENT-FLAGS...
 
-At C{SIGUSR1} it writes the seconds to the file, and starts to measure again. If the variable C{TXCONSUL_BENCH_STACKS}
+At C{SIGUSR2} it writes the seconds to the file, and starts to measure again. If the variable C{TXCONSUL_BENCH_STACKS}
 is set, it samples its stack, and writes the most frequent stacks of that turn to C{FILE.stacks}.
 """
 
@@ -45,7 +45,7 @@ class TimedAgent(Process):
     def read_longest_turn(self) -> tuple[float, str]:
         """The longest turn since the last call: its seconds, and its most frequent stacks."""
         self._result.unlink(missing_ok=True)
-        self.process.send_signal(signal.SIGUSR1)
+        self.process.send_signal(signal.SIGUSR2)
         while not self._result.exists():
             if self.process.poll() is not None:
                 raise SystemExit(self.log.read_text())
@@ -80,7 +80,7 @@ class TimedPoller:
         return events
 
     def request_result(self, number: int, frame: FrameType | None) -> None:
-        """The handler of C{SIGUSR1}: write the result at the end of the current turn."""
+        """The handler of C{SIGUSR2}: write the result at the end of the current turn."""
         self._is_requested = True
 
     def sample(self, number: int, frame: FrameType | None) -> None:
@@ -110,7 +110,7 @@ def main(path: str, *flags: str) -> None:
     from txconsul.cli.main import run
 
     poller = reactor._poller = TimedPoller(reactor._poller, path)  # type: ignore[attr-defined]
-    signal.signal(signal.SIGUSR1, poller.request_result)
+    signal.signal(signal.SIGUSR2, poller.request_result)
     if os.environ.get("TXCONSUL_BENCH_STACKS"):
         signal.signal(signal.SIGPROF, poller.sample)
         signal.setitimer(signal.ITIMER_PROF, SAMPLE_SECONDS, SAMPLE_SECONDS)
