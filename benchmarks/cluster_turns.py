@@ -126,6 +126,7 @@ def main() -> None:
             ("64 writes of 3 KB", "PUT", "/v1/txn"),
             ("list all names", "GET", "/v1/kv/?keys"),
             ("list all entries", "GET", "/v1/kv/?recurse"),
+            ("compare the states", "PUT", "/v1/txconsul/verify-state"),
             ("save a snapshot", "GET", "/v1/snapshot"),
             ("delete all", "DELETE", "/v1/kv/?recurse"),
             ("restore the snapshot", "PUT", "/v1/snapshot"),

@@ -275,6 +275,12 @@ def write_behind_readers(role: str) -> Callable[[Setup], str]:
     return run
 
 
+def verify_state(setup: Setup) -> str:
+    """Let the server compute the digests of its tables."""
+    comparison = json.loads(setup.client.request("PUT", "/v1/txconsul/verify-state"))
+    return f"{len(comparison['Compared'])} server"
+
+
 def save(setup: Setup) -> str:
     """Save a snapshot at each agent."""
     return read("/v1/snapshot", [MANAGEMENT])(setup)
@@ -355,6 +361,7 @@ ROWS = (
     Row("remove a node with locked keys", _LOCKS, remove("locks")),
     Row("remove a node with checks", _CHECKS, remove("checks")),
     Row("remove a node with services", _CATALOG, remove("crowded")),
+    Row("doctor: `-verify-state`", "keys", verify_state),
     Row("snapshot: save", "keys", save, 1.0),
     Row("snapshot: restore", "keys", restore, FREEING_SECONDS),
     Row("keys: delete all", "keys", write("DELETE", "/v1/kv/?recurse"), 10.0),

@@ -6,6 +6,7 @@ The rules for the doctor. They use only its JSON, the results of clients' reques
   - C{harmless_faults_are_ignored}: a harmless fault gives no finding.
   - C{findings_end}: a minute after all faults are repaired, only findings that wait for an operator remain.
   - C{doctor_responds}: each running agent responds.
+  - C{states_are_equal}: after the faults, the servers of a datacenter have equal digests of their tables.
 """
 
 from __future__ import annotations
@@ -210,7 +211,7 @@ class DoctorRules:
         self, repaired_at: float | None = None, run_until: Callable[[float], object] | None = None
     ) -> None:
         """
-        Check that no agent has a finding. To save time, this passes early if there is none now.
+        Check that no agent has a finding, and then the states. This does not wait if there is no finding now.
 
         @param repaired_at: when the last fault was repaired; by default now.
         @param run_until: lets the time pass, if the simulation has work to do meanwhile.
@@ -221,6 +222,14 @@ class DoctorRules:
             (run_until or self._clock.run_until)(deadline)
             findings = self._any_findings(KNOWN_MISSES)
         self._require("findings_end", not findings, f"{ENDING_SECONDS:.0f} s after the repair, {findings}")
+        self.check_states()
+
+    def check_states(self) -> None:
+        """Check that the servers of each datacenter have equal states."""
+        for agent in {datacenter_of(agent): agent for agent in self._members() if agent.is_up}.values():
+            response = agent.ask("PUT", "/v1/txconsul/verify-state", b"", self._headers)
+            is_equal = response.status == 200 and not response.json()["Differences"]
+            self._require("states_are_equal", is_equal, f"{agent.name}: {response.text}")
 
 
 def _is_healthy(diagnosis: Json) -> bool:

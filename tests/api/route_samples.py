@@ -358,6 +358,7 @@ SAMPLES = [
         scope=Scope.AGENT,
     ),
     _local("GET", "internal/ui/metrics-proxy/a", status=404),
+    _local("PUT", "txconsul/verify-state"),  # each response has another index
     Sample("GET", "txconsul/promotion", status=500, scope=Scope.DATACENTER),  # this is the primary datacenter
     *[_local("GET", target, status=None) for target in ("agent/monitor", "agent/metrics/stream")],
     *[_local("PUT", target, status=None) for target in ("agent/leave", "agent/reload", "agent/join/10.0.0.1")],

@@ -215,7 +215,8 @@ class FlagTests(SynchronousTestCase):
             gate = json.loads(self.ask("GET", "/v1/operator/feature/consul-ai?stale", b"").body)
             return answer(json.dumps({"Applied": True, "Feature": gate}))
         has_fields = re.match(
-            "/v1/(invitation|(acl|peering|session|event|operator/raft|txconsul/datacenter)/)", request.target
+            "/v1/(invitation|(acl|peering|session|event|operator/raft|txconsul/datacenter)/|txconsul/verify-state)",
+            request.target,
         )
         return answer(json.dumps(WRITTEN if has_fields else True))
 

@@ -138,9 +138,10 @@ def rotations(churn: Churn) -> None:
 
 
 def leaders(churn: Churn) -> None:
-    """Restore a snapshot and transfer the leadership, while blocking queries wait."""
+    """Compare the states, restore a snapshot and transfer the leadership, while blocking queries wait."""
     churn.ok("PUT", "catalog/register", NODE)
     churn.wait("health/service/web-$", "catalog/nodes?cached", "kv/$")
+    churn.ok("PUT", "txconsul/verify-state")
     archive = churn.ok("GET", "snapshot")
     churn.ok("PUT", "snapshot", archive)
     churn.ok("POST", "operator/raft/transfer-leader")

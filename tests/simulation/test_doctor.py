@@ -34,7 +34,7 @@ class SampleTests(SynchronousTestCase):
         """The doctor keeps all rules, and these were checked."""
         world = DoctorWorld(seed_of(fault))
         world.run()
-        self.assertEqual(set(world.rules.checked), {*rules, "findings_end"})
+        self.assertEqual(set(world.rules.checked), {*rules, "findings_end", "states_are_equal"})
 
     def test_hangingDisks(self):
         """No write succeeds, although all servers respond."""

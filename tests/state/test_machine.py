@@ -68,7 +68,7 @@ class MachineTests(SynchronousTestCase):
         """An unknown command raises an exception, unless its bit 128 marks it as ignorable."""
         machine = StateMachine()
         for type_ in range(IGNORABLE):
-            if type_ not in COMMANDS:
+            if type_ not in (*COMMANDS, Command.COMPARE_STATES):
                 with self.assertRaises(UnknownCommand):
                     machine.apply(1, bytes([type_]) + pack({}), None)
                 self.assertIsNone(machine.apply(1, bytes([type_ | IGNORABLE]) + pack({}), None))

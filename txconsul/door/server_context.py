@@ -45,6 +45,7 @@ from txconsul.steps import Steps
 if TYPE_CHECKING:
     from txconsul.records.acl.objects import ACLToken
     from txconsul.records.operator.doctor import RefusingLimit
+    from txconsul.records.operator.state_comparison import StateComparison, StateDigests
     from txconsul.records.secure.invitation import InvitationInfo, InvitationRequest
     from txconsul.records.secure.operator import AuthorityStatus, ListedAgent, RemovedAgent
     from txconsul.state.check_assignments import CheckAssignments
@@ -244,6 +245,16 @@ class StoredGossipKeys(Protocol):
         """The names of the other datacenters, also of those that are off."""
 
 
+class StateComparisons(Protocol):
+    """Compares states; L{txconsul.agent.server.raft_data.state_comparison.StateComparer} implements it."""
+
+    async def compare(self, token: str) -> StateComparison:
+        """On the leader: compare the states of all servers."""
+
+    def digests(self, index: int) -> Deferred[StateDigests]:
+        """Compute the digests of this server's state at the index of a comparison."""
+
+
 class SnapshotDownload(msgspec.Struct, frozen=True):
     """
     A snapshot archive that is being sent.
@@ -372,6 +383,7 @@ class ServerContext(DoorContext):
     @ivar kv_events: the events of the key-value store; None without C{kv_events.enabled}.
     @ivar secure: None unless the cluster is secured by C{-secure} and invitations. It needs this context, so the
         server's constructor sets it.
+    @ivar comparisons: the server's constructor sets it, too.
     @ivar unseen: valid only on the leader. The leader's duties set it.
     @ivar is_admitted: whether a member of the LAN pool belongs to the datacenter.
     @ivar key_replications: the state of C{kv_replication}, on the leader.
@@ -383,7 +395,7 @@ class ServerContext(DoorContext):
     @ivar check_shared_write: raises an error while the servers disagree on the primary datacenter, so that a write of
         what all datacenters share could be lost.
     @ivar changes_role: whether this server's C{primary_datacenter} gives its datacenter another role than the state.
-    @ivar risks_promotion: whether this is a read replica, and its leader would promote it.
+    @ivar risks_promotion: whether a leader would promote this server, although it must not vote there.
     @ivar refusing_limits: returns the config entries whose rate limits refuse requests.
     @ivar identity: returns which server this is.
     @ivar after_primary: by method: delays the result of a write that was sent to the primary datacenter. It is called
@@ -403,6 +415,7 @@ class ServerContext(DoorContext):
     acl: ACLContext
     kv_events: Feed | None = None
     secure: SecureAccess | None = field(init=False)
+    comparisons: StateComparisons = field(init=False)
     unseen: UnseenAccess = field(init=False)
     is_admitted: Callable[[Member], bool]
     key_replications: Callable[[], Sequence[KeyReplicationStatus]] = list

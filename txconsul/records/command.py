@@ -59,6 +59,8 @@ class Command(IntEnum):
     RAFT_LOG_VERIFIER_CHECKPOINT = 41
     RESOURCE_OPERATION = 42
     UPDATE_VIRTUAL_IP = 43
+    #: Only txconsul has it, always with L{IGNORABLE}. It changes nothing; its body is the salt of the digests.
+    COMPARE_STATES = 127
 
 
 #: For commands that txconsul 0.1.0 does not know: the first release that does. Such a command is written only when

@@ -11,7 +11,7 @@ from zope.interface import implementer
 from txconsul.deprecation import FormerName
 from txconsul.errors import InvalidRequest
 from txconsul.interfaces import IStateMachine
-from txconsul.records.command import IGNORABLE
+from txconsul.records.command import IGNORABLE, Command
 from txconsul.state.commands import apply, decode_command
 from txconsul.state.db.memory_release import clear_in_steps
 from txconsul.state.db.table import Change
@@ -47,6 +47,7 @@ class StateMachine:
         clock.
     @ivar wrote: called with the number of written rows.
     @ivar observer: gets every change; None for nothing.
+    @ivar on_comparison: called with the index and the body of an entry at which the servers compare their states.
     """
 
     def __init__(self, store: Store | None = None) -> None:
@@ -54,6 +55,7 @@ class StateMachine:
         self.later: Callable[[Iterator[object], float], object] = _run_all_steps
         self.wrote: Callable[[int], object] = lambda rows: None
         self.observer: StateObserver | None = None
+        self.on_comparison: Callable[[int, bytes], object] = lambda index, salt: None
 
     def apply(self, index: int, data: bytes, record: object) -> object:
         """
@@ -67,7 +69,12 @@ class StateMachine:
         if record is not None:
             return self.apply_decoded(index, data[0] & ~IGNORABLE, record)
         type_, record = decode_command(data)
-        return None if record is None else self.apply_decoded(index, type_, record)
+        if record is not None:
+            return self.apply_decoded(index, type_, record)
+        if type_ == Command.COMPARE_STATES:
+            self.on_comparison(index, data[1:])
+            return index
+        return None
 
     def apply_piece(self, index: int, term: int, data: bytes, extensions: bytes) -> object:
         """

@@ -144,6 +144,11 @@ def freeze(store: Store) -> Iterator[bytes]:
 
     @return: the pieces of the stream. Later writes do not affect them.
     """
+    return _encode_pieces(store.index, frozen_values(store))
+
+
+def frozen_values(store: Store) -> Iterator[tuple[int, Values]]:
+    """Return the snapshot records of the present state by their types, as plain values that are generated lazily."""
     tables = store.tables
     copies = {table.name: dict(table.rows) for table in tables.all() if not isinstance(table, OrderedTable)}
     entries, tombstones = tables.kv.ordered.range(), tables.tombstones.ordered.range()
@@ -156,24 +161,23 @@ def freeze(store: Store) -> Iterator[bytes]:
         for peer, peer_tables in sorted(tables.imported.items())
     }
     chunks = tables.chunks.snapshot_record()
-    values = _values_by_type(copies, entries, tombstones, tables.reaped, chunks, preserved, imported)
-    return _encode_pieces(store.index, values)
+    return _values_by_type(copies, entries, tombstones, tables.reaped, chunks, preserved, imported)
 
 
 #: The rows of all tables, by the names of the tables. Each has its own types of keys and rows.
 _Rows = dict[str, dict[Any, Any]]
 #: The values of one type, each with its approximate size in bytes.
-_Values = Iterator[tuple[object, int]]
+Values = Iterator[tuple[object, int]]
 
 
-def _encode_pieces(index: int, kinds: Iterable[tuple[int, _Values]]) -> Iterator[bytes]:
+def _encode_pieces(index: int, kinds: Iterable[tuple[int, Values]]) -> Iterator[bytes]:
     packer = msgpack.Packer(use_bin_type=False, autoreset=False, unicode_errors="surrogateescape")
     pack = packer.pack
     pack({"LastIndex": index})
     count = size = 0
     for type_, values in kinds:
         for value, weight in values:
-            if weight == _PAUSE:
+            if weight == PAUSE:
                 yield b""
                 continue
             pack(type_)
@@ -190,7 +194,7 @@ def _encode_pieces(index: int, kinds: Iterable[tuple[int, _Values]]) -> Iterator
 #: The assumed size of a record that is not a key, in bytes.
 _WEIGHT = 512
 #: Yielded instead of a value when the search for one takes long, so that other work can run.
-_PAUSE = -1
+PAUSE = -1
 #: Rows searched before a pause.
 _ROWS_PER_PAUSE = 5000
 
@@ -203,9 +207,9 @@ def _values_by_type(
     chunks: object,
     preserved: dict[int, list[object]],
     imported: dict[str, _Rows],
-) -> Iterator[tuple[int, _Values]]:
+) -> Iterator[tuple[int, Values]]:
     """The values of each type, in Consul's order, generated lazily."""
-    writers: dict[int, Callable[[], _Values]] = {
+    writers: dict[int, Callable[[], Values]] = {
         Command.REGISTER: lambda: chain.from_iterable(map(_registrations, (rows, *imported.values()))),
         Command.COORDINATE_BATCH_UPDATE: lambda: _coordinates(rows["coordinates"]),
         Command.KVS: lambda: _entries(entries),
@@ -226,46 +230,46 @@ def _values_by_type(
             yield type_, ((value, _WEIGHT) for value in preserved[type_])
 
 
-def _table_values(rows: dict[Any, Record], stored: StoredTable) -> _Values:
+def _table_values(rows: dict[Any, Record], stored: StoredTable) -> Values:
     write: Callable[[Record], object] = coder(stored.record).encode if stored.is_message else to_wire(stored.record)
     for key in sorted(rows):
         yield write(rows[key]), _WEIGHT
 
 
-def _coordinates(rows: dict[tuple[str, str], Coordinate]) -> _Values:
+def _coordinates(rows: dict[tuple[str, str], Coordinate]) -> Values:
     """The snapshot values of network coordinates: each in a list of its own, as in the log."""
     write = to_wire(Coordinate)
     for key in sorted(rows):
         yield [write(rows[key])], _WEIGHT
 
 
-def _entries(entries: Range[DirEntry]) -> _Values:
+def _entries(entries: Range[DirEntry]) -> Values:
     write = to_wire(DirEntry)
     for entry in entries:
         yield write(entry), len(entry.key) + len(entry.value or b"")
 
 
-def _tombstones(tombstones: Range[int], reaped: int) -> _Values:
+def _tombstones(tombstones: Range[int], reaped: int) -> Values:
     write = to_wire(DirEntry)
     for key, index in zip(tombstones.keys(), tombstones, strict=True):
         if index > reaped:
             yield write(DirEntry(key=key, modify_index=index)), len(key)
 
 
-def _config_entries(rows: dict[tuple[str, str], ConfigEntry], unknown: list[object]) -> _Values:
+def _config_entries(rows: dict[tuple[str, str], ConfigEntry], unknown: list[object]) -> Values:
     for key in sorted(rows):
         yield request_content(ConfigEntryRequest(entry=rows[key])), _WEIGHT
     for value in unknown:
         yield value, _WEIGHT
 
 
-def _federation_states(rows: dict[str, FederationState]) -> _Values:
+def _federation_states(rows: dict[str, FederationState]) -> Values:
     write = to_wire(FederationStateRequest)
     for name in sorted(rows):
         yield write(FederationStateRequest(op="upsert", state=rows[name])), _WEIGHT
 
 
-def _indexes(rows: dict[str, int], imported: dict[str, dict[str, int]]) -> _Values:
+def _indexes(rows: dict[str, int], imported: dict[str, dict[str, int]]) -> Values:
     for name in sorted(rows):
         yield {"Key": name, "Value": rows[name]}, len(name)
     for peer, own in imported.items():
@@ -274,7 +278,7 @@ def _indexes(rows: dict[str, int], imported: dict[str, dict[str, int]]) -> _Valu
                 yield {"Key": f"peer.{peer}:{name.removeprefix(PEER)}", "Value": own[name]}, len(name)
 
 
-def _registrations(rows: _Rows) -> _Values:
+def _registrations(rows: _Rows) -> Values:
     """For each node a record without a service, then one for each service and each check."""
     write = to_wire(RegisterRequest)
     services, checks = rows["services"], rows["checks"]
@@ -289,9 +293,9 @@ def _registrations(rows: _Rows) -> _Values:
             yield write(registration_of(node, service=None, check=checks[key, id])), _WEIGHT
 
 
-def _group_by_node(rows: dict[tuple[str, str], object], ids_by_node: dict[str, list[str]]) -> _Values:
+def _group_by_node(rows: dict[tuple[str, str], object], ids_by_node: dict[str, list[str]]) -> Values:
     """The ids of each node's services or checks."""
     for count, (node, id) in enumerate(rows, 1):
         ids_by_node.setdefault(node, []).append(id)
         if not count % _ROWS_PER_PAUSE:
-            yield None, _PAUSE
+            yield None, PAUSE

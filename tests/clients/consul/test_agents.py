@@ -104,6 +104,8 @@ _OURS = frozenset(
         "Operator.FeatureGateSet",
         "Operator.Diagnose",
         "Operator.DismissServer",
+        "Operator.CompareStates",
+        "Operator.StateDigests",
         "Operator.ForgetDatacenter",
         "Operator.GossipKeyRotation",
         "Operator.ListAgents",

@@ -65,7 +65,8 @@ ALWAYS = {
     "operator:write": """
         Agent.ForceLeave ConnectCA.ConfigurationGet ConnectCA.ConfigurationSet ConnectCA.SignIntermediate
         FederationState.Apply Operator.RaftRemovePeerByAddress Operator.RaftRemovePeerByID Operator.TransferLeader
-        Operator.AutopilotSetConfiguration Operator.DismissServer Operator.FeatureGateSet Operator.ConfirmSource""",
+        Operator.AutopilotSetConfiguration Operator.DismissServer Operator.FeatureGateSet Operator.ConfirmSource
+        Operator.CompareStates Operator.StateDigests""",
     "keyring:read": "Operator.GossipKeyRotation",
     "keyring:write": "Operator.RotateGossipKeys Operator.ChangeGossipKeys",
     "mesh:read": "ConfigEntry.ResolvedExportedServices ConfigEntry.ImportedServices",

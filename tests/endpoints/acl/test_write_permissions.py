@@ -42,6 +42,7 @@ NOT_SAMPLED = {
         *("Agent.ServicesHealth", "Agent.Version", "Event.List", "Operator.Diagnose", "Operator.RequestCounts"),
         *("ACL.AuthorizeHere", "ACL.Explain", "Agent.AuthorizeLarge", "UI.MayReadMetrics", "UI.Versions"),
         "Operator.CheckPromotion",
+        "Operator.CompareStates",
         "Operator.Timeline",
         "Agent.RPCMethods",
     ),

@@ -20,6 +20,7 @@ from txconsul.agent.server.datacenter_members import Alone
 from txconsul.agent.server.kv_history import EventRecorder
 from txconsul.agent.server.leader_duties import LeaderDuties
 from txconsul.agent.server.mesh_and_peering import make_mesh
+from txconsul.agent.server.raft_data.state_comparison import StateComparer
 from txconsul.agent.server.raft_samples import RaftSamples
 from txconsul.agent.server.settings import ServerSettings
 from txconsul.agent.server.snapshot_archives import SnapshotArchives
@@ -65,6 +66,7 @@ from txconsul.records.query import Context
 from txconsul.records.raft.log import Configuration
 from txconsul.records.raft.log import Server as RaftServer
 from txconsul.records.raft.status import ServerIdentity
+from txconsul.rpc_api.forwarder import Forwarder
 from txconsul.serf.coordinate import ORIGIN
 from txconsul.serf.server_members import ServerParts
 from txconsul.sized_cache import Budget
@@ -135,7 +137,7 @@ class ServerService(ReportingMultiService, Observer):
         metrics: Metrics | None = None,
         budget: Budget | None = None,
         group: ServerPool | None = None,
-        forwarder: RequestForwarder | None = None,
+        forwarder: Forwarder | None = None,
         query_forwarder: RequestForwarder | None = None,
         leaders: Leaders | None = None,
         other_datacenters: Callable[[], list[str]] = list,
@@ -284,6 +286,9 @@ class ServerService(ReportingMultiService, Observer):
         self.guards: ServerGuards = guards(self.context)
         self.context.secure = self.guards.writer
         self.context.new_check_assignments = partial(stores.configuration.run, _new_check_assignments)
+        self.context.comparisons = comparer = StateComparer(self.context, lan_servers, forwarder)
+        comparer.setServiceParent(self)
+        self.machine.on_comparison = comparer.freeze
         self._new_tokens = NewTokens(self.context)
         self.context.after_primary = {
             method: partial(wait_for_replication, self.context, method) for method in REPLICATED_WRITES
@@ -325,8 +330,13 @@ class ServerService(ReportingMultiService, Observer):
         return self.door.call(method, request, context)
 
     def _risks_promotion(self) -> bool:
-        """Whether this is a read replica without a vote, and not known to have a leader that leaves it so."""
+        """
+        Return whether this is a single server that another cluster has added, or a read replica without a vote that is
+        not known to have a leader which leaves it so.
+        """
         consensus = self.consensus
+        if consensus.refused_leader and len(consensus.configuration.servers) == 1:
+            return True
         if not self._settings.read_replica or self._leaders is None or consensus.has_vote:
             return False
         return not self._leaders.supports_replicas(consensus.leader_address)

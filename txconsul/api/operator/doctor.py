@@ -12,6 +12,7 @@ from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.records.operator.doctor import COUNTED_SECONDS_MAX, Diagnosis, DiagnosisRequest, RequestCountsRequest
 from txconsul.records.operator.promotion import PromotionCheckRequest
+from txconsul.records.operator.state_comparison import CompareStatesRequest
 
 
 def _diagnosis_request(api: API, call: RouteCall, request: Request) -> DiagnosisRequest:
@@ -24,6 +25,10 @@ def _render_datacenters(api: API, call: RouteCall, diagnosis: Diagnosis) -> HTTP
 
 def _promotion_request(api: API, call: RouteCall, request: Request) -> PromotionCheckRequest:
     return PromotionCheckRequest(datacenter=datacenter(api, call.target), token=call.context.token)
+
+
+def _comparison_request(api: API, call: RouteCall, request: Request) -> CompareStatesRequest:
+    return CompareStatesRequest(datacenter=datacenter(api, call.target))
 
 
 def _counts_request(api: API, target: RequestTarget, rest: bytes) -> RequestCountsRequest:
@@ -43,6 +48,7 @@ ROUTES = [
         {"GET": calls(cluster.diagnose_datacenter, _diagnosis_request, _render_datacenters, tenancy=IGNORED)},
     ),
     Route(b"/v1/txconsul/promotion", {"GET": calls(cluster.check_promotion, _promotion_request, tenancy=IGNORED)}),
+    Route(b"/v1/txconsul/verify-state", {"PUT": calls(cluster.compare_states, _comparison_request, tenancy=IGNORED)}),
     Route(
         b"/v1/txconsul/requests",
         {"GET": reads(cluster.request_counts, _counts_request, tenancy=IGNORED, uses_cache_control=False)},

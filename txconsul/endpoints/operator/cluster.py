@@ -42,6 +42,12 @@ from txconsul.records.operator.raft import (
     TransferLeaderRequest,
     TransferLeaderResponse,
 )
+from txconsul.records.operator.state_comparison import (
+    CompareStatesRequest,
+    StateComparison,
+    StateDigests,
+    StateDigestsRequest,
+)
 from txconsul.records.query import Context
 from txconsul.records.raft.log import Server, Suffrage
 from txconsul.records.raft.status import RaftConfigurationResponse, RaftServer
@@ -310,6 +316,24 @@ async def check_promotion(
 ) -> PromotionCheck:
     """What a promotion of this datacenter would lose. A server checks the token without waiting for the primary."""
     return await require_part(server.agent.check_promotion, _STARTING)(request)
+
+
+@server("Operator.CompareStates", CompareStatesRequest, Rule.WRITE, reply=StateComparison)
+async def compare_states(
+    server: ServerContext, request: CompareStatesRequest, authorizer: Authorizer
+) -> StateComparison:
+    """Find the tables that differ between the servers."""
+    authorizer.require("write", "operator")
+    return await server.comparisons.compare(authorizer.secret)
+
+
+@server("Operator.StateDigests", StateDigestsRequest, reply=StateDigests)
+def state_digests(
+    server: ServerContext, request: StateDigestsRequest, authorizer: Authorizer
+) -> Deferred[StateDigests]:
+    """Compute the digests of this server's tables, for the leader's comparison."""
+    authorizer.require("write", "operator")
+    return server.comparisons.digests(request.index)
 
 
 @server("Operator.DismissServer", DismissServerRequest, reply=str)

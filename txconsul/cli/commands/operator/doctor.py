@@ -24,9 +24,22 @@ _RETRYING_MAX = 5
 #: Stands for a space at which a line must not break.
 _JOINED = "\0"
 _OLDER_AGENT = "jobs, failed clients, removed servers, and the details of Consul's servers: this agent is an older one"
+_CANNOT_COMPARE = (
+    "Not compared: this agent, its server or the leader runs Consul or an older txconsul. Ask a newer server "
+    "(-http-addr), and make it the leader: txconsul operator raft transfer-leader -id=ID"
+)
+_REPAIR_STATE = (
+    "Nothing was changed. Make a server with the right data the leader, and save a snapshot. Then replace the servers "
+    'that differ, one at a time: see "Servers have different data" in the troubleshooting guide.'
+)
 
 
-@command(*CLIENT_FLAGS, DATACENTER_FLAG, Flag("detailed", BOOL, "Show all findings and consequences in full."))
+@command(
+    *CLIENT_FLAGS,
+    DATACENTER_FLAG,
+    Flag("detailed", BOOL, "Show all findings and consequences in full."),
+    Flag("verify-state", BOOL, "Check instead that all servers have equal data. Needs a leader and operator:write."),
+)
 def run(call: Call) -> int:
     """
     Usage: txconsul doctor [options]
@@ -41,6 +54,8 @@ def run(call: Call) -> int:
       incomplete. It is 2 if it finds one, and 1 if the agent cannot be asked.
     """
     call.limit_arguments(0)
+    if call.flags["verify-state"]:
+        return _verify_state(call)
     with failing("Error examining the datacenter", ApiError):
         try:
             diagnosis = call.client().call("GET", "/v1/txconsul/diagnosis").fields()
@@ -80,6 +95,32 @@ def run(call: Call) -> int:
     _print_list(call, "Failed at the last attempt, and being retried:", retrying)
     _print_list(call, "Not checked:", notes)
     return TROUBLE if findings else 0
+
+
+def _verify_state(call: Call) -> int:
+    """Let the servers compare their states, print the result, and return the exit status."""
+    call.print("Comparing the states of the servers. This can take a minute.")
+    with failing("Error comparing the states", ApiError):
+        try:
+            comparison = call.client().call("PUT", "/v1/txconsul/verify-state").fields()
+        except StatusError as error:
+            if error.status == 404 or "can't find method" in str(error):
+                raise Failed(_CANNOT_COMPARE) from None
+            raise
+    compared, differences = comparison.get("Compared") or [], comparison.get("Differences") or []
+    for number, difference in enumerate(differences, 1):
+        versions = [f"{', '.join(one['Servers'])} (rows: {one['Rows']})" for one in reversed(difference["Versions"])]
+        text = f"The table {difference['Table']} of {versions[0]} differs from that of {' and of '.join(versions[1:])}."
+        call.print(paragraph(f"{number}. ", text))
+    if differences:
+        call.print(paragraph("", _REPAIR_STATE))
+    elif len(compared) > 1:
+        call.print(paragraph("", f"The states are equal at index {comparison['Index']}: {', '.join(compared)}"))
+    else:
+        call.print("Nothing was compared: that needs two servers.")
+    others = comparison.get("NotCompared") or []
+    _print_list(call, "Not compared:", [f"{one['Server']}: {one['Reason']}" for one in others])
+    return TROUBLE if differences else 0
 
 
 def _untried(probes: Iterable[dict[str, Any]]) -> list[str]:

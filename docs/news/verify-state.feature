@@ -1,0 +1,1 @@
+`txconsul doctor -verify-state` checks that the servers of a datacenter have equal data.
