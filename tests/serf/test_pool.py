@@ -168,6 +168,15 @@ class MemberTests(SerfCase):
         pool.run(40.0)
         self.assertEqual(pool.status("n2"), {MemberStatus.FAILED})
 
+    def test_prunedAsOnlyOther(self) -> None:
+        """The intent is sent even if only its subject can get it."""
+        pool = self.pool(2)
+        pool.run(5.0)
+        (_, node), (name, _) = pool.nodes.items()
+        pool.do(node, lambda: node.force_leave(name, pool.now, prune=True))
+        pool.run(1.0)
+        self.assertEqual(pool.status(name), {MemberStatus.ALIVE})
+
     def test_prunedWithoutHearingIt(self) -> None:
         """A running node that has missed the intent refutes it after a push/pull."""
         pool = self.pool(3)

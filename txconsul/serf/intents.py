@@ -57,17 +57,20 @@ class Intents:
         self.receive_join(intent.node, intent.l_time, now)
         self.queue.queue("", write(intent))
 
-    def broadcast_leave(self, name: str, now: float, *, prune: bool = False, token: object = None) -> None:
+    def broadcast_leave(self, name: str, now: float, *, prune: bool = False, token: object = None) -> bool:
         """
         Announce that this node leaves, or that a failed member has left.
 
         @param prune: whether the member is also forgotten.
         @param token: returned when the message was sent often enough; see L{Broadcasts}.
+        @return: whether it is sent. That is also so if only the member itself can get it, which may refute it.
         """
+        has_others = self.has_others()
         intent = LeaveIntent(l_time=self.clock.next(), node=name, prune=prune)
         self.receive_leave(intent, now)
-        if self.has_others():
+        if has_others:
             self.queue.queue("", write(intent), token)
+        return has_others
 
     def has_others(self) -> bool:
         """Whether there are other members to send to."""

@@ -256,8 +256,8 @@ class SerfNode:
         @param token: L{BroadcastSent} returns it when the others were informed, or if there are none; None if nothing
             waits for that.
         """
-        self._intents.broadcast_leave(name, now, prune=prune, token=token)
-        if token is not None and not self._intents.has_others():
+        is_sent = self._intents.broadcast_leave(name, now, prune=prune, token=token)
+        if token is not None and not is_sent:
             self._emit(BroadcastSent(token))
         self._handle_swim_outputs(now)
 
