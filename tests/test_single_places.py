@@ -29,7 +29,6 @@ SLICE = re.compile(r"^\w*(?:TURN|SLICE|PIECES|BACKGROUND|BUDGET)\w* = 0\.0[01]\d
 #: The modules with a loop of blocking queries, and why they do not use C{follow}.
 OWN_LOOPS = {
     "following": "it is follow",
-    "rpc_api.health_subscriptions": "an error ends the subscriptions",
     "cli": "commands do not load Twisted",
     "client": "it runs without Twisted, and raises errors to its caller",
     "simulation": "its clients check the agent from outside",

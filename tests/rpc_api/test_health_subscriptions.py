@@ -1,4 +1,4 @@
-"""Subscriptions to the health of services: all subscribers get all changes, with one shared query."""
+"""Subscriptions to the health of services: all subscribers get all changes, with one shared watch."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import vectors
 from tests.rpc.grpc_client import Client, framed
+from tests.rpc_api.subscribed_store import SubscribedStore
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.door_context import AgentStatus
@@ -60,10 +61,9 @@ def _short(event: dict[str, Any]) -> Any:
 
 
 class Door:
-    """Replaces the endpoint: queries wait until the test answers them."""
+    """Replaces another datacenter: queries wait until the test answers them."""
 
     def __init__(self) -> None:
-        self.answer: ReadResponse | None = None
         self.waiting: list[Deferred[ReadResponse]] = []
         self.cancelled = 0
         self.asked: list[Any] = []
@@ -72,8 +72,6 @@ class Door:
         """See L{txconsul.interfaces.ICaller}."""
         assert method == "Health.ServiceNodes", method
         self.asked.append(request)
-        if self.answer is not None and self.answer.index > request.options.min_query_index:
-            return self.answer
         self.waiting.append(Deferred(self._cancel))
         return self.waiting[-1]
 
@@ -86,13 +84,6 @@ class Door:
     def _cancel(self, _: object) -> None:
         self.cancelled += 1
 
-    def change(self, index: int, *rows: CheckServiceNode) -> None:
-        """Set the current instances."""
-        self.answer = ReadResponse(index=index, value=rows)
-        waiting, self.waiting = self.waiting, []
-        for one in waiting:
-            one.callback(self.answer)
-
 
 class SubscribingTests(SynchronousTestCase):
     """Clients of one server."""
@@ -100,7 +91,7 @@ class SubscribingTests(SynchronousTestCase):
     def setUp(self) -> None:
         """Create two instances."""
         self.door = Door()
-        self.door.change(5, instance("a"), instance("b"))
+        self.store = SubscribedStore(5, instance("a"), instance("b"))
         self.clock = Clock()
         self.server: Any = SimpleNamespace(
             clock=self.clock,
@@ -108,6 +99,7 @@ class SubscribingTests(SynchronousTestCase):
             authorizer=lambda token: ALLOW_ALL,
             hold_timeout=7.0,
             closing=False,
+            store=self.store,
         )
         self.subscribing = HealthSubscriptions(self.door, self.server)
         self.client = Client(self.subscribing.methods)
@@ -131,11 +123,11 @@ class SubscribingTests(SynchronousTestCase):
         """First all instances are sent, then new, changed and removed ones."""
         number = self.subscribe()
         self.assertEqual(self.news(number), ["a:80", "b:80", ("EndOfSnapshot", 5)])
-        self.door.change(6, instance("a"), instance("b"), instance("c"))
+        self.store.change(6, instance("a"), instance("b"), instance("c"))
         self.assertEqual(self.news(number), ["c:80"])
-        self.door.change(7, instance("a", 81), instance("c"))
+        self.store.change(7, instance("a", 81), instance("c"))
         self.assertEqual(self.news(number), [["-b", "a:81"]])
-        self.door.change(8, instance("a", 81), instance("c"))
+        self.store.change(8, instance("a", 81), instance("c"))
         self.assertEqual(self.news(number), [])
 
     @given(st.lists(st.dictionaries(st.integers(0, 11), st.integers(1, 2), max_size=3), max_size=8))
@@ -149,7 +141,7 @@ class SubscribingTests(SynchronousTestCase):
             for node, action in step.items():
                 if action == 1 or ports.pop(node, None) is None:
                     ports[node] = index
-            self.door.change(index, *(instance(f"n{node}", ports[node]) for node in sorted(ports)))
+            self.store.change(index, *(instance(f"n{node}", ports[node]) for node in sorted(ports)))
             if index == 6:
                 number = self.subscribe()
             for message in self.news(number):
@@ -161,22 +153,22 @@ class SubscribingTests(SynchronousTestCase):
             self.assertEqual(known, {f"n{node}": str(port) for node, port in ports.items()})
 
     def test_shared(self) -> None:
-        """All subscribers of a service share one query, which ends with the last of them."""
+        """All subscribers of a service share one watch, which ends with the last of them."""
         numbers = [self.subscribe() for _ in range(5)]
-        self.assertEqual((len(self.door.waiting), len(self.subscribing)), (1, 1))
-        self.door.change(6, instance("a"))
+        self.assertEqual((self.store.catalog.check_service_nodes.call_count, len(self.subscribing)), (1, 1))
+        self.store.change(6, instance("a"))
         for number in numbers:
             self.assertEqual(self.news(number)[-1], "-b")
             self.client.reset(number)
-        self.assertEqual((self.door.cancelled, len(self.subscribing)), (1, 0))
+        self.assertEqual((bool(self.store.watches), len(self.subscribing)), (False, 0))
 
     def test_slowReader(self) -> None:
         """A slow subscriber gets the differences from its last message."""
         self.client.taking = False
-        self.door.change(6, *(instance(f"n{number}") for number in range(2000)))
+        self.store.change(6, *(instance(f"n{number}") for number in range(2000)))
         number = self.subscribe()
-        self.door.change(7, instance("x"))
-        self.door.change(8, instance("x"), instance("y"))
+        self.store.change(7, instance("x"))
+        self.store.change(8, instance("x"), instance("y"))
         self.client.taking = True
         self.client.take(number, 65_535)
         news = self.news(number)
@@ -193,13 +185,13 @@ class SubscribingTests(SynchronousTestCase):
         self.assertEqual(self.news(first)[-1], ("EndOfSnapshot", 5))
         self.assertEqual(self.news(current), [])
         self.assertEqual(self.news(outdated), [("NewSnapshotToFollow",), "a:80", "b:80", ("EndOfSnapshot", 5)])
-        self.door.change(6, instance("a"))
+        self.store.change(6, instance("a"))
         self.assertEqual(self.news(current), ["-b"])
 
     def test_replaced(self) -> None:
         """After a restored snapshot, all clients must subscribe again."""
         number = self.subscribe()
-        self.door.change(2, instance("z"))
+        self.store.change(2, instance("z"))
         self.news(number)
         headers = self.client.ended[number]
         self.assertEqual((headers["grpc-status"], headers["grpc-message"]), ("10", Reset.text))
@@ -222,8 +214,7 @@ class SubscribingTests(SynchronousTestCase):
 
     def test_noLeader(self) -> None:
         """Without a leader, clients get an error and use another server."""
-        self.door.answer = None
-        number = self.subscribe()
+        number = self.subscribe(Datacenter="dc2")
         self.assertEqual(self.news(number), [])
         self.door.waiting.pop().errback(NoLeader())
         self.news(number)
@@ -235,7 +226,7 @@ class SubscribingTests(SynchronousTestCase):
         self.server.status = self.server.status._replace(caught_up=False)
         number = self.subscribe()
         self.clock.advance(1)
-        self.assertEqual((self.news(number), self.door.asked), ([], []))
+        self.assertEqual((self.news(number), self.store.catalog.mock_calls), ([], []))
         self.server.status = self.server.status._replace(caught_up=True)
         self.clock.advance(1)
         self.assertEqual(self.news(number), ["a:80", "b:80", ("EndOfSnapshot", 5)])
@@ -243,7 +234,7 @@ class SubscribingTests(SynchronousTestCase):
     def test_notEncodable(self) -> None:
         """An instance that protobuf cannot represent ends the subscription, so that the client does not miss it."""
         number = self.subscribe()
-        self.door.change(6, instance("a", 1 << 40))
+        self.store.change(6, instance("a", 1 << 40))
         self.news(number)
         self.assertEqual((self.client.ended[number]["grpc-status"], len(self.subscribing)), ("13", 0))
 
@@ -252,21 +243,42 @@ class SubscribingTests(SynchronousTestCase):
         self.patch(subscribe_events, "BATCH_BYTES_MAX", 200)
         number = self.subscribe()
         self.news(number)
-        self.door.change(6, instance("a"), *(instance(f"n{count}") for count in range(20)))
+        self.store.change(6, instance("a"), *(instance(f"n{count}") for count in range(20)))
         messages = self.news(number)
         self.assertGreater(len(messages), 3)
         flat = [one for message in messages for one in (message if isinstance(message, list) else [message])]
         self.assertEqual(flat, ["-b", *(f"n{count}:80" for count in range(20))])
 
     def test_whatIsAsked(self) -> None:
-        """Each kind of subscription has its own query, also in the format of older clients."""
+        """Each kind of subscription has its own read, also in the format of older clients."""
         self.subscribe(Topic=2, Datacenter="dc2")
         request: Any = MESSAGES["SubscribeRequest"]
         self.client.ask(PATH, framed(request(Topic=1, Key="old").SerializeToString()))
         self.clock.advance(0)
-        mesh, old = self.door.asked[0], self.door.asked[-1]
+        (mesh,) = self.door.asked
         self.assertEqual((mesh.service_name, mesh.connect, mesh.datacenter), ("web", True, "dc2"))
-        self.assertEqual((old.service_name, old.connect, old.options.allow_stale), ("old", False, True))
+        self.store.catalog.check_service_nodes.assert_called_once_with("old", ())
+
+    def test_otherDatacenter(self) -> None:
+        """One blocking query follows another, until the last subscriber leaves."""
+        number = self.subscribe(Datacenter="dc2")
+        for index, expected in ((5, ["a:5", ("EndOfSnapshot", 5)]), (6, ["a:6"])):
+            self.door.waiting.pop().callback(ReadResponse(index, [instance("a", index)]))
+            self.assertEqual(self.news(number), expected)
+        self.client.reset(number)
+        self.assertEqual([request.options.min_query_index for request in self.door.asked], [0, 5, 6])
+        self.assertEqual(self.door.cancelled, 1)
+
+    def test_unavailable(self) -> None:
+        """Subscriptions end if the server stops, or does not catch up in time."""
+        for closing in (True, False):
+            self.setUp()
+            number = self.subscribe()
+            self.server.closing, self.server.status = closing, self.server.status._replace(caught_up=closing)
+            self.store.watches.wake_all()
+            self.clock.pump([0.2] * 40)
+            self.news(number)
+            self.assertEqual(self.client.ended[number]["grpc-status"], "14")
 
     def test_refused(self) -> None:
         """Other topics, and requests without a name, are refused with a reason."""

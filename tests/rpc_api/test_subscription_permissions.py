@@ -3,15 +3,14 @@
 from types import SimpleNamespace
 from unittest.mock import Mock
 
-from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.acl.permitted import permitted
 from tests.rpc.grpc_client import Client, framed
+from tests.rpc_api.subscribed_store import SubscribedStore
 from txconsul.door.authorizer import ALLOW_ALL
 from txconsul.door.door_context import AgentStatus
-from txconsul.door.read_responses import ReadResponse
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.services import NodeService
 from txconsul.rpc_api.health_subscriptions import CHECK_SECONDS, HealthSubscriptions
@@ -33,9 +32,6 @@ class PermissionTests(SynchronousTestCase):
     """
 
     def subscribe(self, token, topic=HEALTH):
-        def call(method, request, context):
-            return Deferred() if request.options.min_query_index else ReadResponse(index=5, value=INSTANCES)
-
         self.token, self.clock = token, Clock()
         server = SimpleNamespace(
             clock=self.clock,
@@ -43,8 +39,9 @@ class PermissionTests(SynchronousTestCase):
             authorizer=lambda secret: self.token,
             hold_timeout=7.0,
             closing=False,
+            store=SubscribedStore(5, *INSTANCES),
         )
-        methods = HealthSubscriptions(Mock(call=call), server).methods
+        methods = HealthSubscriptions(Mock(), server).methods
         self.client = Client(methods)
         request = MESSAGES["SubscribeRequest"](Topic=topic, NamedSubject={"Key": "web"})
         self.stream = self.client.ask(PATH, framed(request.SerializeToString()))

@@ -1,7 +1,7 @@
 """
 Subscriptions to the health of services, which client agents use to keep their caches up to date.
 
-All subscribers of a service share one blocking query, whatever their tokens. Each gets the changes since its last
+All subscribers of a service share one watch of the state, whatever their tokens. Each gets the changes since its last
 message, filtered by the present permissions of its token. A slow subscriber gets fewer messages, and nothing is
 buffered for it. The query for another datacenter is forwarded with a token, so only its subscribers share it.
 
@@ -11,27 +11,28 @@ Source: docs/internals/wire/rpc.md, section 8.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import chain
-from typing import Protocol
+from typing import Any, Protocol, cast
 
-import msgspec
-from twisted.internet.defer import Deferred
-from twisted.internet.interfaces import IDelayedCall
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from txconsul.codec.gomsgpack import BadMessage
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenUnresolved
-from txconsul.door.door_context import DoorContext
 from txconsul.door.long_reads import STEP_ROWS, in_steps
+from txconsul.door.method_registry import METHODS, Read
 from txconsul.door.rate_limits import SUBSCRIBE
 from txconsul.door.read_responses import ReadResponse
+from txconsul.door.server_context import ServerContext
 from txconsul.driver import Alarm, FairQueue
 from txconsul.endpoints.catalog import reads as catalog
 from txconsul.errors import BadRequest, NoLeader, PermissionDenied, TxconsulError, Unavailable
 from txconsul.grpc.server import Aborted, Serve, ServerCall
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
-from txconsul.records.query import ITSELF, Context, FromAddress, QueryOptions
+from txconsul.records.query import Context, FromAddress, QueryOptions
 from txconsul.rpc_api import subscribe_events as events
 from txconsul.rpc_api.service_versions import Version
 from txconsul.steps import Steps
@@ -45,6 +46,7 @@ LEADERLESS_SECONDS = 15.0
 #: Seconds between two looks whether a server that has just started has caught up.
 CATCH_UP_SECONDS = 0.2
 
+_HEALTH = cast("Read[Any]", METHODS[catalog.health_service_nodes.name])
 _Response = ReadResponse[Sequence[CheckServiceNode]]
 #: The request, and its token if it is forwarded.
 _ServiceKey = tuple[ServiceSpecificRequest, str | None]
@@ -73,12 +75,12 @@ class HealthSubscriptions:
     """
     The subscriptions at one server.
 
-    @ivar door: handles the queries.
+    @ivar door: forwards the queries for other datacenters.
     @ivar services: those with subscribers.
     @ivar jobs: runs the work of all services.
     """
 
-    def __init__(self, door: WatchedDoor, server: DoorContext) -> None:
+    def __init__(self, door: WatchedDoor, server: ServerContext) -> None:
         self.door = door
         self.server = server
         self.services: dict[_ServiceKey, _Service] = {}
@@ -210,7 +212,7 @@ class _Token:
         self._authorizer: Authorizer | None = None
         self._is_outdated = False
 
-    def resolve(self, server: DoorContext) -> Authorizer:
+    def resolve(self, server: ServerContext) -> Authorizer:
         """
         Return the present permissions.
 
@@ -223,7 +225,7 @@ class _Token:
             self.reads_nodes = authorizer.decision is None or authorizer.decision.may_every("read", "node")
         return authorizer
 
-    def has_changed(self, server: DoorContext) -> bool:
+    def has_changed(self, server: ServerContext) -> bool:
         """Whether the permissions have changed since the last call, or cannot be resolved now."""
         if self._authorizer is None:  # nothing was sent by them
             return False
@@ -255,8 +257,10 @@ class _Service:
         self._due: list[_Subscriber] = []
         self._response: _Response | None = None
         self._is_working = False
-        self._waiting: Deferred[_Response] | IDelayedCall | None = None
-        self._index = 0
+        self._is_open = True
+        #: Cancels the wait for a change; None if the instances must be read.
+        self._stop_waiting: Callable[[], object] | None = None
+        self._held_seconds = 0.0
         self._version = Version()
         #: By permissions: the number of a version, and its part that they may read.
         self._parts: dict[object, tuple[int, Version]] = {}
@@ -267,7 +271,7 @@ class _Service:
         self.update(subscriber)
 
     def remove(self, subscriber: _Subscriber) -> None:
-        """Remove a subscriber. The query ends with the last one."""
+        """Remove a subscriber. The watch ends with the last one."""
         del self._subscribers[subscriber]
         if not self._subscribers:
             self._close()
@@ -279,64 +283,52 @@ class _Service:
             self._due.append(subscriber)
             self._start_work()
 
-    # ---- the query ----
-
-    @property
-    def _is_open(self) -> bool:
-        return self.subscriptions.services.get(self._key) is self
+    # ---- the instances ----
 
     def _close(self) -> None:
         if self._is_open:
             del self.subscriptions.services[self._key]
-        self._due = []
-        waiting, self._waiting = self._waiting, None
-        if waiting is not None:
-            waiting.cancel()
+        self._is_open, self._due = False, []
+        stop, self._stop_waiting = self._stop_waiting, None
+        if stop is not None:
+            stop()
 
-    def _watch(self, started: float | None = None) -> None:
-        """Query the service, and repeat this for each change. Unlike C{follow}, an error ends it: subscribers retry."""
-        (request, token), clock = self._key, self._server.clock
-        self._waiting = None
-        if self.is_local and not self._server.status.caught_up:  # the query would be forwarded, without a token
-            started = clock.seconds() if started is None else started
-            if clock.seconds() < started + self._server.hold_timeout and not self._server.closing:
-                self._waiting = clock.callLater(CATCH_UP_SECONDS, self._watch, started)
-            else:
-                self._fail(NoLeader())
+    def _read_state(self) -> Steps[None]:
+        """Make a version from this server's state, and watch for the next change."""
+        request, server, store = self._key[0], self._server, self._server.store
+        if server.closing:
+            raise Unavailable("the server stops")
+        if not server.status.caught_up:
+            if self._held_seconds >= server.hold_timeout:
+                raise NoLeader()
+            self._held_seconds += CATCH_UP_SECONDS
+            self._stop_waiting = server.clock.callLater(CATCH_UP_SECONDS, self._on_change).cancel
             return
-        context = ITSELF if token is None else Context(token=token, source="subscription")
-        while self._waiting is None and self._is_open:
-            options = QueryOptions(allow_stale=True, min_query_index=self._index)
-            query = msgspec.structs.replace(request, options=options)
-            try:
-                response = self.subscriptions.door.call(catalog.health_service_nodes.name, query, context)
-            except Exception as error:
-                self._fail(error)
-                return
-            if isinstance(response, Deferred):
-                self._waiting = response
-                response.addCallbacks(self._on_response, self._on_failure)
-                return
-            if response.index == self._index:  # the query returned without waiting
-                self._fail(Unavailable("the server stops"))
-                return
-            self._take(response)
+        self._held_seconds = 0.0
+        wait = store.watches.wait(_HEALTH.watch_keys(store, request), self._on_change)
+        self._stop_waiting = partial(store.watches.cancel, wait)
+        reading: Any = catalog.health_service_nodes(_HEALTH.source(store, request), request, ALLOW_ALL)
+        index, instances = yield from reading
+        yield from self._change_version(index or 1, instances, False)
 
-    def _on_response(self, response: _Response) -> None:
-        self._waiting = None
-        self._take(response)
-        self._watch()
+    def _query_datacenter(self, token: str) -> Steps[None]:
+        """Make a version from the last response of the other datacenter, and send the next blocking query."""
+        response, self._response = self._response, None
+        options = QueryOptions(allow_stale=True, min_query_index=response.index if response else 0)
+        request, context = replace(self._key[0], options=options), Context(token=token, source="subscription")
+        query: Deferred[Any] = maybeDeferred(self.subscriptions.door.call, _HEALTH.name, request, context)
+        self._stop_waiting = query.cancel
+        query.addCallbacks(self._on_change, self._on_failure)
+        if response is not None:
+            yield from self._change_version(response.index, response.value, response.hidden)
 
-    def _take(self, response: _Response) -> None:
-        if response.index < self._index:
-            self._fail(Reset())
-            return
-        self._index, self._response = response.index, response
+    def _on_change(self, response: _Response | None = None) -> None:
+        self._stop_waiting, self._response = None, response
         self._start_work()
 
     def _on_failure(self, reason: Failure) -> None:
         if self._is_open:
-            self._waiting = None
+            self._stop_waiting = None
             self._fail(reason.value or Unavailable())
 
     def _fail(self, error: BaseException) -> None:
@@ -360,14 +352,15 @@ class _Service:
             self.subscriptions.jobs.run_steps(self._work())
 
     def _work(self) -> Steps[None]:
-        """Handle responses and subscribers until none is left. Only this changes the version."""
+        """Handle changes and subscribers until none is left. Only this changes the version."""
         try:
-            if not self._index and self._waiting is None and (yield from self._has_valid_token()):
-                self._watch()
-            while self._is_open and (self._response is not None or (self._due and self._version.index)):
-                response, self._response = self._response, None
-                if response is not None:
-                    yield from self._change_version(response)
+            is_wanted = self._version.index or (yield from self._has_valid_token())
+            while is_wanted and self._is_open and (self._stop_waiting is None or (self._due and self._version.index)):
+                if self._stop_waiting is None:
+                    token = self._key[1]
+                    yield from self._read_state() if token is None else self._query_datacenter(token)
+                if not self._version.index:
+                    continue
                 due, self._due = self._due, []
                 for subscriber in due:
                     subscriber.is_due = False
@@ -378,10 +371,13 @@ class _Service:
             self._fail(error)
         self._is_working = False
 
-    def _change_version(self, response: _Response) -> Steps[None]:
+    def _change_version(self, index: int, instances: Sequence[CheckServiceNode], is_filtered: bool) -> Steps[None]:
+        """Make a version of the instances, and update each subscriber."""
         before = self._version
+        if index < before.index:
+            raise Reset()
         try:
-            version = yield from before.with_instances(response.index, response.value, response.hidden)
+            version = yield from before.with_instances(index, instances, is_filtered)
         except ValueError as error:
             raise TxconsulError(f"an instance cannot be encoded: {error}") from None
         if version is before:
@@ -394,7 +390,7 @@ class _Service:
                 yield
 
     def _has_valid_token(self) -> Steps[bool]:
-        """Whether the query is worth starting. Subscribers with unknown tokens cause no work."""
+        """Whether the service is worth reading. Subscribers with unknown tokens cause no work."""
         while self._due and self._is_open:
             subscriber = self._due.pop()
             subscriber.is_due = False
