@@ -164,19 +164,8 @@ def _encode_batch(index: int, events: list[bytes]) -> bytes:
 # ---- at a client agent ----
 
 
-class Update(NamedTuple):
-    """
-    A new, changed or removed instance.
-
-    @ivar node: the name of its node; C{id} is that of its service.
-    @ivar instance: None if it was removed.
-    @ivar size: of its encoding.
-    """
-
-    node: str
-    id: str
-    instance: CheckServiceNode | None
-    size: int
+#: The name of a node, the ID of a service, the instance or None if it was removed, and the bytes of its encoding.
+Update = tuple[str, str, CheckServiceNode | None, int]
 
 
 class SubscribeEvent(NamedTuple):
@@ -228,8 +217,8 @@ def _decode_update(event: Any) -> Update:
     if not (message.HasField("Node") and message.HasField("Service")):
         raise BadMessage("an event has no instance")
     if event.ServiceHealth.Op == _DEREGISTER:
-        return Update(message.Node.Node, message.Service.ID, None, 0)
+        return message.Node.Node, message.Service.ID, None, 0
     try:
-        return Update(message.Node.Node, message.Service.ID, _read(message), message.ByteSize())
+        return message.Node.Node, message.Service.ID, _read(message), message.ByteSize()
     except (OverflowError, ValueError) as error:
         raise BadMessage(f"invalid protobuf message: {error}") from None

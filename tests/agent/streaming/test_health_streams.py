@@ -11,8 +11,9 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
-from txconsul.agent.streaming import connections, health_streams, selection, subscription
+from txconsul.agent.streaming import health_streams, selection, subscription
 from txconsul.agent.streaming.health_streams import IDLE_SECONDS, HealthStreams
+from txconsul.api import responses
 from txconsul.grpc.channel import Channel, StreamingCall
 from txconsul.grpc.server import ServerCall, _Connection
 from txconsul.rpc_api import service_versions, subscribe_events
@@ -174,6 +175,15 @@ class ReadTests(StreamsTestCase):
                     expected = self.cluster["server1"].ask("GET", f"/v1/health/{path}?{target}")
                     self.assertEqual((streamed.json(), index_of(streamed)), (expected.json(), index_of(expected)))
                     self.assertEqual(backend(streamed), "streaming")
+
+    def test_sharedWithCache(self) -> None:
+        """A change is rendered once for watches and the cache."""
+        self.start()
+        waiting = [self.watch(), self.watch("cached")]
+        rendered = self.count_calls(responses, "_converted_json")
+        self.register("c")
+        self.assertEqual([self.outcome(one)[0] for one in waiting], [["a", "b", "c"]] * 2)
+        self.assertEqual(len(rendered), 1)
 
     def test_badFilter(self) -> None:
         """A filter that is not valid gets the server's error, and does not disturb other requests."""
@@ -471,18 +481,13 @@ class PermissionTests(StreamsTestCase):
             self.cluster.advance(1)
 
     def test_splitChange(self) -> None:
-        """A change that takes several messages is visible at once, also from a server without summaries."""
+        """A change that takes several messages is visible at once."""
         self.patch(service_versions, "BATCH_BYTES", 400)
-        self.patch(subscribe_events, "BATCH_BYTES_MAX", 400)
-        self.patch(connections.Connections, "batch_bytes_max", 400)
         self.patch(subscription, "INBOX_BYTES_MAX", 1)
-        for name in ("x", "y"):
-            waiting = self.watch(f"filter=Service.Port=={ord(name)}")
-            services = [{"ID": f"{name}{number}", "Service": "web", "Port": ord(name)} for number in range(20)]
-            self.put("txn", [{"Service": {"Verb": "set", "Node": "a", "Service": one}} for one in services])
-            self.assertEqual(self.outcome(waiting), (["a"] * 20, "streaming"))
-            self.without_summaries()
-            self.cluster.advance(2 * IDLE_SECONDS + 1)
+        waiting = self.watch("filter=Service.Port==81")
+        services = [{"ID": f"x{number}", "Service": "web", "Port": 81} for number in range(20)]
+        self.put("txn", [{"Service": {"Verb": "set", "Node": "a", "Service": one}} for one in services])
+        self.assertEqual(self.outcome(waiting), (["a"] * 20, "streaming"))
 
     def test_unknownToken(self) -> None:
         """An unknown token is refused before the server reads the service."""

@@ -385,7 +385,9 @@ class AgentCache:
 
     def _with_view(self, entry: CacheEntry, response: ReadResponse[object]) -> tuple[ReadResponse[object], int]:
         """Return a response as it is cached, and its size."""
-        view, size = None, _value_size(response)
+        if response.streamed:  # its instances and their JSON count for the subscription, whose watches share them
+            return response, 0
+        view, size = None, memory_size(response.value) if response.view is None else response.view.size
         if isinstance(response.value, Sized):
             # Its renderings are shared, and dropped with it.
             view = View(response.value, partial(self._on_growth, ref(entry)), self._budget)
@@ -417,7 +419,9 @@ class AgentCache:
             self.on_unavailable(getattr(fetch.entry.request[1], "datacenter", ""))
         last = fetch.entry.value
         if isinstance(last, ReadResponse) and last.streamed and not fetch.entry.failures:  # its subscription has ended
-            self._core.on_growth(fetch.entry, last, memory_size(last.value))
+            assert last.view is not None
+            last.view.on_growth = partial(self._on_growth, ref(fetch.entry))
+            self._core.on_growth(fetch.entry, last, memory_size(last.value) + last.view.size)
         self._core.on_fetch_failed(
             fetch.entry, fetch.number, error, is_refusal(error, fetch.entry), self._clock.seconds()
         )
@@ -468,13 +472,6 @@ class _Watcher:
             self._core.unwatch(key, self)
         if self.stop_uncached is not None:
             self.stop_uncached()
-
-
-def _value_size(response: ReadResponse[object]) -> int:
-    """The bytes of a response. Streamed instances count for their subscription, which lasts as long as the entry."""
-    if response.streamed:
-        return 0
-    return memory_size(response.value) if response.view is None else response.view.size
 
 
 def _has_default_age(kind: CachedType, options: QueryOptions) -> bool:

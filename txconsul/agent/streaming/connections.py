@@ -37,11 +37,10 @@ class Connections:
     """
     Starts subscriptions at the servers that the router prefers.
 
-    @cvar decode_event: see L{txconsul.rpc_api.subscribe_events}; C{batch_bytes_max} likewise.
+    @cvar decode_event: see L{txconsul.rpc_api.subscribe_events}.
     """
 
     decode_event = staticmethod(events.decode_event)
-    batch_bytes_max = events.BATCH_BYTES_MAX
 
     def __init__(self, router: Router, dialer: Dialer, clock: IReactorTime, metrics: Metrics) -> None:
         self._router = router

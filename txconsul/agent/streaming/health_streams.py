@@ -133,7 +133,7 @@ class HealthStreams(Service):
             if (is_cache or request.options.min_query_index > 0) and may_stream(request):
                 subscription = self._subscription(request, context.token)
                 if subscription is not None:
-                    return subscription.read(request, context, self._wait_seconds(request), is_cache)
+                    return subscription.read(request, context, self._wait_seconds(request))
         return self._forwarder.send(where, method, request, context)
 
     def on_event(self, pool: GossipPool, event: Event) -> None:

@@ -43,12 +43,11 @@ class StreamedInstances:
         self._changes: dict[Key, SizedInstance | None] = {}
         #: In a snapshot: the keys that it had so far.
         self._seen: set[Key] = set()
-        self._last: SubscribeEvent | None = None
 
     def restart(self, source: object) -> None:
         """A new call starts. The rows stay until its snapshot is complete."""
         self.source, self.in_snapshot = source, True
-        self._changes, self._seen, self._last = {}, set(), None
+        self._changes, self._seen = {}, set()
 
     def add(self, event: SubscribeEvent) -> Steps[None]:
         """
@@ -76,13 +75,11 @@ class StreamedInstances:
                 yield
         if event.ends_snapshot or event.summary is not None:  # a summary alone says that no snapshot is needed
             self.in_snapshot, self._seen = False, set()
-        self._last = event
 
-    def commit(self) -> Steps[list[Key]]:
+    def commit(self, last: SubscribeEvent) -> Steps[list[Key]]:
         """Make the added events visible, and return the keys that have changed. Do not read the rows meanwhile."""
-        assert self._last is not None
         changes, self._changes = self._changes, {}
-        self.index, self.summary = self._last.raft_index or 1, self._last.summary
+        self.index, self.summary = last.raft_index or 1, last.summary
         for keys in in_steps(changes):
             for key in keys:
                 before, row = self.rows.pop(key, None), changes[key]

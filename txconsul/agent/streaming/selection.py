@@ -11,6 +11,7 @@ from weakref import ref
 
 from msgspec import Struct
 
+from txconsul.codec.json_pieces import PIECE_BYTES
 from txconsul.door import long_reads
 from txconsul.door.cached_reads import request_bytes
 from txconsul.door.read_responses import View
@@ -79,11 +80,12 @@ class Selection:
         else:
             self._changed = None
 
-    def apply_changes(self, rows: Mapping[Key, SizedInstance]) -> Steps[None]:
+    def apply_changes(self, rows: Mapping[Key, SizedInstance], size: int) -> Steps[None]:
         """
         Set L{view}.
 
         @param rows: all instances. They must not change during the steps.
+        @param size: their bytes.
         @raise TooCostly: the filter takes too long.
         """
         changed, self._changed = self._changed, None
@@ -108,6 +110,7 @@ class Selection:
                 yield
         if self._last_view is None:
             self._last_view = View(self._instances.copy(), partial(_on_view_growth, ref(self)), self._budget)
+            self._last_view.is_short = size <= PIECE_BYTES
             self._on_growth(self._last_view.size)
         self.view, self._changed = self._last_view, []
 

@@ -41,14 +41,13 @@ from txconsul.steps import Steps
 if TYPE_CHECKING:
     from txconsul.agent.streaming.connections import Connections
     from txconsul.grpc.channel import StreamingCall
+    from txconsul.rpc_api.subscribe_events import SubscribeEvent
 
 #: A call is replaced after this many seconds, or up to twice as many, if the router prefers another server by then.
 #: Without summaries it is replaced anyway, so that the server resolves the token again.
 RENEWAL_SECONDS = 300.0
 #: Seconds that a request whose time is up still waits for a snapshot.
 SNAPSHOT_SECONDS = 3.0
-#: An earlier release splits a large change, and does not say so. Its next part is expected for this many seconds.
-NEXT_PART_SECONDS = 0.5
 #: The most selections without waiting requests. The least recently used ones are removed.
 IDLE_SELECTIONS_MAX = 16
 #: The most selections. Requests that need another one are sent as blocking queries.
@@ -92,14 +91,15 @@ class _Group:
     """
     The requests that select the same instances.
 
-    @ivar is_unseen: the instances may differ from those that clients have got with the same index.
+    @ivar seen_by: who has got the instances since they last changed without a higher index: True for the cache, False
+        for other requests. The cache may have older ones when the group is new.
     """
 
-    __slots__ = ("is_unseen", "selection", "waiters")
+    __slots__ = ("seen_by", "selection", "waiters")
 
-    def __init__(self, selection: Selection, is_unseen: bool) -> None:
+    def __init__(self, selection: Selection) -> None:
         self.selection = selection
-        self.is_unseen = is_unseen
+        self.seen_by = {False}
         self.waiters: dict[_Waiter, None] = {}
 
 
@@ -111,7 +111,7 @@ class _Waiter:
     @ivar query: the blocking query that it was sent as.
     """
 
-    __slots__ = ("context", "group", "is_late", "query", "request", "response", "timer")
+    __slots__ = ("context", "group", "is_cache", "is_late", "query", "request", "response", "timer")
 
     response: Deferred[Response]
     timer: IDelayedCall
@@ -120,6 +120,7 @@ class _Waiter:
         self.group = group
         self.request = request
         self.context = context
+        self.is_cache = context.source == CACHE_SOURCE
         self.is_late = False
         self.query: Deferred[Response] | None = None
 
@@ -158,29 +159,24 @@ class Subscription:
         self._is_current = False
         self._is_closed = False
 
-        #: Received messages; None ends the wait for the next part of a change.
-        self._inbox: deque[bytes | None] = deque()
+        self._inbox: deque[bytes] = deque()
         self._inbox_bytes = 0
         self._inbox_drained: Deferred[None] | None = None
-        self._next_part: IDelayedCall | None = None
         #: The requests to respond to, each with whether the server has just sent the instances.
         self._due: deque[tuple[_Waiter, bool]] = deque()
         self._is_working = False
 
     # ---- requests ----
 
-    def read(
-        self, request: ServiceSpecificRequest, context: Context, seconds: float, is_cached: bool
-    ) -> Deferred[Response]:
+    def read(self, request: ServiceSpecificRequest, context: Context, seconds: float) -> Deferred[Response]:
         """
         Respond when the index is above that of the request, or after some seconds.
 
-        @param is_cached: the caller keeps the result, so it must also learn of changes that leave the index as it is.
         @raise BadExpression: the request's filter is not valid.
         """
         self.waiting += 1  # it must not be evicted to make room for the new group
         try:
-            group = self._group(request, is_cached)
+            group = self._group(request)
         finally:
             self.waiting -= 1
         if group is None:
@@ -199,8 +195,8 @@ class Subscription:
                 self._respond(waiter, False)
         return waiter.response
 
-    def _group(self, request: ServiceSpecificRequest, is_cached: bool) -> _Group | None:
-        key = (selection_key(request), is_cached)
+    def _group(self, request: ServiceSpecificRequest) -> _Group | None:
+        key = selection_key(request)
         group = self._groups.pop(key, None)
         if group is None:
             idle = [other for other, known in self._groups.items() if not known.waiters]
@@ -210,14 +206,15 @@ class Subscription:
                 self._on_growth(-selection.size)
             if len(self._groups) >= SELECTIONS_MAX:
                 return None
-            group = _Group(Selection(request, self._on_growth, self._shared.budget), is_cached)
+            group = _Group(Selection(request, self._on_growth, self._shared.budget))
             self._on_growth(group.selection.size)
         self._groups[key] = group
         return group
 
     def _is_due(self, waiter: _Waiter) -> bool:
         min_index = waiter.request.options.min_query_index
-        return waiter.is_late or waiter.group.is_unseen or max(self._instances.index, self._highest_index) > min_index
+        is_unseen = waiter.is_cache not in waiter.group.seen_by
+        return waiter.is_late or is_unseen or max(self._instances.index, self._highest_index) > min_index
 
     def _on_timeout(self, waiter: _Waiter) -> None:
         if waiter.is_late:
@@ -233,7 +230,7 @@ class Subscription:
         self._remove(waiter)
         if waiter.query is not None:
             waiter.query.cancel()
-        if waiter.context.source == CACHE_SOURCE and not self.waiting:  # the entry that needed it was removed
+        if waiter.is_cache and not self.waiting:  # the entry that needed it was removed
             self.close()
 
     def _remove(self, waiter: _Waiter) -> None:
@@ -252,7 +249,7 @@ class Subscription:
         @param is_fresh: the server has just sent a change, so it has checked the token.
         """
         index, options = self._instances.index, waiter.request.options
-        waiter.group.is_unseen = False
+        waiter.group.seen_by.add(waiter.is_cache)
         response = self._response(waiter) if is_fresh or self._follows_permissions else None
         if index < self._highest_index:  # only the leader knows whether the server is behind, or the state was restored
             self._query(waiter, 0.0, False, response)
@@ -321,10 +318,7 @@ class Subscription:
         self._shared.on_closed(self)
         waiters = [waiter for group in self._groups.values() for waiter in group.waiters]
         rows = [*self._instances.rows.values()]
-        self._groups, self._instances = (
-            {},
-            StreamedInstances(),
-        )  # they refer to this object, which would delay their release
+        self._groups, self._instances = {}, StreamedInstances()  # they refer to this object
 
         def finish() -> Steps[None]:
             for waiter in waiters:
@@ -365,7 +359,6 @@ class Subscription:
         call, self._call = self._call, None
         if call is not None:
             call.cancel()
-        cancel(self._next_part)
         self._is_current = False
         self._inbox.clear()
         self._inbox_bytes, self._inbox_drained = 0, None
@@ -432,39 +425,22 @@ class Subscription:
             if call is not self._call:
                 return
             message = self._inbox.popleft()
-            cancel(self._next_part)
-            if message is not None:
-                self._inbox_bytes -= len(message)
-                event = self._connections.decode_event(message)
-                yield from instances.add(event)
-                if call is not self._call or instances.in_snapshot or (self._has_summaries and event.summary is None):
-                    continue
-                if (
-                    event.summary is None
-                    and len(message) > self._connections.batch_bytes_max // 2
-                    and not self._is_consul
-                ):
-                    self._next_part = self._shared.clock.callLater(NEXT_PART_SECONDS, self._on_no_next_part)
-                    continue
-            yield from self._commit()
+            self._inbox_bytes -= len(message)
+            event = self._connections.decode_event(message)
+            yield from instances.add(event)
+            awaits_summary = self._is_current and instances.summary is not None and event.summary is None
+            if call is self._call and not (instances.in_snapshot or awaits_summary):
+                yield from self._commit(event)
         if not self._inbox and self._inbox_drained is not None:
             drained, self._inbox_drained = self._inbox_drained, None
             drained.callback(None)
 
-    @property
-    def _has_summaries(self) -> bool:
-        return self._is_current and self._instances.summary is not None
-
-    def _on_no_next_part(self) -> None:
-        self._inbox.append(None)
-        self._start_work()
-
-    def _commit(self) -> Steps[None]:
+    def _commit(self, last: SubscribeEvent) -> Steps[None]:
         """Make a snapshot or a change visible, and find the requests that have waited for it."""
         call, instances, was_current = self._call, self._instances, self._is_current
         index, summary, size = instances.index, instances.summary, instances.size
         self._is_current = False
-        changed = yield from instances.commit()
+        changed = yield from instances.commit(last)
         self._on_growth(instances.size - size)
         self._highest_index = max(self._highest_index, instances.index)
         is_amended = bool(changed) or (summary is not None and summary != instances.summary)
@@ -472,7 +448,7 @@ class Subscription:
             if changed:
                 group.selection.note_changes(changed)
             if instances.index < index or (instances.index == index and is_amended):
-                group.is_unseen = True
+                group.seen_by.clear()
         if call is not self._call:
             return
         self._is_current = True
@@ -484,7 +460,7 @@ class Subscription:
         selection = waiter.group.selection
         if waiter in waiter.group.waiters and selection.view is None:
             try:
-                yield from selection.apply_changes(self._instances.rows)
+                yield from selection.apply_changes(self._instances.rows, self._instances.size)
             except TxconsulError as error:
                 self._remove(waiter)
                 if not waiter.response.called:
