@@ -59,7 +59,7 @@ class RoutingTests(SynchronousTestCase):
         for route in ROUTES:
             for method in route.methods:
                 for rest in ("", "x", "%ff"):
-                    if route.path == b"/v1/snapshot":
+                    if route.path in (b"/v1/snapshot", b"/v1/txconsul/verify-state"):
                         continue  # tested elsewhere
                     verb = "GET" if method == "*" else method
                     answer = asking.raw(verb, route.path.decode() + (rest if route.path.endswith(b"/") else ""))

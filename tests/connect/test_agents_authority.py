@@ -106,6 +106,6 @@ class AgentsAuthorityTests(SynchronousTestCase):
         for root in self.roots():
             store = crypto.X509Store()
             store.add_cert(crypto.X509.from_cryptography(read_certificate(root)))
-            store.set_time(read_certificate(root).not_valid_before_utc)
+            store.set_time(leaf.to_cryptography().not_valid_before_utc)
             crypto.X509StoreContext(store, leaf, links).verify_certificate()
         self.assertEqual(authority.ordinary_chain("", replace(self.cluster.authority, roots=self.roots()[-1:])), ("",))

@@ -40,9 +40,7 @@ class SameTimeTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.members = MemberStates("me", 300)
         self.members.mark_joined(Member("other", bytes(4), 8301, {}, MemberStatus.ALIVE, bytes(6)))
-        self.intents = Intents(
-            "me", Settings(timing=LAN), self.members, staying=lambda: True, emit=lambda _: None, later=lambda *_: None
-        )
+        self.intents = Intents("me", Settings(timing=LAN), self.members, staying=lambda: True, emit=lambda _: None)
 
     def test_guessedLeave(self) -> None:
         """A push/pull says that the member left, but it has come back. Its join applies, and is sent on once."""

@@ -25,6 +25,7 @@ RECIPES = {
     "Less protection than before": "test_lessProtection",
     "Full disk": "test_fullDisk",
     "Two clusters in one datacenter": "test_twoClusters",
+    "Servers have different data": "test_differentData",
     "Most servers are lost": "test_mostServersAreLost",
 }
 
@@ -85,6 +86,15 @@ class DiskRecipes(Operator):
         self.server.do("GET", "kv/late", token=self.root)
         self.start_empty(self.others)
         self.until_healthy()
+
+    def test_differentData(self):
+        server = self.others[0]
+        server.agent.server.store.tables.kv.remove(min(KEYS).encode())
+        self.assertTrue(self.server.do("PUT", "txconsul/verify-state", token=self.root)["Differences"])
+        self.cluster.result(server.stop())
+        self.start_empty([server])
+        self.until_healthy()
+        self.assertIn("The states are equal", self.command(self.server, "doctor", "-verify-state"))
 
     def test_damagedFiles(self):
         """A server that cannot start gets everything from the leader."""
