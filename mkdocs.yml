@@ -113,6 +113,7 @@ nav:
           - docs/internals/gossip.md
           - docs/internals/agent.md
           - docs/internals/caching.md
+          - docs/internals/overload.md
           - docs/internals/acl.md
           - docs/internals/secure.md
           - docs/internals/secured-agents.md

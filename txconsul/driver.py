@@ -242,7 +242,8 @@ class TimeSlicer:
         self._clock = clock
         self._slice_seconds = slice_seconds
         self._gap_seconds = gap_seconds
-        self._waiting: deque[tuple[Generator[object, None, object], Deferred[Any]]] = deque()
+        #: The steps, their result, and since when they wait for a slice.
+        self._waiting: deque[tuple[Generator[object, None, object], Deferred[Any], float]] = deque()
         self._call: IDelayedCall | None = None
 
     @overload
@@ -277,9 +278,13 @@ class TimeSlicer:
     def queue(self, steps: Generator[object, None, R]) -> Deferred[R]:
         """Like L{result}, but no step runs now. This is for work that many callers may start in one turn."""
         done: Deferred[R] = Deferred(self._on_cancelled)
-        self._waiting.append((steps, done))
+        self._waiting.append((steps, done, self._clock.seconds()))
         self._schedule_slice()
         return done
+
+    def backlog(self) -> tuple[int, float]:
+        """Return how many pieces of work wait, and for how many seconds the next one has waited for its slice."""
+        return len(self._waiting), self._clock.seconds() - self._waiting[0][2] if self._waiting else 0.0
 
     def _schedule_slice(self) -> None:
         if self._waiting and self._call is None:
@@ -287,7 +292,7 @@ class TimeSlicer:
 
     def _run_slice(self) -> None:
         self._call = None
-        steps, done = self._waiting[0]
+        steps, done, _ = self._waiting[0]
         end = self._clock.seconds() + self._slice_seconds
         try:
             while not done.called:
@@ -304,6 +309,7 @@ class TimeSlicer:
             if not done.called:  # a step may have cancelled it, which can cause this exception
                 done.errback()
         else:
+            self._waiting[0] = steps, done, self._clock.seconds()
             self._waiting.rotate(-1)
             if done.called:  # a step cancelled its own work
                 self._waiting.pop()
@@ -312,7 +318,7 @@ class TimeSlicer:
 
     def _on_cancelled(self, done: Deferred[R]) -> None:
         for work in self._waiting:
-            steps, deferred = work
+            steps, deferred, _ = work
             if deferred is done and not steps.gi_running:  # type: ignore[attr-defined]
                 self._waiting.remove(work)
                 steps.close()

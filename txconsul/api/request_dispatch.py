@@ -8,16 +8,19 @@ L{txconsul.api.request_resolver} finds the route, which defines what the path do
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from time import perf_counter
 
 from msgspec import Struct
 from msgspec.structs import replace
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
+from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.api import responses
 from txconsul.api.actions import API, RouteCall
 from txconsul.api.large_bodies import UNCHECKED_BYTES_MAX, serve_with_limits
+from txconsul.api.overload import AbandonedRequests
 from txconsul.api.request_log import without_tokens
 from txconsul.api.request_resolver import RequestResolver
 from txconsul.api.request_target import BadCacheControl, BadQuery, Misdirected, TooManyParameters, parse_query
@@ -25,6 +28,7 @@ from txconsul.api.route_definition import Route
 from txconsul.api.service_instance_cache import RenderedInstances
 from txconsul.api.settings import HTTPSettings
 from txconsul.door.agent_context import Parser
+from txconsul.driver import FairQueue
 from txconsul.errors import ForbiddenAddress, TxconsulError, drop_frames, is_outage
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
@@ -41,6 +45,8 @@ from txconsul.sized_cache import Budget
 from txconsul.steps import Steps, finish
 
 _READING = frozenset({b"GET", b"HEAD", b"OPTIONS"})
+#: A request with a longer body may have to wait for a later turn of the reactor.
+_AT_ONCE_BYTES_MAX = 4096
 #: An error may quote a long part of its request.
 _LOGGED_CHARACTERS_MAX = 2000
 
@@ -73,12 +79,14 @@ class APIDispatcher(API):
         do_long: Callable[[Steps[ConfigEntry]], ConfigEntry | Deferred[ConfigEntry]] = finish,
         parse_in_thread: Parser = maybeDeferred,
         budget: Budget | None = None,
+        clock: IReactorTime | None = None,
     ) -> None:
         """
         @param metrics: receives the request metrics.
         @param seconds: monotonic time.
         @param do_long: the default runs all steps at once.
         @param parse_in_thread: the default uses no thread.
+        @param clock: without it, every request runs at once, also under overload.
         """
         budget = budget or Budget()
         super().__init__(
@@ -102,6 +110,10 @@ class APIDispatcher(API):
         self._resolve = resolver.resolve
         self._timer_of = resolver.timer_of
         self.path_of = resolver.path_of
+        self.abandoned = (
+            None if clock is None else AbandonedRequests(clock, self.path_of, self.token_of, metrics.overload)
+        )
+        self._turns = None if clock is None else FairQueue(clock)
         #: For requests without a token. A L{RouteCall} that a head keeps is valid while this is the same object.
         self._anonymous = Context()
         self._passes_addresses = False
@@ -139,15 +151,25 @@ class APIDispatcher(API):
                 call = replace(call, context=FromAddress(token=call.context.token, address=request.client))
             if self.settings.write_networks and request.method not in _READING:
                 self._check_writer(request)
-            if len(request.body) <= UNCHECKED_BYTES_MAX:
-                result = call.action.serve(self, call, request)
+            serve = call.action.serve if len(request.body) <= UNCHECKED_BYTES_MAX else self._serve_in_turn
+            if self.abandoned is not None and self.abandoned.has_pressure:
+                result = self.abandoned.serve(request, partial(serve, self, call, request))
             else:
-                result = serve_with_limits(self, call, request)
+                result = serve(self, call, request)
         except Exception as error:
             return self._fail(error, call, request, started)
         if type(result) is Deferred:
             return result.addBoth(self._finish, call, request, started)
         return self._finish(result, call, request, started)  # type: ignore[return-value]  # nothing was cancelled
+
+    def _serve_in_turn(self, api: API, call: RouteCall, request: Request) -> object:
+        """Serve a request whose body may take milliseconds to decode. If many come at once, their tokens take turns."""
+        if self._turns is None or len(request.body) <= _AT_ONCE_BYTES_MAX:
+            return serve_with_limits(api, call, request)
+        turn: Deferred[None] = Deferred()
+        result = turn.addCallback(lambda _: serve_with_limits(api, call, request))
+        self._turns.run(call.context.token, turn.callback, None)  # this does nothing after a cancellation
+        return result
 
     def _finish(self, result: object, call: RouteCall, request: Request, started: float) -> HTTPResponse | Failure:
         """

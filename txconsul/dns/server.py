@@ -41,6 +41,7 @@ from txconsul.dns.message import (
     read_id,
     read_rcode,
 )
+from txconsul.dns.pending_queries import FLOODING_QUERIES_MAX, PendingQueries, QueryGroup, group_of
 from txconsul.dns.queries import DNSQuery, form_of, is_supported, split_query
 from txconsul.dns.query_metrics import QueryMetrics
 from txconsul.dns.recursor import Recursor
@@ -52,7 +53,7 @@ from txconsul.interfaces import INetwork
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.nodes import CheckServiceNode
-from txconsul.records.operator.entrances import OWN_TOKEN
+from txconsul.records.operator.entrances import DNS, OWN_TOKEN
 from txconsul.records.query import Context
 from txconsul.sized_cache import Budget
 
@@ -104,7 +105,10 @@ class DNSServer:
             None while that is not known. Servers never tell that token that they have left out instances.
         """
         self._hides_all = hides_all
-        self.times = QueryMetrics(metrics or Metrics(), node, network.clock.seconds)
+        metrics = metrics or Metrics()
+        self._overload = metrics.overload
+        self._pending = PendingQueries()
+        self.times = QueryMetrics(metrics, node, network.clock.seconds)
         self._log = ThrottledLog(network.clock, "txconsul.dns")
         self._door = door
         self._network = network
@@ -165,16 +169,17 @@ class DNSServer:
         question, form = split_query(packet, udp)
         if form is not None:
             entry = self.cache.get(question)
-            if entry is None:
-                if (decoded := decode_question(question)) is not None:
-                    return self._respond_to(DNSQuery(packet, question, form, client_address, started, decoded), None)
-            elif entry.watches is not None and (cached := entry.response(question, form)):
+            if entry is not None and entry.watches is not None and (cached := entry.response(question, form)):
                 self.cache.entries.hits += 1
                 self.times.measure(question, started)
                 return packet[:2] + cached
-            else:
+            if udp and self._pending.total >= FLOODING_QUERIES_MAX and self._refuses(question, client_address, entry):
+                return None
+            if entry is not None:
                 self.cache.entries.hits += 1
                 return self._respond_to(DNSQuery(packet, question, form, client_address, started), entry)
+            if (decoded := decode_question(question)) is not None:
+                return self._respond_to(DNSQuery(packet, question, form, client_address, started, decoded), None)
         try:
             return self._respond_to_unusual(packet, udp, client_address, started)
         except Malformed as error:
@@ -197,13 +202,28 @@ class DNSServer:
         return self._respond_to(query, self.cache.get(question))
 
     def _respond_to(self, query: DNSQuery, entry: CachedQuestion | None) -> bytes | Deferred[bytes]:
+        if self._pending.total >= FLOODING_QUERIES_MAX and self._refuses(query.question, query.client_address, entry):
+            return _server_failure(query)
         try:
             response = self._look_up(query, entry)
         except Exception:
             return self._on_failure(Failure(), query)
         if isinstance(response, bytes):
             return self._finish(response, query)
-        return response.addCallbacks(self._finish, self._on_failure, (query,), {}, (query,))
+        group = group_of(query.question, query.client_address, entry is not None)
+        self._pending.add(group)
+        return response.addBoth(self._on_waited, query, group)
+
+    def _refuses(self, question: bytes, client_address: str, entry: CachedQuestion | None) -> bool:
+        """Return whether too many queries like this one wait, and report it if so."""
+        is_full = self._pending.is_full(group_of(question, client_address, entry is not None))
+        if is_full:
+            self._overload.add(DNS, "pending_queries", client_address)
+        return is_full
+
+    def _on_waited(self, response: bytes | Failure, query: DNSQuery, group: QueryGroup) -> bytes:
+        self._pending.remove(group)
+        return self._finish(response, query) if isinstance(response, bytes) else self._on_failure(response, query)
 
     def _finish(self, response: bytes, query: DNSQuery) -> bytes:
         self.times.measure(query.question, query.started)
@@ -213,7 +233,7 @@ class DNSServer:
         if not failure.check(CancelledError):
             self._log.failure("unhandled error while answering a DNS query", failure)
             self.times.count_failure(failure.value, has_own_token=False)
-        return query.packet[:2] + encode(refusal(query.decoded, query.form, SERVFAIL))[2:]
+        return _server_failure(query)
 
     def _look_up(self, query: DNSQuery, entry: CachedQuestion | None) -> _Response:
         """Read the instances that a query is about, unless they are known, and make its response."""
@@ -262,6 +282,8 @@ class DNSServer:
             return self._make_response(query, subject, result.value, None)
         if not result.value and self._count_if_hidden(result):
             return self._make_response(query, subject, result.value, None)  # not cached, so that each query counts
+        if not (result.value or may_watch) and result.view is None:  # no later query could use an entry
+            return self._make_response(query, subject, result.value, None)
         assert subject.lookup is not None and subject.request is not None
         entry = self.cache.get(query.question)
         if entry is None or not entry.is_for(result.view):
@@ -336,6 +358,10 @@ def _result_of(coroutine: Coroutine[Deferred[Any], Any, T], awaited: object = No
         result: T = end.value
         return result
     return waiting.addBoth(partial(_result_of, coroutine))
+
+
+def _server_failure(query: DNSQuery) -> bytes:
+    return query.packet[:2] + encode(refusal(query.decoded, query.form, SERVFAIL))[2:]
 
 
 def _refuse_unsupported(query: Message) -> bytes:

@@ -218,9 +218,7 @@ class Views:
             if decision is None or not failure.check(TxconsulError):
                 failure.raiseException()
 
-        waiting: Deferred[View] = Deferred()
-        view.waiters.append(waiting)
-        return waiting.addErrback(on_failure).addCallback(on_read)
+        return _wait_for(view).addErrback(on_failure).addCallback(on_read)
 
     def _read_filtered(
         self, endpoint: Read, request: Any, authorizer: Authorizer, run_steps: _RunSteps | None
@@ -270,7 +268,7 @@ class Views:
             view.generation = self._generation
             view.wait = self._watches.wait(keys, partial(self._drop, view_key))
         if type(result) is Deferred:
-            view.waiters = []
+            view.waiters, view.reading = {}, result
             result.addCallbacks(
                 self._finish_view, self._on_read_failed, callbackArgs=(view, authorizer), errbackArgs=(view, view_key)
             )
@@ -281,17 +279,19 @@ class Views:
         view.filtered = authorizer.filtered
         if type(authorizer) is _RecordingAuthorizer and not authorizer.is_limited:
             view.needs = authorizer.needs()
-        waiting, view.waiters = view.waiters, None
+        waiting, view.waiters, view.reading = view.waiters, None, None
         self._on_growth(view, len(view.value) * ROW_BYTES)
         for waiter in waiting or ():
-            waiter.callback(view)
+            if not waiter.called:  # the response to one request may cancel another
+                waiter.callback(view)
 
     def _on_read_failed(self, failure: Failure, view: View, view_key: Hashable) -> None:
         if self._views.get(view_key) is view:
             self._drop(view_key)
-        waiting, view.waiters = view.waiters, None
+        waiting, view.waiters, view.reading = view.waiters, None, None
         for waiter in waiting or ():
-            waiter.errback(failure)
+            if not waiter.called:
+                waiter.errback(failure)
 
     def _on_growth(self, view: View, size: int) -> None:
         view.size += size
@@ -329,14 +329,27 @@ def _filtered_key(endpoint: Read, request: ReadRequest, authorizer: Authorizer) 
     return endpoint.name, request, ref(authorizer.decision)
 
 
+def _wait_for(view: View) -> Deferred[View]:
+    """Wait for the value of a long read. The read ends when the last request that waits for it is cancelled."""
+
+    def cancel(cancelled: Deferred[View]) -> None:
+        if view.waiters is not None and view.reading is not None:
+            del view.waiters[cancelled]
+            if not view.waiters:
+                view.reading.cancel()
+
+    assert view.waiters is not None
+    waiting: Deferred[View] = Deferred(cancel)
+    view.waiters[waiting] = None
+    return waiting
+
+
 def _result_of(view: View, index: int, authorizer: Authorizer) -> ReadResult | Deferred[ReadResult]:
     """The result of a view that is for this token. @param index: used if the view has its value already."""
     reports = authorizer.reports_filtered
     if view.waiters is None:
         return index, view.value, view, view.filtered and reports
-    waiting: Deferred[View] = Deferred()
-    view.waiters.append(waiting)
-    return waiting.addCallback(lambda view: (view.index, view.value, view, view.filtered and reports))
+    return _wait_for(view).addCallback(lambda view: (view.index, view.value, view, view.filtered and reports))
 
 
 def _free_in_steps(views: Iterable[View], watches: Watches) -> Steps[None]:

@@ -23,6 +23,7 @@ from txconsul.door.cached_reads import Views
 from txconsul.door.door_context import DoorContext, NextHop
 from txconsul.door.forwarding import Forwarding
 from txconsul.door.method_registry import Endpoint, Read, Rule, ServerMethod, Write, as_server
+from txconsul.door.overload.bounds import refuses_long_read
 from txconsul.door.read_responses import ReadResponse, ReadResult, T
 from txconsul.door.request_metrics import RequestMetrics, with_timer
 from txconsul.door.request_routing import place
@@ -34,6 +35,7 @@ from txconsul.errors import (
     NotCaughtUp,
     NotReadyForConsistentReads,
     NotYetWritten,
+    RetryElsewhere,
     UnknownMethod,
 )
 from txconsul.interfaces import ICaller
@@ -363,6 +365,10 @@ class Door:
                 return BlockingQuery(
                     server, self.views, self.token_watches, endpoint, request, context, False, outcome, indexes
                 ).done
+            slices = server.slices if work is None else self._forwarded_slices
+            if refuses_long_read(server, endpoint, request, context, authorizer, slices):
+                outcome.addErrback(lambda _: None).cancel()
+                raise RetryElsewhere()
             return outcome.addCallback(lambda result: server.read_response(*result))
         index, value, view, hidden = outcome
         if endpoint.counted_as:

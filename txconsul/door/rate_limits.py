@@ -20,15 +20,15 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.acl.shared_rate import BURST_SECONDS, MAINTENANCE, ORDINARY, RENEWAL, SharedRate, reserve_of
+from txconsul.acl.shared_rate import BURST_SECONDS, ORDINARY, SharedRate, reserve_of
 from txconsul.door.authorizer import TokenUnresolved
-from txconsul.door.method_registry import Rule, as_server
+from txconsul.door.method_registry import Rule
+from txconsul.door.overload.importance import importance_of
 from txconsul.errors import RetryElsewhere, RetryLater, TooManyRequests, TxconsulError
 from txconsul.interfaces import ICaller
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.builtin_policies import ANONYMOUS
-from txconsul.records.health import SERF_HEALTH
-from txconsul.records.query import ITSELF, FromAddress, Relayed
+from txconsul.records.query import ITSELF, FromAddress
 
 if TYPE_CHECKING:
     from txconsul.door.dispatcher import Door
@@ -37,8 +37,6 @@ if TYPE_CHECKING:
     from txconsul.metrics.metrics import Metrics
     from txconsul.records.query import Context
 
-#: The source of the requests of this agent's anti-entropy.
-ANTI_ENTROPY = "anti-entropy"
 #: Unknown tokens of refused requests that are looked up in a second, and the longest wait for a lookup.
 LOOKUPS_PER_SECOND = 100
 LOOKUP_WAIT_SECONDS = 5.0
@@ -48,19 +46,6 @@ COUNTED_MAX = 10_000
 READ, WRITE = "read", "write"
 #: The reads by gRPC that are served without a call of the door.
 SUBSCRIBE, DATAPLANE_BOOTSTRAP = "Subscribe.Subscribe", "DataPlane.GetEnvoyBootstrapParams"
-
-#: Without these, sessions end, or an agent cannot check tokens or renew certificates.
-_IMPORTANCE = {
-    "Session.Renew": RENEWAL,
-    "ACL.TokenRead": MAINTENANCE,
-    "ACL.CachedToken": MAINTENANCE,
-    "ACL.PolicyResolve": MAINTENANCE,
-    "ACL.RoleResolve": MAINTENANCE,
-    "ConnectCA.Roots": MAINTENANCE,
-}
-_ANTI_ENTROPY_METHODS = frozenset(
-    {"Catalog.Register", "Catalog.Deregister", "Catalog.NodeServices", "Catalog.NodeServiceList", "Health.NodeChecks"}
-)
 
 
 class RateLimit(Protocol):
@@ -355,7 +340,7 @@ class RateLimiter:
 
         @return: the one that refuses it, with its name; a Deferred if it may be exempt once its token is known.
         """
-        importance = self._importance(method, request, context) if accessor else ORDINARY
+        importance = importance_of(self._agent, method, request, context) if accessor else ORDINARY
         for limit in self._on:
             if name := limit.exceeded(method, accessor, importance, context):
                 if self.exemptions is not None:
@@ -366,17 +351,6 @@ class RateLimiter:
                     return limit, name
                 self._report(limit, name, method, context, accessor)
         return None
-
-    def _importance(self, method: str, request: object, context: Context) -> float:
-        if method not in _ANTI_ENTROPY_METHODS:
-            return _IMPORTANCE.get(method, ORDINARY)
-        server = as_server(self._agent)
-        if type(context) is Relayed and server is not None:
-            # RPC does not mark anti-entropy. Its requests are about nodes with an agent, which have this check.
-            is_anti_entropy = server.store.catalog.check(getattr(request, "node", ""), SERF_HEALTH) is not None
-        else:
-            is_anti_entropy = context.source == ANTI_ENTROPY
-        return MAINTENANCE if is_anti_entropy else ORDINARY
 
     def _report(
         self, limit: RateLimit, name: str, method: str, context: Context, accessor: str | None

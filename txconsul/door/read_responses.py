@@ -120,7 +120,7 @@ class View:
     @ivar is_short: the value is known to be so short that it can be encoded in one step.
     @ivar needs: the permissions that a token needs to share it.
     @ivar size: about how many bytes it takes, with what is derived.
-    @ivar waiters: the requests that wait for the value; None when it is there.
+    @ivar waiters: the requests that wait for the value; None when it is there. C{reading} makes it.
     @ivar on_growth: called with the size of each derived thing.
     @ivar key: in a server's cache.
     @ivar generation: says whether the value is known to be of this server's present state.
@@ -137,6 +137,7 @@ class View:
         "key",
         "needs",
         "on_growth",
+        "reading",
         "size",
         "value",
         "wait",
@@ -152,7 +153,8 @@ class View:
         self.filtered = self.is_short = False
         self.needs: Needs = ()
         self.size = len(value) * ROW_BYTES
-        self.waiters: list[Deferred[View]] | None = None
+        self.waiters: dict[Deferred[View], None] | None = None
+        self.reading: Deferred[Any] | None = None
         self.wait: Wait | None = None
         self.generation = OUTDATED
         self.on_growth = on_growth

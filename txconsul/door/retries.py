@@ -50,11 +50,13 @@ class Retry:
     The retries of one request.
 
     @ivar until: the deadline, in the clock's seconds.
+    @ivar has_begun: a part of the write is applied, so overload does not refuse the rest.
     """
 
-    __slots__ = ("_backoff", "_failures", "until")
+    __slots__ = ("_backoff", "_failures", "has_begun", "until")
 
-    def __init__(self, until: float, hold_timeout: float) -> None:
+    def __init__(self, until: float, hold_timeout: float, *, has_begun: bool = False) -> None:
+        self.has_begun = has_begun
         self.until = until
         self._backoff = Backoff(hold_timeout * FIRST_PAUSE_SHARE, inf, jitter=1.0)
         self._failures = 0

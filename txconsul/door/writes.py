@@ -11,6 +11,7 @@ from twisted.python.failure import Failure
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import NoCommit, Write
+from txconsul.door.overload import bounds
 from txconsul.door.pending_writes import RECORDED, PendingWrite
 from txconsul.door.retries import Hold, Retry, RouteAgain
 from txconsul.door.server_context import ServerContext
@@ -29,6 +30,7 @@ class Writes:
 
     @param timers: by method.
     @param forwarded_slices: runs the long work of calls from other agents.
+    @ivar pending_bytes: the size of the writes that are proposed and not applied.
     """
 
     def __init__(
@@ -45,6 +47,7 @@ class Writes:
         self.route = route
         self.hold = hold
         self.seconds = server.clock.seconds
+        self.pending_bytes = 0
 
     def write(self, endpoint: Write, request: Record, context: Context, retry: Retry | None) -> object:
         """Authorize and commit a write. Returns its reply, or a Deferred of it."""
@@ -80,6 +83,7 @@ class _Write(msgspec.Struct, eq=False):
     retry: Retry | None
     authorizer: Authorizer
     started: float
+    size: int = 0
     command: Record | None = None
     pending: PendingWrite | None = None
     done: Deferred[object] | None = None
@@ -90,9 +94,15 @@ class _Write(msgspec.Struct, eq=False):
         if type(prepared) is NoCommit:
             return prepared.value
         server, endpoint = self.writes.server, self.endpoint
+        data = encode_command(endpoint.command, prepared)
+        self.size = len(data) + bounds.WRITE_OVERHEAD_BYTES
+        if (excess := self.writes.pending_bytes - bounds.WRITE_BYTES_MAX) > 0 and not (
+            self.retry and self.retry.has_begun
+        ):
+            bounds.check_write(server, endpoint, prepared, self.context, self.authorizer, self.size, excess)
         if endpoint.before is not None and (commands := endpoint.before(server.store, prepared)):
             return self._propose_first(commands)
-        data = encode_command(endpoint.command, prepared)
+        self.writes.pending_bytes += self.size
         if type(prepared) in RECORDED and server.token_resolver is not None:
             self.pending = server.leader.pending.add(server.store, prepared)
         self.command = prepared
@@ -104,6 +114,7 @@ class _Write(msgspec.Struct, eq=False):
     def callback(self, result: object) -> None:
         """The command was applied."""
         writes, endpoint = self.writes, self.endpoint
+        writes.pending_bytes -= self.size
         if self.pending is not None:
             writes.server.leader.pending.remove(self.pending)
         if endpoint.timer:
@@ -129,6 +140,7 @@ class _Write(msgspec.Struct, eq=False):
 
     def errback(self, error: Exception) -> None:
         """The command was refused, or its outcome is unknown."""
+        self.writes.pending_bytes -= self.size
         if self.pending is not None:
             self.writes.server.leader.pending.remove(self.pending)
         if self.done is not None:
@@ -153,12 +165,17 @@ class _Write(msgspec.Struct, eq=False):
         propose = self.writes.server.consensus.propose
         proposals = [propose(encode_command(command, record), record) for command, record in commands]
         repeated = gatherResults(proposals, consumeErrors=True).addCallbacks(
-            lambda _: self.writes.route(self.endpoint, self.request, self.context, self.retry),
+            self._route_rest,
             lambda failure: self._on_failure(failure.value.subFailure),
         )
         done: Deferred[object] = Deferred()
         repeated.chainDeferred(done)
         return done
+
+    def _route_rest(self, _: object) -> object:
+        seconds = self.writes.server.hold_timeout
+        retry = Retry(self.writes.seconds() + seconds, seconds, has_begun=True)
+        return self.writes.route(self.endpoint, self.request, self.context, retry)
 
     def _on_failure(self, failure: Failure) -> object:
         if failure.check(NoLeader):  # it was not proposed, so it is safe to repeat

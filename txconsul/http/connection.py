@@ -4,7 +4,7 @@ One HTTP connection. Responses are sent in the order of the requests.
 Rule 1: a request whose response is ready at once needs no queue, no Deferred and no delayed call. Rule 2: all memory is
 limited: requests that wait for their responses (L{PIPELINED_MAX}); responses that the client does not read (the
 transport pauses this producer, which then reads no more requests); bodies (the parser's limits). Rule 3: when the
-client disconnects, everything that waits for it is cancelled.
+client disconnects, what waits for it is cancelled, if the application allows that.
 
 A client receives an error response even while it is still sending.
 """
@@ -66,6 +66,7 @@ class _Slot(Struct, eq=False):
     request: Request
     response: HTTPResponse | None = None
     deferred: Deferred[HTTPResponse] | None = None
+    started: float = 0.0
 
 
 @implementer(IProtocol, IHalfCloseableProtocol, IPushProducer)
@@ -143,15 +144,26 @@ class HTTPConnection:
     def readConnectionLost(self) -> None:
         """
         The client has closed its sending side, or the whole connection: this cannot be distinguished yet. The running
-        request may still get its response; waiting ones are cancelled.
+        request may still get its response, unless the agent is overloaded.
         """
         self._half_closed = True
         if self._ended:
             self.transport.loseConnection()
             return
+        if self._queue and self._report_closed() and self._reader.empty and self._stream is None:
+            self._closing = self._ended = True
+            self._drop_queue()
+            self.transport.abortConnection()
+            return
         if self._queue or self._stream is not None:
             self._set_deadline(self.factory.half_closed)
         self._decide_next_step(False)
+
+    def _report_closed(self) -> bool:
+        """Report that the client of the waiting requests has closed, and return whether to drop them all."""
+        now, report = self.factory.clock.seconds(), self.factory.gone_clients.on_closed
+        drops = [slot.deferred is not None and report(slot.request, now - slot.started) for slot in self._queue]
+        return all(drops)
 
     def writeConnectionLost(self) -> None:
         """See L{IHalfCloseableProtocol}: this side's own half-close is complete."""
@@ -168,6 +180,8 @@ class HTTPConnection:
         self._reader.abandon()
         if stream is not None:
             stream.close()
+        if self._queue and not self._half_closed:
+            self._report_closed()
         self._drop_queue()
         self.factory.disconnected(self)
 
@@ -365,7 +379,7 @@ class HTTPConnection:
         slot = _Slot(request)
         self._queue.append(slot)
         if isinstance(response, Deferred):
-            slot.deferred = response
+            slot.deferred, slot.started = response, self.factory.clock.seconds()
             response.addBoth(self._on_response, slot)
         else:
             self._on_response(response, slot)
@@ -393,11 +407,11 @@ class HTTPConnection:
             self._add_response(self._queue.pop(0).request, response, out)
 
     def _drop_queue(self) -> None:
-        """Cancel the waiting requests."""
+        """Cancel the waiting requests, except those that must run to their end."""
         queue, self._queue = self._queue, []
         for slot in queue:
             deferred, slot.deferred = slot.deferred, None
-            if deferred is not None:
+            if deferred is not None and self.factory.gone_clients.may_cancel(slot.request):
                 deferred.cancel()
             elif slot.response is not None:
                 close(slot.response.body)

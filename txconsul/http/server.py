@@ -66,6 +66,22 @@ def refuse_unreadable(client: str, error: RequestUnreadable) -> HTTPResponse:
     return unreadable(error)
 
 
+class GoneClients:
+    """Decides what happens to the requests of clients that have gone. By default, all may be cancelled."""
+
+    def on_closed(self, request: Request, waited: float) -> bool:
+        """
+        Return whether to drop a request now, although its client may have closed only its sending side.
+
+        @param waited: the seconds since the request.
+        """
+        return False
+
+    def may_cancel(self, request: Request) -> bool:
+        """Return whether a request may be cancelled when its connection is lost. Otherwise it runs to its end."""
+        return True
+
+
 class _Refusal(Protocol):
     """A connection that is refused with a response. With TLS, that waits for a handshake, which may never come."""
 
@@ -135,6 +151,7 @@ class HTTPFactory:
         handshake_seconds_max: float = 5.0,
         head_seconds_max: float = HEAD_SECONDS_MAX,
         limits: TimeLimits | None = None,
+        gone_clients: GoneClients | None = None,
         now_utc: Callable[[], float] = time.time,
         budget: Budget | None = None,
         metrics: Metrics | None = None,
@@ -143,6 +160,7 @@ class HTTPFactory:
             (metrics or Metrics()).entrances[CONNECTIONS], "limits.http_max_conns_per_client", clock
         )
         self.application: Application = application
+        self.gone_clients = gone_clients or GoneClients()
         self.clock = clock
         self.log = ThrottledLog(clock, "txconsul.http")
         self.refused = refused

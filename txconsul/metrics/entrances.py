@@ -189,6 +189,7 @@ class Entrances:
     """
 
     def __init__(self, seconds: Callable[[], float]) -> None:
+        self.seconds = seconds
         self._entrances = {name: Entrance(name, seconds) for name in ENTRANCES}
         self.checks: list[Callable[[], Iterable[EntranceFailure]]] = []
 

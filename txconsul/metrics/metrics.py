@@ -15,6 +15,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, datetime
+from functools import cached_property
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
@@ -38,6 +39,7 @@ from txconsul.metrics.instruments import (
     format_labels,
 )
 from txconsul.metrics.names import help_of
+from txconsul.metrics.overload import OverloadReports
 from txconsul.metrics.prefix_filter import ALL, PrefixRules
 
 #: Length of an interval, by which rates are calculated.
@@ -178,6 +180,13 @@ class Metrics:
         if expire:
             return CounterFamily(name, labels, self.expiring_counter)
         return CounterFamily(name, labels, lambda identity, forget: self._instrument(identity, Counter))
+
+    @cached_property
+    def overload(self) -> OverloadReports:
+        """Counts the requests that are not served because of overload."""
+        reports = OverloadReports(self.counters("requests.overload", "reason", "caller"), self.entrances.seconds)
+        self.entrances.checks.append(reports.lasting)
+        return reports
 
     def level(self, name: str, **labels: str) -> Level:
         """See L{IMetricSink}."""

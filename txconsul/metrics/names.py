@@ -271,6 +271,7 @@ _TABLE = """
     raft.wal.stable_sets | counter | | Writes of term and vote
     raft.wal.tail_truncations | counter | | Log entries deleted because they conflicted with the leader's
     requests.failed | counter | | HTTP and RPC requests that failed by no fault of their client
+    requests.overload | counter | reason caller | Requests that were refused or dropped because of overload
     rpc.accept_conn | counter | | Connections accepted by the server port
     rpc.consistentRead | sample | | Confirming the leadership before a consistent read
     rpc.cross-dc | counter | datacenter | Requests to other datacenters

@@ -122,6 +122,12 @@ class RequestTests(MetricsTestCase):
             self.cluster["server1"].ask("GET", f"/v1/{path}")
         self.assertEqual(self.value("requests.failed"), before + 1)
 
+    @changes("requests.overload")
+    def test_overload(self) -> None:
+        """A leader with too many pending writes refuses another."""
+        self.cluster["server1"].agent.server.door._writes.pending_bytes += 1 << 30
+        self.assertEqual(self.cluster["server1"].ask("PUT", "/v1/kv/a").status, 503)
+
     @changes("rpc.request rpc.request_error rpc.accept_conn")
     def test_rpc(self) -> None:
         """A client agent asks the server; another program sends nonsense."""

@@ -209,6 +209,7 @@ class Listeners:
             handshake_seconds_max=config.limits.https_handshake_timeout,
             head_seconds_max=config.http.read_header_timeout,
             limits=_time_limits(config.http, self._metrics),
+            gone_clients=self._api.abandoned,
             budget=self._api.budget,
             metrics=self._metrics,
             now_utc=self._environment.now_utc,

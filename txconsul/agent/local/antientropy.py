@@ -40,7 +40,7 @@ from txconsul.agent.local.local_state import EVERYTHING, LocalService, LocalStat
 from txconsul.agent.timers import cancel
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.backoff import Backoff, spread_seconds
-from txconsul.door.rate_limits import ANTI_ENTROPY
+from txconsul.door.overload.importance import ANTI_ENTROPY
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.mesh.envoy_customizations import of_service, without_customizations
 from txconsul.errors import PermissionDenied, RequestRefused

@@ -28,7 +28,9 @@ ENTRANCES = (CONNECTIONS, HTTP, RPC, DNS, RECURSORS, SIGNING, LOGINS, PROXIES, C
 #: The causes of failures: a limit or another setting refuses, a token of the agent is refused, the agent has no file
 #: descriptors left, a part of the mesh does not exist, or anything else.
 LIMIT, SETTING, OWN_TOKEN, NO_FILES, NO_ROUTE, FAULT = "limit", "setting", "token", "files", "route", "fault"
-CAUSES = (LIMIT, SETTING, OWN_TOKEN, NO_FILES, NO_ROUTE, FAULT)
+#: The agent gets more than it can do; see L{txconsul.metrics.overload}.
+OVERLOAD = "overload"
+CAUSES = (OVERLOAD, LIMIT, SETTING, OWN_TOKEN, NO_FILES, NO_ROUTE, FAULT)
 #: The code in the report of a client agent. Its name is a L{EntranceFailure.kind}, and its figure the percentage.
 FAILING_REQUESTS = "failing-requests"
 FAILURE_KINDS = frozenset(f"{entrance}.{cause}" for entrance in ENTRANCES for cause in CAUSES)

@@ -74,6 +74,7 @@ class ServingParts:
             basic.metrics,
             do_long=context.slices.result,
             parse_in_thread=LimitedWorker(stores.configuration, 16, "the parser").run,
+            clock=basic.clock,
             budget=basic.budget,
         )
         requests.delegate.rate_limiters.on_address_limits(self.api.pass_addresses)

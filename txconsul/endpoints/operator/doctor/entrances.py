@@ -33,6 +33,7 @@ from txconsul.records.operator.entrances import (
     LOGINS,
     NO_FILES,
     NO_ROUTE,
+    OVERLOAD,
     OWN_TOKEN,
     PROXIES,
     RECURSORS,
@@ -65,6 +66,10 @@ _ENTRANCES = {
 }
 #: For each known cause: its words, and what to do.
 _CAUSES = {
+    OVERLOAD: (
+        "more arrive than are served in time",
+        "Slow down the client that the metric requests.overload names there, or give it a rate limit.",
+    ),
     LIMIT: (
         "a limit refuses them",
         "Raise the limit: in the section limits of that agent or of the servers, in a config entry, or for "
@@ -133,6 +138,8 @@ def _failing_requests(
     why = why and f": {why.format(token=token)}"
     if reported:
         evidence = _evidence(*max(reported, key=lambda one: one[1].percentage))
+    elif cause == OVERLOAD:
+        evidence = "The doctor of such an agent names the client."
     else:
         share = "All" if clients.figure == 100 else f"At least {clients.figure} %"
         evidence = f"{share} of a kind fail there. The doctor of such an agent has the last error."
@@ -142,12 +149,12 @@ def _failing_requests(
     has_server = any(server.node in nodes for server in examination.servers)
     breaks, needs = _conditions(entrance, cause, nodes, examination)
     return Finding(
-        problem=RATE_LIMITED if cause == LIMIT else FAILING_REQUESTS,
+        problem=RATE_LIMITED if cause in (LIMIT, OVERLOAD) else FAILING_REQUESTS,
         title=f"{what} fail at {only or counted}",
         cause=f"{what} fail at {names}{why}. {evidence}",
         action=advice.format(command=command),
         commands=(command,) if cause == OWN_TOKEN else (),
-        severity=CRITICAL if is_most and cause != SETTING else WARNING,
+        severity=CRITICAL if is_most and cause not in (SETTING, OVERLOAD) else WARNING,
         area=MESH if entrance == PROXIES else SERVERS if has_server else NODES,
         subject=only,
         nodes=tuple(nodes),
@@ -159,6 +166,8 @@ def _failing_requests(
 
 def _evidence(node: str, failure: EntranceFailure) -> str:
     error = failure.error.rstrip(".")
+    if failure.cause == OVERLOAD:
+        return f"At {node}, {error}."
     if not failure.requests:
         return f"A probe at {node} has found: {error}."
     subjects = f" ({join_names(failure.subjects)})" if failure.subjects else ""

@@ -1,0 +1,260 @@
+"""The rules for overload, with a server and a client agent."""
+
+from __future__ import annotations
+
+import json
+import struct
+from itertools import count
+
+from twisted.internet.defer import gatherResults
+from twisted.internet.protocol import Factory, Protocol
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import slow
+from txconsul.api import request_dispatch
+from txconsul.api.overload import ABANDONED_MIN, PRESSURE_SECONDS
+from txconsul.dns.message import NXDOMAIN, SERVFAIL, read_rcode
+from txconsul.dns.pending_queries import CROWDED_QUERIES, GROUP_QUERIES_MAX, QUERIES_MAX, PendingQueries
+from txconsul.door.overload import bounds
+from txconsul.http.request import Request
+from txconsul.rpc_api import result_cache
+from txconsul.testing import MemoryCluster
+
+
+class Connection(Protocol):
+    received = b""
+
+    def dataReceived(self, data):
+        self.received += data
+
+
+class OverloadCase(SynchronousTestCase):
+    def setUp(self):
+        self.cluster = self.enterContext(
+            MemoryCluster(1, 1, configuration={"limits": {"http_max_conns_per_client": 0}})
+        )
+        self.clock, self.server, self.client = self.cluster.clock, self.cluster["server1"], self.cluster["client1"]
+        self.cluster.advance(2)
+
+    def send(self, method, target, body=b""):
+        """Send a request to the client agent, and return its connection."""
+        endpoint = f"tcp:{self.client.address}:8500"
+        connection = self.cluster.result(self.cluster.client.connect(endpoint, Factory.forProtocol(Connection)))
+        head = f"{method} /v1/{target} HTTP/1.1\r\nHost: a\r\nContent-Length: {len(body)}\r\n\r\n"
+        connection.transport.write(head.encode() + body)
+        return connection
+
+    def abandon(self, requests, seconds=0.2):
+        connections = [self.send(*request) for request in requests]
+        self.cluster.advance(seconds)
+        for connection in connections:
+            connection.transport.loseConnection()
+        self.cluster.advance(0.05)
+
+    def hold_requests(self, holds):
+        """Let the server hold requests as if it had no leader, or continue them."""
+        server = self.server.agent.server
+        server.context.status = server.context.status._replace(is_leader=not holds, leader_known=not holds)
+        server.door.leader_changed()
+        self.cluster.advance(0.1)
+
+    def statuses(self, requests):
+        return [response.status for response in self.cluster.result(gatherResults(requests))]
+
+
+class GoneClientTests(OverloadCase):
+    def storm(self, patience, seconds):
+        """Return how many writes of 30 clients succeed in time."""
+        until, succeeded = self.clock.seconds() + seconds, []
+
+        def write(response=None):
+            succeeded.append(getattr(response, "status", 0) == 200)
+            if self.clock.seconds() < until:
+                self.client.request("PUT", "/v1/kv/a", bytes(20_000)).addTimeout(patience, self.clock).addBoth(write)
+
+        for _ in range(30):
+            write()
+        self.cluster.advance(seconds)
+        return sum(succeeded)
+
+    @slow
+    def test_usefulWork(self):
+        """Impatient clients get half of what the link can carry. The doctor names them, until the end."""
+        self.cluster.wire.limit(["client1"], ["server1"], mbit=3.2)  # 20 writes a second
+        self.assertGreater(self.storm(patience=1, seconds=20), 20 * 20 / 2)
+        (finding,) = self.client.ask("GET", "/v1/txconsul/diagnosis").json()["Findings"]
+        self.assertEqual((finding["Problem"], finding["Severity"]), ("rate-limited", "warning"))
+        self.assertRegex(finding["Cause"], r"requests of 10\.[\d.]+ were not served \(abandoned\)")
+        self.cluster.advance(30)
+        self.assertFalse(self.client.ask("GET", "/v1/txconsul/diagnosis").json()["Findings"])
+
+    def test_dropped(self):
+        """Under pressure, an abandoned write that was not proposed is cancelled at the server. A patient one runs."""
+        self.hold_requests(True)
+        self.abandon([("PUT", "kv/early")] * ABANDONED_MIN)
+        self.abandon([("PUT", "kv/dropped")] * 10)
+        patient = [self.client.request("PUT", "/v1/kv/patient") for _ in range(20)]
+        self.cluster.advance(2)
+        self.hold_requests(False)
+        self.assertEqual(self.statuses(patient), [200] * 20)
+        self.assertEqual(self.client.ask("GET", "/v1/kv/?keys").json(), ["early", "patient"])
+
+    def test_neverDropped(self):
+        """Releases and deregistrations run to their end, however many clients go, and also after a reset."""
+        ask, numbers = self.client.ask, range(ABANDONED_MIN + 2)
+        session, other = (ask("PUT", "/v1/session/create").json()["ID"] for _ in range(2))
+        requests = [("PUT", f"session/destroy/{other}")]
+        for number in numbers:
+            for key in ("released", "unlocked", "deleted"):
+                ask("PUT", f"/v1/kv/{key}{number}?acquire={session}")
+            ask("PUT", "/v1/catalog/register", {"Node": f"n{number}", "Address": "10.9.9.9"})
+            unlock = [{"KV": {"Verb": "unlock", "Key": f"unlocked{number}", "Session": session}}]
+            requests += [("PUT", f"kv/released{number}?release={session}"), ("DELETE", f"kv/deleted{number}")]
+            requests += [("PUT", "txn", json.dumps(unlock).encode())]
+            requests += [("PUT", "catalog/deregister", b'{"Node": "n%d"}' % number)]
+        self.hold_requests(True)
+        connections = [self.send(*request) for request in requests]
+        self.cluster.advance(0.2)
+        for connection in connections:
+            connection.transport.abortConnection()
+        self.cluster.advance(0.2)
+        self.hold_requests(False)
+        self.assertEqual(
+            [key.get("Session") for key in ask("GET", "/v1/kv/?recurse").json()], [None] * 2 * len(numbers)
+        )
+        self.assertEqual([len(ask("GET", f"/v1/{path}").json()) for path in ("catalog/nodes", "session/list")], [2, 1])
+
+    def half_closed(self, target):
+        """Return whether a client gets a response after it has closed its sending side."""
+        self.hold_requests(True)
+        connection = self.send("GET", target)
+        connection.transport.loseWriteConnection()
+        self.cluster.advance(0.1)
+        self.hold_requests(False)
+        return connection.received.startswith(b"HTTP/1.1 ")
+
+    def test_halfClosed(self):
+        """Only pressure on its own kind ends the request of a half-closed connection. Ended watches are no pressure."""
+        self.abandon([("GET", "kv/a?index=999")] * 2 * ABANDONED_MIN)
+        self.assertTrue(all(self.half_closed("kv/a?index=0") for _ in range(2 * ABANDONED_MIN)))
+        self.hold_requests(True)
+        self.abandon([("GET", "kv/a"), ("GET", "connect/ca/roots")] * ABANDONED_MIN)
+        targets = "kv/b", "kv/b?keys", "connect/ca/roots"
+        self.assertEqual([*map(self.half_closed, targets)], [False, True, True])
+        self.cluster.advance(PRESSURE_SECONDS)
+        self.assertTrue(self.half_closed("kv/b"))
+
+
+class DoorTests(OverloadCase):
+    @slow
+    def test_burst(self):
+        """256 writers that wait for a leader, and the watches that they wake, get no refusal."""
+        self.client.ask("PUT", "/v1/kv/a")
+        index = self.client.ask("GET", "/v1/kv/a").headers["x-consul-index"]
+        requests = [self.client.request("GET", f"/v1/kv/a?index={index}") for _ in range(500)]
+        self.hold_requests(True)
+        requests += [self.client.request("PUT", "/v1/kv/a", bytes(50_000)) for _ in range(256)]
+        self.cluster.advance(5)
+        self.hold_requests(False)
+        self.assertEqual(set(self.statuses(requests)), {200})
+
+    def test_pendingWrites(self):
+        """Large writes are refused first, then small ones, then releases. What is refused is not applied."""
+        self.patch(bounds, "WRITE_BYTES_MAX", 50_000)
+        self.patch(bounds, "RESERVE_BYTES", 20_000)
+        session = self.client.ask("PUT", "/v1/session/create", {"TTL": "1m"}).json()["ID"]
+        applier, numbers, accepted = self.server.agent.server.consensus._applier, count(), []
+        applier.pause()
+
+        def fill(method, size):
+            for taken in range(20):
+                request = self.client.request(method, f"/v1/kv/{next(numbers)}", bytes(size))
+                responses = []
+                request.addCallback(lambda response, into=responses: into.append(response) or response)
+                self.cluster.advance(0.05)
+                if responses:
+                    self.assertEqual(responses[0].status, 503)
+                    return taken
+                accepted.append(request)
+            raise AssertionError("nothing was refused")
+
+        self.assertEqual([fill("PUT", 25_000), fill("PUT", 10_000)], [2, 2])
+        self.assertGreater(fill("DELETE", 0), 2)
+        self.assertEqual(self.client.ask("PUT", f"/v1/session/renew/{session}").status, 200)
+        applier.resume()
+        self.assertEqual(set(self.statuses(accepted)), {200})
+        self.assertEqual(self.client.ask("GET", "/v1/kv/?keys").json(), ["0", "1", "3", "4"])
+        self.assertEqual(self.server.agent.server.door._writes.pending_bytes, 0)
+
+    def test_largeBodies(self):
+        """Once large bodies have used up a turn, the next ones wait, and other requests go first."""
+        api, order = self.client.agent.listeners._api, []
+        api._turns._seconds = count(step=0.003).__next__
+        self.patch(request_dispatch, "serve_with_limits", lambda *_: order.append("large") or True)
+        responses = [api(Request(b"PUT", b"/v1/kv/a", {}, "", 11, True, body=bytes(5000))) for _ in range(5)]
+        responses.pop().addErrback(lambda _: None).cancel()
+        order.append("other")
+        self.assertEqual(self.statuses(responses), [200] * 4)
+        self.assertEqual(order, ["large", "large", "other", "large", "large"])
+
+    def slow_slices(self, slices):
+        """Make each list of the catalog a long read, with one step in each second."""
+        checks = [{"CheckID": f"c{number}", "Name": "c"} for number in range(600)]
+        self.server.ask("PUT", "/v1/catalog/register", {"Node": "n", "Address": "10.9.9.9", "Checks": checks})
+        slices._slice_seconds, slices._gap_seconds = 0.0, 1.0
+        return slices
+
+    def test_longReads(self):
+        """A long read is refused only while others wait for seconds. Short reads are served meanwhile."""
+        self.patch(bounds, "LONG_READS_MIN", 4)
+        slices = self.slow_slices(self.server.agent.server.context.slices)
+        burst = [self.server.request("GET", f"/v1/health/state/any?filter=Name==n{number}") for number in range(8)]
+        self.cluster.advance(3)
+        self.assertEqual(self.server.ask("GET", "/v1/health/state/any?filter=Name==late").status, 429)
+        self.assertEqual(self.server.ask("GET", "/v1/kv/a").status, 404)
+        slices._gap_seconds = 0.0
+        self.assertEqual(self.statuses(burst), [200] * 8)
+
+    def test_sharedReadEnds(self):
+        """A server ends a long read when the last request for it is cancelled."""
+        slices = self.slow_slices(self.server.agent.server.door._forwarded_slices)
+        connections, running = [self.send("GET", "health/state/any?filter=Name==a") for _ in range(2)], []
+        for connection in connections:
+            self.cluster.advance(0.1)
+            connection.transport.abortConnection()
+            self.cluster.advance(0.1)
+            running.append(slices.backlog()[0])
+        self.assertEqual(running, [1, 0])
+        self.assertEqual(self.client.ask("GET", "/v1/health/state/any?filter=Name==a").json(), [])
+
+
+def query(name):
+    labels = b"".join(bytes([len(label)]) + label for label in name.encode().split(b"."))
+    return struct.pack("!6H", 1, 0, 1, 0, 0, 0) + labels + b"\x06consul\0\0\1\0\1"
+
+
+class DNSTests(OverloadCase):
+    @slow
+    def test_flood(self):
+        """Beyond the bound, only more invented names of that client are refused, and never with NXDOMAIN."""
+        self.patch(result_cache, "CROWDED_RESULTS", 50)
+        dns = self.client.agent.listeners.dns
+        self.cluster.result(dns.respond(query("consul.service"), True, "a"))
+        waiting = [dns.respond(query(f"{number}.service"), True, "a") for number in range(GROUP_QUERIES_MAX)]
+        self.assertIsNone(dns.respond(query("late.service"), True, "a"))
+        self.assertEqual(read_rcode(dns.respond(query("late.service"), False, "a")), SERVFAIL)
+        others = ("consul.service", "a"), ("server1.node", "a"), ("late.service", "b")
+        waiting += [dns.respond(query(name), True, address) for name, address in others]
+        codes = [*map(read_rcode, self.cluster.result(gatherResults(waiting)))]
+        self.assertEqual(codes, [NXDOMAIN] * GROUP_QUERIES_MAX + [0, 0, NXDOMAIN])
+        self.assertLess(len(dns.cache.entries), 100)
+        self.assertEqual(read_rcode(self.cluster.result(dns.respond(query("late.service"), True, "a"))), NXDOMAIN)
+
+    def test_manyClients(self):
+        """Many clients together have a bound too, of which a few cannot take all."""
+        for clients, expected in ((8, CROWDED_QUERIES), (10_000, QUERIES_MAX)):
+            pending = PendingQueries()
+            for number in range(10_000):
+                if not pending.is_full(group := (str(number % clients), b"", False)):
+                    pending.add(group)
+            self.assertEqual(pending.total, expected)

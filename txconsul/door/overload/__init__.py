@@ -1,0 +1,1 @@
+"""What a server refuses when it gets more than it can do."""
