@@ -114,7 +114,6 @@ _TOKENS, _TAGS = ".door.token_resolver:StateTokenResolver", ".state.schema.servi
 #: A file that is not listed here loses its C{lru_cache} functions.
 SWITCHES = {
     "nothing": Switch([]),
-    "own RPC format": Switch([lambda: [(_find(".rpc_api.forwarder"), "FEATURE", "unknown")]]),
     "system/epoll_reactor.py": Switch([], "twisted.internet.base:ReactorBase.timeout"),
     "net/tls/direct_records.py": Switch([_public_records], "OpenSSL.SSL:Connection.send"),
     "http_headers": Switch([_edit(_PARSE_HEAD, *_NO_GET, r"if .* <= CACHED_\w+", "if False")]),
@@ -145,17 +144,12 @@ SWITCHES = {
     ]),
     "subscriptions": Switch([]),
     "results": Switch([lambda: [(_find(".rpc_api.forwarder"), "cached_reply", {}.get)]]),
-    "rpc_bodies": Switch([
-        _body(".rpc_api.body_cache:BodyCache.request", "return form.decode(body)"),
-        _body(".rpc_api.body_cache:BodyCache.reply", "return form.decode(body, request)"),
-    ]),
     "views": Switch([_edit(".door.cached_reads:Views.read", "endpoint.view_index is not None", "False")]),
     "query_selections": Switch([_edit(".door.instance_selection:Selections.select", *_NO_GET, *_NO_PUT)]),
     "acl_tokens": Switch([_edit(f"{_TOKENS}.authorizer", *_NO_GET), _edit(f"{_TOKENS}._resolve", *_NO_PUT)]),
     "acl_policies": Switch([_empty("acl_policies")]),
     "acl_roles": Switch([_empty("acl_roles")]),
     "acl_rules": Switch([_body(".acl.authorizer_cache:AuthorizerCache._parse", "return read_stored(rules)")]),
-    "acl_authorizers": Switch([_empty("acl_authorizers")]),
     "state/catalog/instance_cache.py": Switch([
         _edit(f"{_INSTANCES}.__getitem__", "(?s)of_node =.*instance is None", "if True", r"of_node\[key] =", ""),
         _body(f"{_INSTANCES}.all", "return [self[key] for key in keys]"),

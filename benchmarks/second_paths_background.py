@@ -30,11 +30,6 @@ def _cluster() -> MemoryCluster:
     return cluster
 
 
-def _write_keys(count: int) -> None:
-    for number in range(count):
-        _cluster().leader().ask("PUT", "/v1/kv/a", b"%d" % number)
-
-
 @cache
 def _tcp_check() -> tuple[AgentReactor, socket.socket, TCPCheck]:
     reactor, port = AgentReactor(), socket.create_server(("127.0.0.1", 0))
@@ -55,5 +50,4 @@ def _run_checks(count: int) -> None:
 
 
 IDLE = LocalWork("two idle seconds of ten agents", lambda count: _cluster().advance(2 * count), 2)
-WRITES = LocalWork("a write with five servers", _write_keys)
 CHECKS = LocalWork("a TCP check", _run_checks)

@@ -11,7 +11,7 @@ from benchmarks.agents import HTTP_PORT
 from benchmarks.lifelike import set_check, set_instance
 from benchmarks.routes_cluster import CONNECTIONS, Client, Cluster, run_all
 from benchmarks.routes_workloads import Run, Workload, _measured, _repeated, workloads
-from benchmarks.second_paths_background import CHECKS, IDLE, WRITES, LocalWork
+from benchmarks.second_paths_background import CHECKS, IDLE, LocalWork
 from benchmarks.secured import READ_CATALOG
 
 #: The instances of the service C{svc-large}, and the clients that wait for one change.
@@ -23,7 +23,7 @@ _GO_HEADERS = "\r\nUser-Agent: Go-http-client/1.1\r\nAccept-Encoding: gzip"
 
 class Case(NamedTuple):
     """
-    @ivar agent: gets the requests. Only C{far_server} has an audit log and an intermediate CA.
+    @ivar agent: gets the requests. Only C{far_server} has an audit log.
     @ivar without: paths that are off in all rounds.
     """
 
@@ -51,8 +51,6 @@ async def fill(cluster: Cluster) -> None:
         template = {"Template": {"Type": "name_prefix_match"}, "Service": {"Service": "${name.suffix}"}}
         await api.request("POST", "query", {"Name": "tagged-", **template})
         await api.request("PUT", "config", {"Kind": "service-defaults", "Name": "web-routed", "Protocol": "http"})
-        logs = {"Kind": "proxy-defaults", "Name": "global", "AccessLogs": {"Enabled": True}}
-        await api.request("PUT", "config", logs)
         for number in range(WATCHERS):
             policies = [{"Name": "catalog"}, {"Name": "job"}]
             await api.request("PUT", "acl/token", {"SecretID": _WATCHER % number, "Policies": policies})
@@ -137,12 +135,6 @@ async def _new_tokens(cluster: Cluster, numbers: range) -> AsyncIterator[Run]:
         yield run
 
 
-async def _short_token(api: Client, number: int) -> None:
-    token = await api.json("PUT", "acl/token", {"Local": True, "Policies": [{"Name": "job"}]})
-    await api.request("GET", "kv/app/0", token=token["SecretID"])
-    await api.request("DELETE", f"acl/token/{token['AccessorID']}")
-
-
 async def _write_intentions(api: Client, number: int) -> None:
     sources = [{"Name": f"svc{source}", "Action": "allow"} for source in (*range(100), 100 + number)]
     await api.request("PUT", "config", {"Kind": "service-intentions", "Name": "web-called", "Sources": sources})
@@ -161,7 +153,6 @@ def cases() -> list[Case]:
     health, watch = _get("health/service/svc1"), _after_change("health/service/svc-large")
     address, leaf = of_routes["DNS A NAME.service.consul"]._replace(most=2000), of_routes["a new leaf certificate"]
     new_tokens = Workload("the first read of a token with a role and an identity", _new_tokens, 16)
-    short_token = Workload("create, use and delete a token", lambda c, n: _measured(c, _short_token, n, count=1))
     metrics = _repeated("metrics for Prometheus", lambda api, _: api.request("GET", "agent/metrics?format=prometheus"))
     return [
         Case("system/epoll_reactor.py", key),
@@ -170,8 +161,6 @@ def cases() -> list[Case]:
         Case("nothing", key),
         Case("net/tls/direct_records.py", key),
         Case("net/tls/direct_records.py", lone_key),
-        Case("rpc_bodies", key, without=("own RPC format",)),
-        Case("rpc/call.py", key, without=("own RPC format",)),
         Case("http_heads", key, "server"),
         Case("http_headers", keys, "server", ("http_heads",)),
         Case("http_calls", _get("health/service/svc1?passing&stale&tag=prod"), "server", ("http_heads",)),
@@ -186,32 +175,23 @@ def cases() -> list[Case]:
         Case("agent/monitoring/debug_config.py", of_routes["GET agent/self"]),
         Case("records/filter.py", _get("agent/services?filter=Port==1")),
         Case("dns/queries.py", address, "server"),
-        Case("dns/resource_records.py", of_routes["DNS SRV NAME.service.dc1.consul"]),
         Case("dns/authoritative_responses.py", address, "server", ("dns",)),
         Case("api/audit_log.py", key, "far_server"),
         Case("endpoints/kv/pages.py", _get("txconsul/kv?prefix=app/&limit=20", token=_WATCHER % 0), "server"),
         Case("state/query_template.py", _get("query/tagged-svc1/execute"), "server"),
-        Case("metrics/names.py", metrics, "server"),
         Case("api/agent/prometheus.py", metrics, "server"),
         Case("instances", watch, "server"),
         Case("state/catalog/instance_cache.py", watch, "server"),
         Case("state/catalog/list_cache.py", _after_change("internal/ui/services", of_tags=True), "server"),
         Case("state/schema/service_tags.py", _after_change("catalog/services", of_tags=True), "server"),
-        Case("rpc_api/subscribe_events.py", _after_change("health/service/svc-large", WATCHERS)),
         Case("api/kv/events.py", Workload(f"a write reaches {WATCHERS} event streams", _event_streams), "server"),
-        Case("acl_authorizers", short_token, "server"),
         Case("acl_rules", new_tokens),
         Case("acl_policies", new_tokens),
         Case("acl_roles", new_tokens),
         Case("providers/builtin_ca.py", leaf),
-        Case("connect/root_records.py", leaf, "far_server"),
-        Case("agent/server/gauges.py", metrics, "far_server"),
         Case("codec/gohash.py", _repeated("change one of 100 intentions of an entry", _write_intentions), "server"),
         Case("connect/envoy_regex.py", _repeated("write a router with five expressions", _write_router), "server"),
-        Case("xds/access_logs.py", of_routes["the first configuration of a proxy"]),
-        Case("net/connecting.py", CHECKS, "benchmark"),
-        Case("net/host_names.py", CHECKS, "benchmark", ("net/connecting.py",)),
+        Case("net/host_names.py", CHECKS, "benchmark"),
         Case("gossip/protocol.py", IDLE, "benchmark"),
         Case("serf/server_members.py", IDLE, "benchmark"),
-        Case("rpc/raft/encoding.py", WRITES, "benchmark"),
     ]

@@ -34,6 +34,8 @@ SKIPPED_MAX = 16
 #: A cache that has used up its share takes one of this many offers. It is a prime, so that clients with a cycle of
 #: requests rarely match.
 OFFERS_PER_REPLACEMENT = 31
+#: With so many entries, a cache takes only as few of the empty results.
+CROWDED_ENTRIES = 4096
 
 
 class Budget:
@@ -199,6 +201,11 @@ class SizedCache(Generic[K, V]):
             return True
         budget.trim()
         return key in self._values
+
+    def takes_empty(self) -> bool:
+        """Return whether to add an empty result. Requests for invented names must not fill the memory."""
+        self._ignored = (self._ignored + 1) % OFFERS_PER_REPLACEMENT
+        return len(self._values) < CROWDED_ENTRIES or not self._ignored
 
     def offer(self, key: K, value: V, size: int) -> bool:
         """

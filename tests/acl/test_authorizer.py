@@ -169,7 +169,7 @@ class KeptTests(SynchronousTestCase):
         """The size of the parsed policies is limited, and the oldest are removed."""
         parsed = []
         self.patch(authorizer_cache, "read_stored", lambda rules: parsed.append(rules) or read_stored(rules))
-        cache = AuthorizerCache(SizedCache("tokens", Budget(20_000)))
+        cache = AuthorizerCache(SizedCache("tokens", Budget(10_000)))
         policies = [ACLPolicy(id=str(number), rules=f'key "{number}" {{ policy = "read" }}') for number in range(9)]
         for policy in policies:
             cache.of((policy,), default=True)
@@ -182,7 +182,7 @@ class KeptTests(SynchronousTestCase):
         cache = AuthorizerCache(SizedCache("tokens", Budget()))
         used = cache.of((ACLPolicy(rules="# used"),), default=True)
         unused = weakref.ref(cache.of((ACLPolicy(rules="# unused"),), default=True))
-        for number in range(authorizer_cache.NEWEST_CACHED):
+        for number in range(20):
             cache.of((ACLPolicy(rules=f"# {number}"),), default=True)
         self.assertIs(cache.of((ACLPolicy(rules="# used"),), default=True), used)
         self.assertIsNone(unused())

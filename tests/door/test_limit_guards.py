@@ -11,6 +11,7 @@ from txconsul.acl.shared_rate import MAINTENANCE, ORDINARY
 from txconsul.door import rate_limits
 from txconsul.door.limits.addresses import AddressLimits, ServerSources
 from txconsul.door.limits.exemptions import LimitExemptions
+from txconsul.door.overload.importance import ANTI_ENTROPY
 from txconsul.door.rate_limits import ClientRateLimit, RateLimiter, ServerRateLimits, TokenLookups
 from txconsul.endpoints.methods import METHODS
 from txconsul.errors import TooManyRequests
@@ -179,7 +180,7 @@ class GateTests(_LimitTestCase):
         """Only the registrations of agents count as maintenance."""
         check = HealthCheck(node="agent", check_id=SERF_HEALTH)
         self.served.write(Command.REGISTER, RegisterRequest(node="agent", address="a", check=check))
-        own = Context(source=rate_limits.ANTI_ENTROPY)
+        own = Context(source=ANTI_ENTROPY)
         for method, node, context, importance in (
             ("Catalog.Register", "agent", AGENT, MAINTENANCE),
             ("Catalog.Register", "external", AGENT, ORDINARY),

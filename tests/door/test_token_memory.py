@@ -7,7 +7,6 @@ import weakref
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.door.guarded import Guarded, an_id
-from txconsul.acl.authorizer_cache import NEWEST_CACHED
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.records.acl.objects import ACLServiceIdentity, ACLTokenBatchDeleteRequest
 from txconsul.records.catalog.nodes import RegisterRequest
@@ -36,7 +35,7 @@ class DeletedTokensTests(SynchronousTestCase):
             served.door.call("Health.ServiceNodes", request, Context(token=f"secret{number}"))
             decisions.append(weakref.ref(served.context.authorizer(f"secret{number}").decision))
             self.delete(number)
-        self.assertEqual(sum(decision() is not None for decision in decisions), NEWEST_CACHED)
+        self.assertEqual(sum(decision() is not None for decision in decisions), 0)
 
     def test_otherPolicyChanges(self):
         """A token keeps its parsed rules when a policy of other tokens changes."""

@@ -24,7 +24,6 @@ from txconsul.records.operator.autopilot import AutopilotSetConfigRequest
 from txconsul.records.query import QueryOptions
 from txconsul.records.txn import TxnReadRequest, TxnResponse
 from txconsul.rpc_api.bodies import RequestForm
-from txconsul.rpc_api.body_cache import BodyCache
 from txconsul.rpc_api.methods import CALLED, METHODS, SERVED
 from txconsul.sized_cache import Budget
 
@@ -199,22 +198,6 @@ class FormTests(SynchronousTestCase):
         self.assertEqual((fields[b"AllowStale"], fields[b"MinQueryIndex"]), (True, 7))
         self.assertEqual([*fields], sorted(fields))
         self.assertEqual(form.decode(pack({k.decode(): v for k, v in fields.items()})), (request, "secret"))
-
-    def test_remembered(self) -> None:
-        """The decoded form of a short read is cached; others, and malformed ones, are not."""
-        bodies = BodyCache(Budget())
-        row = SERVED["KVS.Get"]
-        entry = DirEntry(key=b"a", value=b"b", create_index=3, modify_index=3)
-        asked, request = row.request.encode(KeyRequest(key=b"a"), "secret"), KeyRequest(key=b"a")
-        encoded = row.reply.encode(ReadResponse(3, entry), request)
-        self.assertIs(bodies.request(row.request, asked)[0], bodies.request(row.request, asked)[0])
-        self.assertIs(bodies.reply(row.reply, encoded, request), bodies.reply(row.reply, encoded, request))
-        self.assertEqual(bodies.reply(row.reply, encoded, request), ReadResponse(3, entry))
-        change = SERVED["KVS.Apply"].request
-        written = change.encode(KVSRequest(op="set", dir_ent=entry), "")
-        self.assertIsNot(change.decode(written)[0], change.decode(written)[0])
-        for _ in range(2):
-            self.assertRaises(BadMessage, row.request.decode, b"\x91\x01")
 
     def test_unknownAndMissing(self) -> None:
         """Unknown keys are ignored, and missing ones are zero."""

@@ -21,8 +21,6 @@ TOKEN_BYTES = 500
 #: The memory of a parsed policy and of an authorizer: of each one, and for each character of its rules.
 _POLICY_BYTES, _POLICY_FACTOR = 1000, 8
 _AUTHORIZER_BYTES, _AUTHORIZER_FACTOR = 1800, 4
-#: This many of the newest authorizers are cached without a token, for short-lived tokens with the same policies.
-NEWEST_CACHED = 16
 
 
 class AuthorizerCache:
@@ -37,7 +35,6 @@ class AuthorizerCache:
         self._policies: SizedCache[str, Policy] = SizedCache("acl_rules", tokens.budget)
         self._sizes: WeakKeyDictionary[PolicyAuthorizer, Held] = WeakKeyDictionary()
         self._authorizers: WeakValueDictionary[tuple[bool, tuple[str, ...]], PolicyAuthorizer] = WeakValueDictionary()
-        self._newest: SizedCache[int, PolicyAuthorizer] = SizedCache("acl_authorizers", tokens.budget)
 
     def of(self, policies: tuple[ACLPolicy, ...], *, default: bool) -> PolicyAuthorizer:
         """Return the authorizer for these policies. The same rules return the same object, while it is in use."""
@@ -47,11 +44,6 @@ class AuthorizerCache:
             cached = self._authorizers[key] = authorizer(policies, default=default, read=self._parse)
             size = _AUTHORIZER_BYTES + _AUTHORIZER_FACTOR * sum(map(len, key[1]))
             self._sizes[cached] = self._tokens.hold(size)
-            if len(self._newest) >= NEWEST_CACHED:
-                self._newest.evict_oldest()
-            self._newest.put(id(cached), cached, size)
-        else:
-            self._newest.hits += 1
         return cached
 
     def _parse(self, rules: str) -> Policy:

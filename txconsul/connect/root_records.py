@@ -14,7 +14,6 @@ Source: the roots that Consul's leaders write.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from functools import lru_cache
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
@@ -32,8 +31,6 @@ from txconsul.records.raft.log import NO_TIME
 _YEAR_SECONDS = 365 * 86400.0
 #: A generated root is replaced so long before its end. That is twice the longest lifetime of leaf certificates.
 REPLACE_SECONDS = 2 * _YEAR_SECONDS
-
-_read_certificate = lru_cache(4)(read_certificate)
 
 
 def with_active(roots: Iterable[CARoot], root: CARoot, now: float) -> tuple[CARoot, ...]:
@@ -101,7 +98,7 @@ def with_trusted(roots: Iterable[CARoot], listed: Iterable[CARoot], now: float) 
 
 
 def _without_signer(root: CARoot) -> CARoot:
-    key = signing_key_id(_read_certificate(root.root_cert))
+    key = signing_key_id(read_certificate(root.root_cert))
     return replace(root, active=False, intermediate_certs=None, signing_key_id=key)
 
 
@@ -114,14 +111,14 @@ def is_of_secondary(root: CARoot) -> bool:
 
 def signer_ends(root: CARoot) -> float:
     """When the certificate ends that signs leaf certificates."""
-    return (intermediate_of(root) or _read_certificate(root.root_cert)).not_valid_after_utc.timestamp()
+    return (intermediate_of(root) or read_certificate(root.root_cert)).not_valid_after_utc.timestamp()
 
 
 def intermediate_of(root: CARoot) -> x509.Certificate | None:
     """The intermediate certificate that signs leaf certificates; None if the root signs them itself."""
-    if not root.intermediate_certs or root.signing_key_id == signing_key_id(_read_certificate(root.root_cert)):
+    if not root.intermediate_certs or root.signing_key_id == signing_key_id(read_certificate(root.root_cert)):
         return None
-    return _read_certificate(root.intermediate_certs[-1])
+    return read_certificate(root.intermediate_certs[-1])
 
 
 def is_due(root: CARoot, now: float) -> bool:

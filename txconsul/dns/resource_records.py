@@ -7,7 +7,6 @@ Source: Consul's page on DNS; RFC 1464 for metadata in TXT; RFC 2782 for SRV.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from functools import lru_cache
 from socket import AF_INET, AF_INET6, inet_pton
 from struct import Struct
 
@@ -40,8 +39,6 @@ from txconsul.records.health import CRITICAL, MAINTENANCE, PASSING, WARNING
 
 _SRV = Struct("!3H")
 _PRIORITY = 1
-#: Names and metadata that are remembered in their encoded form. Many services share a node.
-_RECENT_MAX = 4096
 #: The start of an IPv4-mapped IPv6 address.
 _MAPPED = bytes(10) + b"\xff\xff"
 _DEFAULT_WEIGHTS = Weights(passing=1, warning=1)
@@ -112,7 +109,6 @@ def instance_host(
     return own_host, False
 
 
-@lru_cache(_RECENT_MAX)
 def host_name(host: str) -> Name:
     """Parse a host name; empty if it is not valid in DNS."""
     try:
@@ -239,7 +235,6 @@ def metadata_records(name: Name, node: Node, ttl: int) -> list[ResourceRecord]:
     return [ResourceRecord(name, TXT, ttl, _metadata(key, value)) for key, value in (node.meta or {}).items()]
 
 
-@lru_cache(_RECENT_MAX)
 def _metadata(key: str, value: str) -> tuple[bytes]:
     string = value if key.lower().startswith(_BARE) else _attribute(key, value)
     return (txt_data(string.encode("utf-8", "surrogateescape")),)

@@ -264,7 +264,8 @@ class Views:
         view.key, view.size = view_key, VIEW_BYTES + 2 * len(request_bytes(request))
         if type(result) is not Deferred:
             self._finish_view(result, view, authorizer)
-        if self._views.put(view_key, view, view.size):
+        is_wanted = type(result) is Deferred or view.value or self._views.takes_empty()
+        if is_wanted and self._views.put(view_key, view, view.size):
             view.generation = self._generation
             view.wait = self._watches.wait(keys, partial(self._drop, view_key))
         if type(result) is Deferred:

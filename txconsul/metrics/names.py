@@ -7,7 +7,7 @@ C{python -m txconsul.metrics.names} prints that table. Add a row here for each n
 from __future__ import annotations
 
 import re
-from functools import cache, lru_cache
+from functools import cache
 from typing import NamedTuple
 
 
@@ -356,7 +356,6 @@ def _any_pattern() -> re.Pattern[str]:
     return re.compile("|".join(f"({re.escape(name)})" for name in _PATTERNS).replace(r"\*", ".*"), re.DOTALL)
 
 
-@lru_cache(2048)
 def help_of(name: str) -> str | None:
     """The description of a metric, for Prometheus; None if it is unknown."""
     row = row_of(name)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import os
 import socket
-from functools import lru_cache
 from typing import NamedTuple
 
 from twisted.internet.abstract import isIPAddress, isIPv6Address
@@ -15,7 +14,7 @@ from twisted.internet.interfaces import IDelayedCall, IProtocol, IProtocolFactor
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from txconsul.net.host_names import DESTINATIONS_MAX, parse_tcp
+from txconsul.net.host_names import parse_tcp
 from txconsul.net.interfaces import IReactor
 from txconsul.net.poller import Poller
 from txconsul.net.stream import Stream, address_of
@@ -30,7 +29,6 @@ class ConnectTarget(NamedTuple):
     source: str
 
 
-@lru_cache(DESTINATIONS_MAX)
 def parse_destination(description: str) -> ConnectTarget | None:
     """
     Parse an endpoint string for TCP to an IP address; None for all others, and for invalid ones.

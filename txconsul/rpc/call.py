@@ -9,7 +9,6 @@ Source: docs/internals/wire/rpc.md, section 3; Go's net/rpc.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import lru_cache
 from typing import NamedTuple
 
 from txconsul.codec.gomsgpack import MESSAGE_BYTES_MAX, BadMessage, pack, unpack
@@ -28,8 +27,6 @@ METHOD_BYTES_MAX = 256
 REQUEST_BYTES_MAX = 8 << 20
 #: The same for agents without a certificate. They send a certificate request and a JWT.
 INSECURE_REQUEST_BYTES_MAX = 256 << 10
-#: Cached encoded names of methods; there are about 130.
-_CACHED_NAMES = 512
 
 
 class RPCRequest(NamedTuple):
@@ -60,7 +57,6 @@ class Reply(NamedTuple):
     body: bytes
 
 
-@lru_cache(_CACHED_NAMES)
 def _method_field(method: str) -> bytes:
     return b"\xadServiceMethod" + pack(method)
 

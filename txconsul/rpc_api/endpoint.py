@@ -16,7 +16,6 @@ from txconsul.records.base import Record
 from txconsul.records.query import Context, Relayed
 from txconsul.rpc.call import Body
 from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply, RawReply, UnmarkedReply
-from txconsul.rpc_api.body_cache import BodyCache
 from txconsul.rpc_api.large_requests import (
     ADMINISTRATION,
     UNCHECKED_BYTES_MAX,
@@ -27,7 +26,6 @@ from txconsul.rpc_api.large_requests import (
 )
 from txconsul.rpc_api.methods import SERVED, RPCMethod
 from txconsul.rpc_api.result_chunks import encode_changes
-from txconsul.sized_cache import Budget
 from txconsul.steps import Steps, finish
 
 #: A longer reply of another server is passed on in pieces of this size.
@@ -47,10 +45,8 @@ class RPCEndpoint:
         self,
         door: ICaller,
         served: Mapping[str, RPCMethod] = SERVED,
-        budget: Budget | None = None,
         do_long: Callable[[Steps[str]], str | Deferred[str]] = finish,
     ) -> None:
-        self._bodies = BodyCache(budget or Budget())
         self._do_long = do_long
         self._door = door
         self._served = served
@@ -77,7 +73,7 @@ class RPCEndpoint:
             if typed:
                 request, token, validator = row.request.decode_typed(body)
             else:
-                request, token = self._bodies.request(row.request, body)
+                request, token = row.request.decode(body)
         except BadMessage as error:
             raise BadRequest(str(error)) from None
         context = Relayed(token=token, source=source, validator=validator, method=method, body=body, typed=typed)

@@ -39,8 +39,7 @@ from txconsul.rpc.link import CallStalled
 from txconsul.rpc.router import CallDestination, RoutableServer, Router
 from txconsul.rpc.snapshot.client import RemoteArchive
 from txconsul.rpc.snapshot.messages import SIZED_SNAPSHOTS
-from txconsul.rpc_api.bodies import TYPED_MARK, IndexedReply, LongReplyForm, RawReply
-from txconsul.rpc_api.body_cache import BodyCache
+from txconsul.rpc_api.bodies import LongReplyForm, RawReply
 from txconsul.rpc_api.methods import CALLED, SERVED, RPCMethod
 from txconsul.rpc_api.remote_errors import HOP, NO_CONNECTION, error_from_message, is_without_path
 from txconsul.rpc_api.remote_requests import RemoteRequest
@@ -147,7 +146,6 @@ class Forwarder:
         self._do_long = do_long
         budget = budget or Budget()
         self.results = ResultCache(budget, count_rows)
-        self._bodies = BodyCache(budget)
         #: Reads for other datacenters that wait until one of their servers is available.
         self._waiting: dict[RemoteRequest, None] = {}
         metrics = metrics or Metrics()
@@ -353,8 +351,6 @@ class Forwarder:
                 return decoded if isinstance(decoded, ReadResponse) else self._do_long(_checked(decoded, row))
             if len(body) > LONG_BYTES and isinstance(form, LongReplyForm):
                 return self._do_long(_checked(form.decode_in_steps(body), row))
-            if type(form) is IndexedReply and body[:1] != TYPED_MARK:
-                return self._bodies.reply(form, body, request)
             return form.decode(body, request)
         except BadMessage as error:
             raise _unreadable_reply(row, error) from None

@@ -33,8 +33,6 @@ from txconsul.steps import Steps, finish
 
 #: The longest manifest that is sent with a request.
 MANIFEST_BYTES_MAX = 1 << 16
-#: With so many results, only one of so many empty ones is added. So unknown names do not evict the useful results.
-CROWDED_RESULTS, _EMPTY_INTERVAL = 4096, 31
 #: Bytes for a chunk and for a row in the whole result, beside the decoded rows.
 _CHUNK_BYTES, _ROW_BYTES = 150, 40
 
@@ -74,7 +72,6 @@ class ResultCache:
         self.drop = self._results.pop
         self._budget = budget
         self.waiting_bytes = 0
-        self._empty_results = 0
 
     def __len__(self) -> int:
         return len(self._results)
@@ -105,7 +102,7 @@ class ResultCache:
 
         @param size: the bytes of the decoded rows.
         """
-        if len(manifest) > MANIFEST_BYTES_MAX or not (value or self._takes_empty()):
+        if len(manifest) > MANIFEST_BYTES_MAX or not (value or self._results.takes_empty()):
             self.drop(key)
             return None
         view = View(value, partial(self._on_growth, key), self._budget)
@@ -113,10 +110,6 @@ class ResultCache:
         view.size = VIEW_BYTES + len(key[1]) + len(key[2] or "") + size
         view.size += len(chunks) * _CHUNK_BYTES + len(value) * _ROW_BYTES
         return view if self._results.put(key, _Result(manifest, chunks, view), view.size) else None
-
-    def _takes_empty(self) -> bool:
-        self._empty_results += 1
-        return len(self._results) < CROWDED_RESULTS or not self._empty_results % _EMPTY_INTERVAL
 
     def _on_growth(self, key: _Key, view: View, size: int) -> None:
         result = self._results.get(key)

@@ -10,7 +10,6 @@ Source: docs/internals/wire/rpc.md, section 8.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from functools import lru_cache
 from typing import Any, NamedTuple
 
 from txconsul.codec.gomsgpack import BadMessage
@@ -26,8 +25,6 @@ PATH = "/subscribe.StateChangeSubscription/Subscribe"
 #: Maximum size of a message with the events of one change, unless a single instance is larger. Consul's clients accept
 #: 8 MiB.
 BATCH_BYTES_MAX = 1 << 20
-#: Short events that are cached, since many subscribers get the same.
-_CACHED_EVENTS_MAX = 64
 
 MESSAGES = declare_messages(
     "subscribe",
@@ -139,7 +136,6 @@ def in_batches(index: int, events: Iterable[bytes], bytes_max: int) -> Iterator[
         yield _encode_batch(index, batch)
 
 
-@lru_cache(_CACHED_EVENTS_MAX)
 def end_of_snapshot(index: int) -> bytes:
     """Encode the event for the end of a snapshot: all existing instances were sent."""
     return number_field(_INDEX, index) + number_field(_END, True)
@@ -149,7 +145,6 @@ def end_of_snapshot(index: int) -> bytes:
 NEW_SNAPSHOT = build_message(_Event, NewSnapshotToFollow=True).SerializeToString()
 
 
-@lru_cache(_CACHED_EVENTS_MAX)
 def summary_event(index: int, summary: InstancesSummary) -> bytes:
     """Encode the event with a summary. It may also be appended to the message of another event."""
     return number_field(_INDEX, index) + with_length(_SUMMARY, b"".join(map(number_field, _SUMMARY_KEYS, summary)))

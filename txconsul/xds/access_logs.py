@@ -10,7 +10,6 @@ Source: Consul's documentation of access logs; Envoy's API reference.
 from __future__ import annotations
 
 import json
-from functools import lru_cache
 
 from msgspec.structs import replace
 
@@ -53,7 +52,6 @@ _ENCODED_NAMES = tuple([delimited(1, name.encode()) for name in (_FILTER_LOG, _L
 _PATH_TO_FILTERS = ((3, 25), (3,), (4,), (2,))
 
 
-@lru_cache(maxsize=8)
 def usable_access_logs(logs: AccessLogsConfig) -> tuple[AccessLogsConfig | None, str]:
     """Return the settings that apply, or None for no logs, and a problem for the agent's log."""
     if not logs.enabled:
@@ -75,7 +73,6 @@ def listener_access_logs(logs: AccessLogsConfig | None) -> list[Message]:
     return [] if logs is None or logs.disable_listener_logs else [_access_log(logs, _LISTENER_LOG)]
 
 
-@lru_cache(maxsize=16)
 def _access_log(logs: AccessLogsConfig, name: str) -> Prebuilt:
     log_format: Message = {"json_format": json.loads(logs.json_format) if logs.json_format else DEFAULT_FORMAT}
     if logs.text_format and not logs.json_format:

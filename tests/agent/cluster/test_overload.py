@@ -11,13 +11,13 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
+from txconsul import sized_cache
 from txconsul.api import request_dispatch
 from txconsul.api.overload import ABANDONED_MIN, PRESSURE_SECONDS
 from txconsul.dns.message import NXDOMAIN, SERVFAIL, read_rcode
 from txconsul.dns.pending_queries import CROWDED_QUERIES, GROUP_QUERIES_MAX, QUERIES_MAX, PendingQueries
 from txconsul.door.overload import bounds
 from txconsul.http.request import Request
-from txconsul.rpc_api import result_cache
 from txconsul.testing import MemoryCluster
 
 
@@ -237,7 +237,7 @@ class DNSTests(OverloadCase):
     @slow
     def test_flood(self):
         """Beyond the bound, only more invented names of that client are refused, and never with NXDOMAIN."""
-        self.patch(result_cache, "CROWDED_RESULTS", 50)
+        self.patch(sized_cache, "CROWDED_ENTRIES", 50)
         dns = self.client.agent.listeners.dns
         self.cluster.result(dns.respond(query("consul.service"), True, "a"))
         waiting = [dns.respond(query(f"{number}.service"), True, "a") for number in range(GROUP_QUERIES_MAX)]
@@ -248,6 +248,7 @@ class DNSTests(OverloadCase):
         codes = [*map(read_rcode, self.cluster.result(gatherResults(waiting)))]
         self.assertEqual(codes, [NXDOMAIN] * GROUP_QUERIES_MAX + [0, 0, NXDOMAIN])
         self.assertLess(len(dns.cache.entries), 100)
+        self.assertLess(len(self.server.agent.server.door.views), 100)
         self.assertEqual(read_rcode(self.cluster.result(dns.respond(query("late.service"), True, "a"))), NXDOMAIN)
 
     def test_manyClients(self):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from functools import lru_cache
 from math import nan
 
 from cryptography.x509 import load_pem_x509_certificate
@@ -74,7 +73,6 @@ def authority_gauges(server: ServerService, now: float) -> Iterator[Gauge]:
     yield Gauge("mesh.active-signing-ca.expiry", signing_expiry - now)
 
 
-@lru_cache(maxsize=4)
 def _expiry_of(certificate: str) -> float:
     """When a certificate in PEM format expires, in seconds since 1970."""
     return load_pem_x509_certificate(certificate.encode()).not_valid_after_utc.timestamp()

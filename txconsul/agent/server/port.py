@@ -131,7 +131,7 @@ class OwnPort(Service):
         self.raft.consensus = server.consensus
         self._lan = pools.lan
         pools.listen(self._on_event)
-        endpoint = RPCEndpoint(door, budget=server.context.budget, do_long=server.context.slices.result)
+        endpoint = RPCEndpoint(door, do_long=server.context.slices.result)
         limits = self._configuration.limits
         calls = CallServer(
             self._network.clock,
@@ -144,9 +144,7 @@ class OwnPort(Service):
         )
         calls.register(self.port)
         serve_frames(calls, self.port)
-        insecure = partial(
-            self._serve_without_certificate, RPCEndpoint(door, WITHOUT_CERTIFICATE, server.context.budget)
-        )
+        insecure = partial(self._serve_without_certificate, RPCEndpoint(door, WITHOUT_CERTIFICATE))
         calls_without_certificate = CallServer(
             self._network.clock,
             insecure,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import lru_cache
 
 from txconsul.codec import gomsgpack
 from txconsul.raft.messages import (
@@ -24,8 +23,6 @@ from txconsul.rpc.raft.decoding import RaftHeader, RaftRequestKind
 #: Encoded batches of entries that are cached for the other followers.
 _CACHED_BATCHES = 4
 
-_encode_key = lru_cache(64)(gomsgpack.pack)
-
 
 def _encode_signed(number: int) -> bytes:
     """Encode a Go int. Above 127, it uses msgpack's signed types, while the shortest form would be unsigned."""
@@ -39,10 +36,9 @@ def _encode_signed(number: int) -> bytes:
 
 def _map(fields: dict[str, bytes]) -> bytes:
     """Encode a map whose values are encoded already. The keys are sorted here."""
-    return bytes([0x80 | len(fields)]) + b"".join([_encode_key(key) + fields[key] for key in sorted(fields)])
+    return bytes([0x80 | len(fields)]) + b"".join([gomsgpack.pack(key) + fields[key] for key in sorted(fields)])
 
 
-@lru_cache(16)
 def _header(header: RaftHeader) -> Mapping[str, bytes]:
     return {
         "Addr": gomsgpack.pack(header.address or None),
