@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from txconsul.client.locks import Lock as Lock
     from txconsul.client.operations import Asynchronous as Asynchronous
     from txconsul.client.operations import Blocking as Blocking
+    from txconsul.client.reads import ResultList as ResultList
     from txconsul.client.registered_server import RegisteredServer as RegisteredServer
     from txconsul.client.registration import Registration as Registration
     from txconsul.client.semaphores import Semaphore as Semaphore
@@ -70,6 +71,7 @@ _MODULES = {
     "Lock": "locks",
     "Asynchronous": "operations",
     "Blocking": "operations",
+    "ResultList": "reads",
     "RegisteredServer": "registered_server",
     "Registration": "registration",
     "Instance": "services",

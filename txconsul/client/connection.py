@@ -230,15 +230,19 @@ class Connection:
         async with self._pool.ordinary if timeout is None else self._pool.urgent:
             return await self._send(method, path, params, body, allowed, timeout or self.timeout, repeatable=repeatable)
 
-    async def blocking(self, path: str, params: Params, index: int, allowed: Container[int] = ()) -> Response:
+    async def blocking(
+        self, path: str, params: Params, index: int, allowed: Container[int] = (), wait_max: float = WAIT_SECONDS
+    ) -> Response:
         """
         Send a blocking query: wait until the index is higher than C{index}, or for some time. See L{request}.
 
         If there are more than C{watches_max}, they take turns, and each one waits only for L{TURN_SECONDS}.
 
         @param index: 0 for a response at once.
+        @param wait_max: shortens the wait, but not below L{TURN_SECONDS}.
         """
         pool = self._pool
+        longest = max(TURN_SECONDS, min(wait_max, WAIT_SECONDS))
         if not index:
             async with pool.ordinary:
                 return await self._send("GET", path, params, b"", allowed, self.timeout, probed=True)
@@ -249,7 +253,7 @@ class Connection:
                     pool.long_waits.pop(0).fail(_TurnIsOver())
             async with pool.watches:
                 with suppress(_TurnIsOver), Scope(self.runtime) as scope:
-                    wait = TURN_SECONDS if self.seconds() < pool.take_turns_until else WAIT_SECONDS
+                    wait = TURN_SECONDS if self.seconds() < pool.take_turns_until else longest
                     if wait > TURN_SECONDS:
                         pool.long_waits.append(scope)
                     waiting = {**params, "index": str(index), "wait": f"{wait:g}s"}

@@ -11,6 +11,7 @@ from zope.interface import implementer
 
 from txconsul.client.client import Client
 from txconsul.client.errors import ClientError
+from txconsul.client.reads import Consistency, ReadOptions
 from txconsul.errors import several
 from txconsul.net.dialing import CannotDial, DialTarget, dial
 from txconsul.net.interfaces import IReactor
@@ -47,12 +48,18 @@ class ServiceEndpoint:
         datacenter: str = "",
         near: str = "",
         timeout: float = TIMEOUT,
+        consistency: Consistency = "stale",
+        max_age: float | None = None,
     ) -> None:
         """
-        C{tag}, C{datacenter} and C{near} are as for L{Services.healthy<txconsul.client.services.Services.healthy>}.
+        The other arguments are as for L{Services.healthy<txconsul.client.services.Services.healthy>}. The default
+        consistency needs no leader, like that of DNS.
 
         @param timeout: seconds for the connection to one instance.
         """
+        ReadOptions(consistency, max_age, has_cache=True)  # refuses wrong values before the first connection
+        self._consistency = consistency
+        self._max_age = max_age
         self._client = client
         self._service = service
         self._filter = {"tag": tag, "datacenter": datacenter, "near": near}
@@ -71,7 +78,9 @@ class ServiceEndpoint:
             f" {key}={value}" for key, value in self._filter.items() if value
         )
         try:
-            instances = await self._client.services.healthy(self._service, **self._filter)
+            instances = await self._client.services.healthy(
+                self._service, consistency=self._consistency, max_age=self._max_age, **self._filter
+            )
         except ClientError as error:
             raise NoInstance(f"{description}: {error}") from None
         if not instances:
@@ -93,11 +102,27 @@ class ServiceEndpoint:
 
 
 def of_description(
-    reactor: IReactor, service: str, tag: str = "", dc: str = "", near: str = "", timeout: str = f"{TIMEOUT:g}"
+    reactor: IReactor,
+    service: str,
+    tag: str = "",
+    dc: str = "",
+    near: str = "",
+    timeout: str = f"{TIMEOUT:g}",
+    consistency: Consistency = "stale",
+    max_age: str = "",
 ) -> ServiceEndpoint:
     """
-    The endpoint for C{consul:SERVICE:tag=TAG:dc=DATACENTER:near=NODE:timeout=SECONDS}. The agent is that of the
-    environment; see L{Client}.
+    The endpoint for C{consul:SERVICE:tag=TAG:dc=DATACENTER:near=NODE:timeout=SECONDS:consistency=MODE:max_age=SECONDS}.
+    The agent is that of the environment; see L{Client}.
     """
     client = Client(network=ReactorNetwork(reactor), idle_max=0)
-    return ServiceEndpoint(client, service, tag=tag, datacenter=dc, near=near, timeout=float(timeout))
+    return ServiceEndpoint(
+        client,
+        service,
+        tag=tag,
+        datacenter=dc,
+        near=near,
+        timeout=float(timeout),
+        consistency=consistency,
+        max_age=float(max_age) if max_age else None,
+    )

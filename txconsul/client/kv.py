@@ -17,6 +17,7 @@ from txconsul.client.keys.extensions import KV_PATH, needs_txconsul
 from txconsul.client.keys.pages import Scan
 from txconsul.client.keys.transactions import OperationResult, Transaction
 from txconsul.client.operations import Mode, Part, operation
+from txconsul.client.reads import KeyConsistency, ReadOptions, ResultList, age_of, datacenter_params, with_age
 from txconsul.client.watch import Watch
 from txconsul.codec.apipath import key_path
 from txconsul.net.http.response import Response
@@ -26,22 +27,44 @@ T = TypeVar("T")
 
 
 class KV(Part[Mode]):
-    """Reads and writes keys. A slash at the beginning of a key is left out, as in C{consul kv}."""
+    """
+    Reads and writes keys. A slash at the beginning of a key is left out, as in C{consul kv}.
+
+    C{datacenter} replaces that of the client. C{consistency} says who responds to a read: the leader (C{default}), the
+    leader after a majority has confirmed it (C{consistent}), or any server (C{stale}). If a stale result is older than
+    C{max_age} seconds, the leader is asked.
+    """
 
     @operation
-    async def get(self, key: str) -> Entry | None:
+    async def get(
+        self, key: str, *, consistency: KeyConsistency = "default", max_age: float | None = None, datacenter: str = ""
+    ) -> Entry | None:
         """@return: the key; None if it does not exist."""
-        entries = await self._read(key, {})
+        entries = await self._read(key, {}, ReadOptions(consistency, max_age, datacenter))
         return entries[0] if entries else None
 
     @operation
-    async def get_all(self, prefix: str) -> list[Entry]:
+    async def get_all(
+        self,
+        prefix: str,
+        *,
+        consistency: KeyConsistency = "default",
+        max_age: float | None = None,
+        datacenter: str = "",
+    ) -> ResultList[Entry]:
         """@return: all keys that start with C{prefix}, in their order."""
-        return await self._read(prefix, {"recurse": ""})
+        return await self._read(prefix, {"recurse": ""}, ReadOptions(consistency, max_age, datacenter))
 
     @operation
     async def put(
-        self, key: str, value: str | bytes, *, flags: int = 0, cas: int | None = None, ttl: float | None = None
+        self,
+        key: str,
+        value: str | bytes,
+        *,
+        flags: int = 0,
+        cas: int | None = None,
+        ttl: float | None = None,
+        datacenter: str = "",
     ) -> bool:
         """
         Write a key.
@@ -51,7 +74,7 @@ class KV(Part[Mode]):
         @return: whether it was written.
         @raise Unsupported: there is a C{ttl}, and the agent or a server runs Consul. Nothing was written.
         """
-        params = {**({"flags": str(flags)} if flags else {}), **_cas_params(cas)}
+        params = {**({"flags": str(flags)} if flags else {}), **_cas_params(cas), **datacenter_params(datacenter)}
         data = value.encode() if isinstance(value, str) else value
         if ttl is None:
             return await self._write("PUT", _path(key), params, data)
@@ -62,43 +85,68 @@ class KV(Part[Mode]):
             return await self._write("PUT", key_path(key.removeprefix("/"), KV_PATH), params, data)
 
     @operation
-    async def delete(self, key: str, *, cas: int | None = None) -> bool:
+    async def delete(self, key: str, *, cas: int | None = None, datacenter: str = "") -> bool:
         """
         Delete a key.
 
         @param cas: delete only if this is the key's C{modify_index}.
         @return: False if the index was another one.
         """
-        return await self._write("DELETE", _path(key), _cas_params(cas))
+        return await self._write("DELETE", _path(key), _cas_params(cas) | datacenter_params(datacenter))
 
     @operation
-    async def delete_all(self, prefix: str) -> None:
+    async def delete_all(self, prefix: str, *, datacenter: str = "") -> None:
         """Delete all keys that start with C{prefix}."""
-        await self._write("DELETE", _path(prefix), {"recurse": ""})
+        await self._write("DELETE", _path(prefix), {"recurse": "", **datacenter_params(datacenter)})
 
     @operation
-    async def transact(self, transaction: Transaction) -> list[OperationResult]:
+    async def transact(
+        self,
+        transaction: Transaction,
+        *,
+        consistency: KeyConsistency = "default",
+        max_age: float | None = None,
+        datacenter: str = "",
+    ) -> ResultList[OperationResult]:
         """
         Apply all operations of a transaction, or none.
 
+        @param consistency: cannot be C{stale} with a write or C{check_lock}.
         @return: one result for each operation.
         @raise TransactionFailed: none was applied.
         @raise Refused: the token may not read the key of a C{get}.
         @raise Unreachable: there is no response, so it may have been applied.
         """
         request = transactions.TransactionRequest(transaction)
+        options = ReadOptions(consistency, max_age, datacenter)
+        if consistency == "stale" and (request.checks_lock or not request.only_reads):
+            raise ValueError("a transaction that writes or checks a lock cannot be stale")
         if (check := request.permission_check()) is not None:
-            await self._transact(check)
-        return await self._transact(request)
+            await self._transact(check, options)
+        return await self._transact(request, options)
 
-    async def _transact(self, request: transactions.TransactionRequest) -> list[OperationResult]:
-        response = await self._connection.request(
-            "PUT", transactions.PATH, body=request.body, allowed=(transactions.CONFLICT,), repeatable=request.only_reads
-        )
-        return request.results(response.body)
+    async def _transact(
+        self, request: transactions.TransactionRequest, options: ReadOptions
+    ) -> ResultList[OperationResult]:
+        path, allowed = transactions.PATH, (transactions.CONFLICT,)
+        if request.only_reads:
+            response = await options.read(self._connection, path, {}, allowed, request.body)
+        else:
+            response = await self._connection.request("PUT", path, options.params, request.body, allowed=allowed)
+        return with_age(ResultList(request.results(response.body)), age_of(response))
 
     @checked
-    def scan(self, prefix: str, *, page_size: int = 100, after: str = "", reverse: bool = False) -> Scan:
+    def scan(
+        self,
+        prefix: str,
+        *,
+        page_size: int = 100,
+        after: str = "",
+        reverse: bool = False,
+        consistency: KeyConsistency = "default",
+        max_age: float | None = None,
+        datacenter: str = "",
+    ) -> Scan:
         """
         Iterate over the keys with a prefix, in their order, and read them in pages. This needs txconsul.
 
@@ -106,35 +154,57 @@ class KV(Part[Mode]):
         @param after: start with the key that follows this one.
         @param reverse: the last key comes first.
         """
-        return Scan(self._connection, prefix.removeprefix("/"), page_size, after.removeprefix("/"), reverse)
+        options = ReadOptions(consistency, max_age, datacenter)
+        return Scan(self._connection, prefix.removeprefix("/"), page_size, after.removeprefix("/"), reverse, options)
 
     @checked
-    def events(self, prefix: str, *, after: int | None = None) -> Events:
+    def events(self, prefix: str, *, after: int | None = None, datacenter: str = "") -> Events:
         """
         Iterate over the changes of the keys with a prefix. This needs txconsul with C{kv_events}.
 
         @param after: the C{position} of an event, or one from L{event_position}. By default, the events start when the
             first one is awaited.
         """
-        return Events(self._connection, prefix.removeprefix("/"), after)
+        return Events(self._connection, prefix.removeprefix("/"), after, datacenter)
 
     @operation
-    async def event_position(self, prefix: str) -> int:
+    async def event_position(self, prefix: str, *, datacenter: str = "") -> int:
         """@return: the present position, for L{events}. To keep a copy of keys, get it before you read them."""
-        return await present_position(self._connection, prefix.removeprefix("/"))
+        return await present_position(self._connection, prefix.removeprefix("/"), datacenter)
 
     @checked
-    def watch(self, key: str) -> Watch[Entry | None]:
+    def watch(
+        self, key: str, *, consistency: KeyConsistency = "default", max_age: float | None = None, datacenter: str = ""
+    ) -> Watch[Entry | None]:
         """@return: the key, and each new version of it; None while it does not exist."""
         plan = Plan("key", _path(key), {}, lambda entry: entry, absent=True, single=True)
-        return Watch(self._connection, plan, lambda fields: None if fields is None else entry_of(fields))
+        options = ReadOptions(consistency, max_age, datacenter)
+        return Watch(self._connection, plan, lambda one: None if one is None else entry_of(one), options=options)
 
     @overload
-    def watch_config(self, name: str) -> Watch[dict[str, str]]: ...
+    def watch_config(
+        self, name: str, *, consistency: KeyConsistency = "default", max_age: float | None = None, datacenter: str = ""
+    ) -> Watch[dict[str, str]]: ...
     @overload
-    def watch_config(self, name: str, kind: type[T]) -> Watch[T]: ...
+    def watch_config(
+        self,
+        name: str,
+        kind: type[T],
+        *,
+        consistency: KeyConsistency = "default",
+        max_age: float | None = None,
+        datacenter: str = "",
+    ) -> Watch[T]: ...
     @checked
-    def watch_config(self, name: str, kind: object = dict[str, str]) -> Watch[Any]:
+    def watch_config(
+        self,
+        name: str,
+        kind: object = dict[str, str],
+        *,
+        consistency: KeyConsistency = "default",
+        max_age: float | None = None,
+        datacenter: str = "",
+    ) -> Watch[Any]:
         """
         Watch the configuration of a program.
 
@@ -149,10 +219,16 @@ class KV(Part[Mode]):
         from txconsul.client.typed_values import ConfigDecoder  # scripts that do not need it start faster
 
         decoder = ConfigDecoder(name, kind)
+        options = ReadOptions(consistency, max_age, datacenter)
         # The values stay in base64 while changes are detected, which needs JSON.
         if name and not name.endswith("/"):
             plan = Plan("key", _path(name), {}, lambda entry: entry["Value"] or "", absent=True, single=True)
-            return Watch(self._connection, plan, lambda text: decoder.decode(None if text is None else b64decode(text)))
+            return Watch(
+                self._connection,
+                plan,
+                lambda text: decoder.decode(None if text is None else b64decode(text)),
+                options=options,
+            )
         folder = name.removeprefix("/")
 
         def encoded(entries: list[dict[str, str]]) -> dict[str, str]:
@@ -163,11 +239,12 @@ class KV(Part[Mode]):
             return decoder.decode({key: b64decode(text) for key, text in (values or {}).items()})
 
         plan = Plan("keyprefix", _path(name), {"recurse": ""}, encoded, absent=True)
-        return Watch(self._connection, plan, decode, _MissingKeys(self._connection, folder, decoder.field_names).verify)
+        missing = _MissingKeys(self._connection, folder, decoder.field_names, options)
+        return Watch(self._connection, plan, decode, missing.verify, options)
 
-    async def _read(self, key: str, params: Mapping[str, str]) -> list[Entry]:
-        response = await self._connection.request("GET", _path(key), params, allowed=(404,))
-        return entries_of(response.status, response.body)
+    async def _read(self, key: str, params: Mapping[str, str], options: ReadOptions) -> ResultList[Entry]:
+        response = await options.read(self._connection, _path(key), params, allowed=(404,))
+        return with_age(ResultList(entries_of(response.status, response.body)), age_of(response))
 
     async def _write(self, method: str, path: str, params: Mapping[str, str], body: bytes = b"") -> bool:
         text = (await self._connection.request(method, path, params, body)).text.strip()
@@ -182,11 +259,12 @@ class _MissingKeys:
     single key is refused without the permission.
     """
 
-    def __init__(self, connection: Connection, folder: str, fields: list[str]) -> None:
+    def __init__(self, connection: Connection, folder: str, fields: list[str], options: ReadOptions) -> None:
         """@param fields: the names in the folder that the program expects."""
         self._connection = connection
         self._folder = folder
         self._fields = fields
+        self._options = options
         self._keys: set[str] | None = None
 
     async def verify(self, response: Response) -> None:
@@ -197,7 +275,7 @@ class _MissingKeys:
             missing |= self._missing_fields(keys)
         for key in sorted(missing):
             # A transaction can write a key that is too long for a URL, or is refused in one.
-            await self._connection.request("GET", key_path(key), allowed=(400, 404, 414, 431))
+            await self._options.read(self._connection, key_path(key), {}, allowed=(400, 404, 414, 431))
         self._keys = keys
 
     def _missing_fields(self, keys: set[str]) -> set[str]:

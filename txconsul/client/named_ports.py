@@ -8,6 +8,7 @@ from typing import Any
 
 from txconsul.client.connection import Connection
 from txconsul.client.keys.extensions import KV_PATH, needs_txconsul
+from txconsul.client.reads import datacenter_params
 from txconsul.net.http.response import Response
 
 _FEATURE = "named ports"
@@ -51,7 +52,8 @@ async def require_support(connection: Connection, response: Response, datacenter
     @param response: lists the instances.
     @raise Unsupported: none has named ports, and the agent or the servers run Consul.
     """
-    if response.body.strip() != b"[]" and b'"Ports":' not in response.body:
-        params = {"limit": "0", "prefix": "-", **({"dc": datacenter} if datacenter else {})}
+    is_outage = response.headers.get("age", "0") != "0"  # the cache has responded, and no server would
+    if response.body.strip() != b"[]" and b'"Ports":' not in response.body and not is_outage:
+        params = {"limit": "0", "prefix": "-", "stale": "", **datacenter_params(datacenter)}
         with needs_txconsul(_FEATURE):
             await connection.request("GET", KV_PATH, params, allowed=(403,))

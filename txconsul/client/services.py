@@ -14,6 +14,7 @@ from txconsul.client.arguments import checked
 from txconsul.client.connection import is_filtered
 from txconsul.client.errors import ClientError, Refused
 from txconsul.client.operations import Mode, Part, operation
+from txconsul.client.reads import Consistency, ReadOptions, ResultList, age_of, with_age
 from txconsul.client.registration import DRAIN, TTL, Registration
 from txconsul.client.watch import Watch
 from txconsul.codec.apipath import api_path
@@ -106,28 +107,48 @@ class Services(Part[Mode]):
 
     @operation
     async def healthy(
-        self, name: str, *, tag: str = "", datacenter: str = "", near: str = "", port: str = ""
-    ) -> list[Instance]:
+        self,
+        name: str,
+        *,
+        tag: str = "",
+        datacenter: str = "",
+        near: str = "",
+        port: str = "",
+        consistency: Consistency = "default",
+        max_age: float | None = None,
+    ) -> ResultList[Instance]:
         """
         Find instances without a critical check.
 
         @param tag: only those with this tag.
         @param near: the nearest ones first, as seen from this node; C{_agent} is the agent's own.
         @param port: only those with a port of this name, which is then their C{port}.
+        @param consistency: as for L{KV<txconsul.client.kv.KV>}, like C{max_age}; or C{cached} for the agent's cache.
         """
-        path, params = _health_query(name, tag, datacenter, near)
-        response = await self._connection.request("GET", path, params)
+        path, params = _health_query(name, tag, near)
+        options = ReadOptions(consistency, max_age, datacenter, has_cache=True)
+        response = await options.read(self._connection, path, params)
         if port:
             await named_ports.require_support(self._connection, response, datacenter)
         try:
-            return _to_instances(_instance_fields(json.loads(response.body), port))
+            return with_age(_to_instances(_instance_fields(json.loads(response.body), port)), age_of(response))
         except (ValueError, TypeError, KeyError, AttributeError) as error:
             raise ClientError(f"the agent's response is not a list of instances: {error!r}") from None
 
     @checked
-    def watch(self, name: str, *, tag: str = "", datacenter: str = "", port: str = "") -> Watch[list[Instance]]:
+    def watch(
+        self,
+        name: str,
+        *,
+        tag: str = "",
+        datacenter: str = "",
+        port: str = "",
+        consistency: Consistency = "default",
+        max_age: float | None = None,
+    ) -> Watch[list[Instance]]:
         """@return: the healthy instances, and then whenever one appears, changes or fails; see L{healthy}."""
-        path, params = _health_query(name, tag, datacenter, "")
+        path, params = _health_query(name, tag, "")
+        options = ReadOptions(consistency, max_age, datacenter, has_cache=True)
 
         async def verify(response: Response) -> None:
             if is_filtered(response) and response.body.strip() == b"[]":
@@ -136,7 +157,7 @@ class Services(Part[Mode]):
                 await named_ports.require_support(self._connection, response, datacenter)
 
         plan = Plan("service", path, params, lambda entries: _instance_fields(entries, port))
-        return Watch(self._connection, plan, _to_instances, verify)
+        return Watch(self._connection, plan, _to_instances, verify, options)
 
 
 def _service_definition(
@@ -145,8 +166,8 @@ def _service_definition(
     return {"Name": name, "ID": id, "Address": address, "Tags": list(tags), "Meta": dict(meta or {})}
 
 
-def _health_query(name: str, tag: str, datacenter: str, near: str) -> tuple[str, dict[str, str]]:
-    filters = {"tag": tag, "dc": datacenter, "near": near}
+def _health_query(name: str, tag: str, near: str) -> tuple[str, dict[str, str]]:
+    filters = {"tag": tag, "near": near}
     return api_path("/v1/health/service", name), {
         "passing": "1",
         **{key: value for key, value in filters.items() if value},
@@ -182,5 +203,5 @@ def _port(service: Mapping[str, Any]) -> object:
     return service.get("Port") or next(iter(defaults), 0)
 
 
-def _to_instances(fields: list[dict[str, object]]) -> list[Instance]:
-    return msgspec.convert(fields, list[Instance])
+def _to_instances(fields: list[dict[str, object]]) -> ResultList[Instance]:
+    return ResultList(msgspec.convert(fields, list[Instance]))

@@ -15,6 +15,7 @@ from txconsul.backoff import Backoff
 from txconsul.client.connection import Connection, Params, index_of
 from txconsul.client.errors import ClientError, InvalidValue, Refused
 from txconsul.client.iterators import Values
+from txconsul.client.reads import ReadOptions, age_of, with_age
 from txconsul.net.http.response import Response
 from txconsul.watches.change_detection import BadResponse, ChangeDetector, WatchUpdate
 from txconsul.watches.plan import Plan
@@ -35,6 +36,8 @@ class Watch(Values[T]):
     It sends requests only while the next value is awaited, so a slow program gets the newest value, not all in between.
     Without an agent or a leader it waits and tries again. Other errors, such as a missing permission, are raised; the
     iteration can continue after them.
+
+    @ivar age: seconds by which the last value may have been behind the leader when it was read.
     """
 
     def __init__(
@@ -43,12 +46,15 @@ class Watch(Values[T]):
         plan: Plan,
         convert: Callable[[Any], T],
         verify: Callable[[Response], Awaitable[None]] | None = None,
+        options: ReadOptions | None = None,
     ) -> None:
         """
         @param convert: makes a value of the data that the plan's shape gives. It may raise L{InvalidValue}.
         @param verify: raises L{ClientError} for a response that lacks results because of a missing permission.
         """
         super().__init__(connection)
+        self.age = self._response_age = 0.0
+        self._options = options or ReadOptions()
         self._verify = verify
         self._plan = plan
         self._convert = convert
@@ -75,8 +81,8 @@ class Watch(Values[T]):
                     raise
                 _log.error("%s; the last valid value is still used", error)
                 continue
-            self._has_value = True
-            return value
+            self._has_value, self.age = True, self._response_age
+            return with_age(value, self.age)
 
     def _report_failure(self, error: ClientError | BadResponse) -> float:
         """Log or raise an error. Return the seconds until the next request."""
@@ -99,10 +105,11 @@ class Watch(Values[T]):
     async def _query(self, params: Params) -> Response:
         others = {name: value for name, value in params.items() if name != "index"}
         index = int(str(params.get("index", 0)))
-        return await self._connection.blocking(self._plan.path, others, index, allowed=(404,))
+        return await self._options.wait(self._connection, self._plan.path, others, index)
 
     async def _poll(self) -> WatchUpdate | None:
         response = await self._query(self._progress.next_params())
         if self._verify is not None:
             await self._verify(response)
+        self._response_age = age_of(response)
         return self._progress.response_received(response.status, index_of(response), response.body)

@@ -7,12 +7,11 @@ from base64 import b64decode
 from collections.abc import Mapping
 from typing import Any
 
-from msgspec import Struct
-
 from txconsul.client.errors import ClientError
+from txconsul.client.reads import AgedResult
 
 
-class Entry(Struct, frozen=True):
+class Entry(AgedResult, frozen=True):
     """
     A key with its value.
 

@@ -15,6 +15,7 @@ from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError, EventsLost, Refused
 from txconsul.client.iterators import Values
 from txconsul.client.keys.extensions import KV_PATH, needs_txconsul
+from txconsul.client.reads import datacenter_params
 from txconsul.client.watch import RETRY
 from txconsul.errors import EventsGone
 
@@ -59,11 +60,12 @@ class Events(Values[Event]):
     have them any more, it raises L{EventsLost}, also at each further try.
     """
 
-    def __init__(self, connection: Connection, prefix: str, after: int | None) -> None:
+    def __init__(self, connection: Connection, prefix: str, after: int | None, datacenter: str) -> None:
         if after is not None and after <= 0:  # the agent would take 0 for the present
             raise ValueError(f"after must be a position above 0, or None for the present one, not {after}")
         super().__init__(connection)
         self._prefix = prefix
+        self._params = {"prefix": prefix, **datacenter_params(datacenter)}
         self._read_until = after or 0
         self._events: deque[Event] = deque()
 
@@ -89,16 +91,17 @@ class Events(Values[Event]):
     async def _poll(self) -> None:
         after = self._read_until
         with needs_txconsul(_FEATURE):
-            response = await self._connection.blocking(_PATH, {"prefix": self._prefix, "from": str(after)}, after)
+            response = await self._connection.blocking(_PATH, {**self._params, "from": str(after)}, after)
         if after == self._read_until:  # or else another task has read these events meanwhile
             events, self._read_until = _decode(response.body)
             self._events += events
 
 
-async def present_position(connection: Connection, prefix: str) -> int:
+async def present_position(connection: Connection, prefix: str, datacenter: str) -> int:
     """The position up to which a server has all events now."""
+    params = {"prefix": prefix, **datacenter_params(datacenter)}
     with needs_txconsul(_FEATURE):
-        return _decode((await connection.request("GET", _PATH, {"prefix": prefix})).body)[1]
+        return _decode((await connection.request("GET", _PATH, params)).body)[1]
 
 
 def _decode(body: bytes) -> tuple[list[Event], int]:

@@ -10,6 +10,7 @@ from txconsul.client.errors import ClientError, Closed
 from txconsul.client.iterators import Values
 from txconsul.client.keys.entries import Entry, entry_of
 from txconsul.client.keys.extensions import KV_PATH, needs_txconsul
+from txconsul.client.reads import ReadOptions, age_of, with_age
 
 #: The most keys that an agent puts into a page.
 PAGE_SIZE_MAX = 1000
@@ -23,10 +24,13 @@ class Scan(Values[Entry]):
     iteration can continue after them.
     """
 
-    def __init__(self, connection: Connection, prefix: str, page_size: int, after: str, reverse: bool) -> None:
+    def __init__(
+        self, connection: Connection, prefix: str, page_size: int, after: str, reverse: bool, options: ReadOptions
+    ) -> None:
         if not 1 <= page_size <= PAGE_SIZE_MAX:
             raise ValueError(f"page_size must be from 1 to {PAGE_SIZE_MAX}, not {page_size}")
         super().__init__(connection)
+        self._options = options
         self._params = {"prefix": prefix, "limit": str(page_size), "values": "", **({"reverse": ""} if reverse else {})}
         self._after: str | None = after  # None after the last page
         self._entries: deque[Entry] = deque()
@@ -43,12 +47,13 @@ class Scan(Values[Entry]):
 
     async def _read_page(self, after: str) -> None:
         with needs_txconsul("pages of keys"):
-            response = await self._connection.request("GET", KV_PATH, {**self._params, "after": after})
+            response = await self._options.read(self._connection, KV_PATH, {**self._params, "after": after})
         if after != self._after:  # another task has read this page meanwhile
             return
         try:
             page = response.json()
-            entries = [entry_of(fields) for fields in page["Keys"] or ()]
+            age = age_of(response)
+            entries = [with_age(entry_of(fields), age) for fields in page["Keys"] or ()]
             # Unlike the body, the header has the exact name of a key that is not UTF-8.
             query = response.headers.get("link", "").partition("?")[2].partition(">")[0]
             self._after = parse_qs(query, errors="surrogateescape").get("after", [page["After"]])[0] or None

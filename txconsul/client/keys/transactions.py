@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from txconsul.client.arguments import checked
 from txconsul.client.errors import ClientError, FailedOperation, Refused, TransactionFailed
 from txconsul.client.keys.entries import Entry, entry_of
+from txconsul.client.reads import ResultList
 
 PATH = "/v1/txn"
 #: The status of a transaction that was rolled back.
@@ -143,11 +144,13 @@ class TransactionRequest:
 
     @ivar body: for L{PATH}.
     @ivar only_reads: whether it changes nothing.
+    @ivar checks_lock: whether it has a C{check_lock}.
     """
 
     def __init__(self, transaction: Transaction) -> None:
         self._operations = tuple(transaction._operations)
         self.only_reads = all(one.name.startswith(("get", "check")) for one in self._operations)
+        self.checks_lock = any(one.name == "check_lock" for one in self._operations)
         self.body = json.dumps([operation.to_json() for operation in self._operations]).encode()
 
     def permission_check(self) -> TransactionRequest | None:
@@ -191,7 +194,7 @@ def _take_result(operation: _Operation, entries: deque[Entry], *, has_written: b
         return None
     if operation.name == "get_all":
         # They are sorted. An existing key with this prefix that a later operation gives is among them already.
-        tree: list[Entry] = []
+        tree: list[Entry] = ResultList()
         while entries and entries[0].modify_index and entries[0].key.startswith(operation.key):
             if tree and entries[0].key <= tree[-1].key:
                 break

@@ -137,14 +137,15 @@ class _Watches:
 
     async def _watch(self, query: InstanceQuery, found: InstanceList) -> None:
         services = self._client.services
+        name, tag, datacenter = query
         while True:
             try:
                 if isinstance(found.result, str):
                     # A watch would wait for an agent that is down, and requests would not learn the cause.
-                    instances = await services.healthy(query.service, tag=query.tag, datacenter=query.datacenter)
+                    instances = await services.healthy(name, tag=tag, datacenter=datacenter, consistency="stale")
                     if instances:  # otherwise the watch tells whether a permission is missing
                         found.update(instances)
-                watch = services.watch(query.service, tag=query.tag, datacenter=query.datacenter)
+                watch = services.watch(name, tag=tag, datacenter=datacenter, consistency="stale")
                 while True:
                     found.update(await watch._next())
             except Exception as error:

@@ -1,0 +1,134 @@
+"""The consistency and the datacenter of a read, and the age of its result."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Container
+from typing import Literal, TypeVar, cast, get_args
+
+from msgspec import Struct
+from msgspec.structs import astuple, replace
+
+from txconsul.client.connection import Connection, Params
+from txconsul.net.http.response import Response
+
+T = TypeVar("T")
+#: Keys have no cache.
+KeyConsistency = Literal["default", "consistent", "stale"]
+Consistency = Literal[KeyConsistency, "cached"]
+
+_PARAMS = {
+    "default": {},
+    "consistent": {"consistent": ""},
+    "stale": {"stale": ""},
+    "cached": {"cached": "", "stale": ""},  # what is not in the cache needs no leader either
+}
+
+
+class AgedResult(Struct, frozen=True, kw_only=True):
+    """
+    The base of a single result of a read. The age is its last field.
+
+    @ivar age: seconds by which it may have been behind the leader when it was read; infinite if that is unknown.
+        Comparisons ignore it.
+    """
+
+    age: float = 0.0
+
+    def __eq__(self, other: object) -> bool:
+        return astuple(self)[:-1] == astuple(other)[:-1] if isinstance(other, type(self)) else NotImplemented
+
+    __ne__ = object.__ne__  # that of Struct would compare all fields
+
+    def __hash__(self) -> int:
+        return hash(astuple(self)[:-1])
+
+
+class ResultList(list[T]):
+    """
+    The list that a read returns.
+
+    @ivar age: seconds by which it may have been behind the leader when it was read; infinite if that is unknown.
+    """
+
+    age = 0.0
+
+
+class ReadOptions:
+    """
+    Sends reads with one consistency to one datacenter.
+
+    The maximum age is checked here, since agents ignore C{?max_stale} for keys.
+
+    @ivar params: for each request.
+    """
+
+    def __init__(
+        self,
+        consistency: Consistency = "default",
+        max_age: float | None = None,
+        datacenter: str = "",
+        *,
+        has_cache: bool = False,
+    ) -> None:
+        """@raise ValueError: the route lacks this consistency, or the maximum age does not fit it."""
+        known = get_args(Consistency if has_cache else KeyConsistency)
+        if consistency not in known:
+            raise ValueError(f"consistency of this read must be one of {known}, not {consistency!r}")
+        if max_age is not None and consistency != "stale":
+            raise ValueError(f"max_age needs consistency='stale', not {consistency!r}")
+        if max_age is not None and not max_age > 0:
+            raise ValueError(f"max_age must be a number of seconds above 0, or None, not {max_age}")
+        self.params = {**_PARAMS[consistency], **datacenter_params(datacenter)}
+        self._at_leader = {"leader": "", **datacenter_params(datacenter)}
+        self._max_age = math.inf if max_age is None else max_age
+
+    async def read(
+        self, connection: Connection, path: str, params: Params, allowed: Container[int] = (), body: bytes = b""
+    ) -> Response:
+        """Read, and ask the leader if the response is too old. Only a transaction has a body."""
+        for own in (self.params, self._at_leader):
+            response = await connection.request(
+                "PUT" if body else "GET", path, {**params, **own}, body, allowed=allowed, repeatable=True
+            )
+            if age_of(response) <= self._max_age:
+                break
+        return response
+
+    async def wait(self, connection: Connection, path: str, params: Params, index: int) -> Response:
+        """Send a blocking query. It ends after the maximum age, since a server without a leader sees no changes."""
+        response = await connection.blocking(path, {**params, **self.params}, index, (404,), wait_max=self._max_age)
+        if self._max_age < math.inf and _is_streamed(response):  # it does not say how old its server's data is
+            response = await connection.blocking(path, {**params, **self.params}, 0, (404,))
+        if age_of(response) > self._max_age:
+            response = await connection.blocking(path, {**params, **self._at_leader}, 0, (404,))
+        return response
+
+
+def datacenter_params(datacenter: str) -> dict[str, str]:
+    """Return the parameter for a datacenter; none for that of the client."""
+    return {"dc": datacenter} if datacenter else {}
+
+
+def age_of(response: Response) -> float:
+    """Return the seconds since the server had contact with its leader, plus the age in the agent's cache."""
+    texts = (response.headers.get(name, "0") for name in ("x-consul-lastcontact", "age"))
+    milliseconds, in_cache = (float(text) if text.isdecimal() else math.inf for text in texts)
+    if not milliseconds and response.headers.get("x-consul-knownleader") == "false" and not _is_streamed(response):
+        return math.inf  # the server does not say when it last had a leader
+    return milliseconds / 1000 + in_cache
+
+
+def with_age(value: T, age: float) -> T:
+    """Give an age to an entry, or to a L{ResultList} and the entries in it. Other values stay as they are."""
+    if age and isinstance(value, AgedResult):
+        return replace(value, age=age)
+    if age and isinstance(value, ResultList):
+        results = ResultList(with_age(one, age) for one in value)
+        results.age = age
+        return cast("T", results)
+    return value
+
+
+def _is_streamed(response: Response) -> bool:
+    return response.headers.get("x-consul-query-backend") == "streaming"
