@@ -90,6 +90,22 @@ class ClusterTests(TimelineTestCase):
         title = "The agent token of client1 is refused"
         self.assertEqual(titles(self.get("timeline"), "finding"), [title, f"Ended: {title}"])
 
+    @slow
+    def test_removed_server(self):
+        """The failure of a server does not end with its removal, but with its return."""
+        server = next(one for one in self.cluster.servers if not one.leads)
+        for body in ({"CleanupDeadServers": False}, {"CleanupDeadServers": True}):
+            present = ask(self.cluster.leader(), "GET", "operator/autopilot/configuration").json()
+            ask(self.cluster.leader(), "PUT", "operator/autopilot/configuration", present | body)
+            server.kill()
+            self.cluster.advance(70)
+        findings = titles(self.get("timeline", "client1"), "finding")
+        self.assertIn(f"Server {server.name} has failed", findings)
+        self.assertEqual([title for title in findings if title.startswith("Ended")], [])
+        server.start()
+        self.cluster.advance(90)
+        self.assertIn(f"Ended: Server {server.name} has failed", titles(self.get("timeline", "client1"), "finding"))
+
     def test_cut_link(self):
         """A follower that cannot reach the leader does not make the timeline say that there is none."""
         leader = self.cluster.leader()

@@ -72,7 +72,18 @@ def _findings(periods: Sequence[FindingPeriod]) -> list[TimelineEvent]:
         else:
             ended = earlier.ended and period.ended and max(earlier.ended, period.ended)
             joined[last[period.key]] = replace(earlier, ended=ended)
+    removals = [period for period in joined if period.start.problem == "removed-server"]
+    joined = [_until_return(period, removals) for period in joined]
     return _by_time([period.start for period in joined] + [_end_of(period) for period in joined if period.ended])
+
+
+def _until_return(period: FindingPeriod, removals: Sequence[FindingPeriod]) -> FindingPeriod:
+    """Extend a finding about a server that ended only because autopilot has removed the server."""
+    for removal in removals if period.start.problem == "server-down" else ():
+        follows = unpack_time(removal.start.time) <= period.ended <= (removal.ended or period.ended)
+        if follows and {*period.start.nodes} & {*removal.start.nodes}:
+            return replace(period, ended=removal.ended)
+    return period
 
 
 def _end_of(period: FindingPeriod) -> TimelineEvent:

@@ -120,7 +120,7 @@ export function Cluster({ dc, summary, withLeader }) {
   });
   return html`<div class="list panel"><${Servers} dc=${dc} summary=${summary} />
     <${Jobs} title="Backups" ...${of("backups")} describe=${destinationOf} empty=${unknown || "Not configured"} />
-    <${Jobs} title="Replication" ...${of("replication")} describe=${bySubject} empty=${unknown || "Not configured"} />
+    <${Jobs} title="Replication" ...${of("replication")} describe=${bySubject} empty=${unknown || `None into ${dc}`} />
     <${Jobs} title="Peers" to=${address(dc, "peers")} ...${of("peers")}
       describe=${ofPeer}
       empty=${unknown || (mayReadPeers ? "Not configured" : "Needs peering:read")} />
