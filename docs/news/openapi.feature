@@ -1,0 +1,1 @@
+The HTTP API has a reference of its own: an OpenAPI 3.1 document, and pages of the docs site.

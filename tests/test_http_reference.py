@@ -1,0 +1,54 @@
+"""The reference of the HTTP API is complete. C{tests/clients/test_openapi.py} compares it with an agent."""
+
+from __future__ import annotations
+
+import re
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from http_reference.document import ROUTES, make_document
+from http_reference.pages import make_pages
+from http_reference.parameters import PARAMETERS
+from tests import ROOT
+from txconsul.api.kv.extensions import WRITE
+
+#: Parameters of all routes, other spellings, and those of Consul Enterprise.
+NOT_LISTED = {"token", "pretty", "datacenter", "seperator", "ns", "partition", "segment", "sg", "sameness-group"}
+
+
+class ReferenceTests(SynchronousTestCase):
+    """The document and its pages."""
+
+    def setUp(self) -> None:
+        self.document = make_document()
+
+    def test_everyRoute(self) -> None:
+        """A new route needs a row in L{http_reference.operations}."""
+        listed = {(path.partition("{")[0], verb) for path, verbs in self.document["paths"].items() for verb in verbs}
+        declared = {
+            ("/v1/txconsul/kv/" if action is WRITE else path, "get" if verb == "*" else verb.lower())
+            for path, route in ROUTES.items()
+            for verb, action in route.methods.items()
+        }
+        self.assertEqual(listed, declared)
+
+    def test_everyParameter(self) -> None:
+        """Each parameter that the source of the routes reads is listed, and each description is used."""
+        source = "".join(path.read_text() for path in (ROOT / "txconsul" / "api").rglob("*.py"))
+        read = set(re.findall(r'(?:\b(?:target|query)\.(?:get|has)\(|\(target, )"([\w-]+)"', source))
+        read |= set(re.findall(r'"([\w-]+)" in (?:target\.)?query', source))
+        operations = [operation for verbs in self.document["paths"].values() for operation in verbs.values()]
+        listed = [each for operation in operations for each in operation["parameters"] if each["in"] == "query"]
+        self.assertEqual(read - {each["name"] for each in listed}, NOT_LISTED)
+        self.assertEqual({each["description"] for each in listed}, {text for _, text in PARAMETERS.values()})
+
+    def test_pages(self) -> None:
+        """A page shows a route's bodies, parameters and blocking. The site's navigation has all pages."""
+        pages = make_pages(self.document)
+        section = pages["health.md"].partition("## `GET /v1/health/service/{service}`")[2].partition("## ")[0]
+        for text in ("list of [CheckServiceNode](records.md#checkservicenode)", "): yes", "| `cached` | switch |"):
+            self.assertIn(text, section)
+        self.assertIn("- Body (optional): [NewSession]", pages["sessions.md"])
+        self.assertIn("| `LockDelay` | duration | how long", pages["records.md"])
+        self.assertEqual(re.findall(r".*(?:@ivar|\b[CL]\{).*", pages["records.md"]), [])
+        self.assertEqual(set(re.findall(r"docs/reference/(\S+)", (ROOT / "mkdocs.yml").read_text())), set(pages))
