@@ -40,7 +40,7 @@ PACKAGES = {
     5: ["api", "ui", "dns", "rpc_api"],
     6: [
         *("configuration", "agent", "leader", "providers", "proxy", "simulation", "testing"),
-        *("cli", "client", "embedding", "tap", "__main__"),
+        *("cli", "client", "demo", "embedding", "tap", "__main__"),
     ],
 }
 LAYERS = {name: number for number, names in PACKAGES.items() for name in names}

@@ -44,6 +44,8 @@ WITHOUT_EFFECT = re.compile("[Ww]ithout effect|no effect|which is the default|No
 #: These need a process or a data directory, so their own modules test the effects. Here they must only read each flag.
 NOT_RUN = {
     ("connect", "proxy"),
+    ("demo",),
+    ("demo", "logs"),
     ("env",),
     ("lock",),
     ("operator", "export-for-consul"),

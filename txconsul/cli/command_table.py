@@ -106,6 +106,19 @@ COMMANDS: dict[tuple[str, ...], CommandRow] = {
         "Send all connections through a transparent proxy", ".commands.mesh.redirect_traffic:run"
     ),
     ("debug",): CommandRow("Record an agent's state, log and metrics into an archive", ".commands.debug:run"),
+    ("demo",): CommandRow(
+        "Run secured datacenters with services on this machine", "..demo.commands:run", on_windows=False
+    ),
+    ("demo", "cut"): CommandRow("Cut the link between two datacenters", "..demo.commands:cut", on_windows=False),
+    ("demo", "env"): CommandRow(
+        "Print the variables for an agent of the demo", "..demo.commands:env", on_windows=False
+    ),
+    ("demo", "heal"): CommandRow("Repair the links that are cut", "..demo.commands:heal", on_windows=False),
+    ("demo", "kill"): CommandRow("Kill agents or services of the demo", "..demo.commands:kill", on_windows=False),
+    ("demo", "logs"): CommandRow("Show the logs of the demo", "..demo.commands:logs", on_windows=False),
+    ("demo", "start"): CommandRow("Start agents or services again", "..demo.commands:start", on_windows=False),
+    ("demo", "status"): CommandRow("List the processes of the demo", "..demo.commands:status", on_windows=False),
+    ("demo", "tour"): CommandRow("Show and check the design, step by step", "..demo.commands:tour", on_windows=False),
     ("env",): CommandRow("Print the variables for the secured agent of this machine", ".commands.env:run"),
     ("doctor",): CommandRow("Find the cause of trouble in a datacenter", ".commands.operator.doctor:run"),
     ("event",): CommandRow("Send a user event to all agents of a datacenter", ".commands.event:run"),

@@ -16,17 +16,33 @@ if TYPE_CHECKING:
     from txconsul.net.memory import Conditions
     from txconsul.testing.memory_agent import MemoryAgent
     from txconsul.testing.memory_cluster import MemoryCluster
+    from txconsul.testing.process_cluster import ProcessAgent, ProcessCluster
     from txconsul.testing.real_server import TestServer
     from txconsul.testing.server_process import ConsulCluster, ConsulServer
+    from txconsul.testing.supervisor import ClusterError
 
-__all__ = ["Conditions", "ConsulCluster", "ConsulServer", "MemoryAgent", "MemoryCluster", "Response", "TestServer"]
+__all__ = [
+    "ClusterError",
+    "Conditions",
+    "ConsulCluster",
+    "ConsulServer",
+    "MemoryAgent",
+    "MemoryCluster",
+    "ProcessAgent",
+    "ProcessCluster",
+    "Response",
+    "TestServer",
+]
 
 _MODULES = {
+    "ClusterError": "txconsul.testing.supervisor:ClusterError",
     "Conditions": "txconsul.net.memory:Conditions",
     "ConsulCluster": "txconsul.testing.server_process:ConsulCluster",
     "ConsulServer": "txconsul.testing.server_process:ConsulServer",
     "MemoryAgent": "txconsul.testing.memory_agent:MemoryAgent",
     "MemoryCluster": "txconsul.testing.memory_cluster:MemoryCluster",
+    "ProcessAgent": "txconsul.testing.process_cluster:ProcessAgent",
+    "ProcessCluster": "txconsul.testing.process_cluster:ProcessCluster",
     "Response": "txconsul.net.http.http1:Response",
     "TestServer": "txconsul.testing.real_server:TestServer",
 }

@@ -20,6 +20,7 @@ import pytest
 
 if TYPE_CHECKING:
     from txconsul.client import BlockingClient
+    from txconsul.testing.process_cluster import ProcessAgent, ProcessCluster
     from txconsul.testing.server_process import ConsulCluster, ConsulServer, ServerProcess
 
 _MARKER = "consul_configuration"
@@ -33,7 +34,7 @@ class _Variables:
         self._inherited = [name for name in os.environ if name.startswith("CONSUL_")]
         self._saved: dict[str, str | None] = {}
 
-    def point_at(self, server: ConsulServer) -> None:
+    def point_at(self, server: ConsulServer | ProcessAgent) -> None:
         """Let clients find this server and no other, unless the test has one already. They get no token."""
         if self._saved:
             return
@@ -82,6 +83,11 @@ def _settings(request: pytest.FixtureRequest) -> dict[str, object]:
     return settings
 
 
+def _refuse_windows() -> None:
+    if sys.platform == "win32":
+        pytest.fail("txconsul's fixtures run an agent, which needs Linux, macOS or WSL.", pytrace=False)
+
+
 def _prepare(request: pytest.FixtureRequest, process: ServerProcess) -> ConsulServer:
     """Give the running test an empty server with its settings."""
     stash = request.config.stash
@@ -95,14 +101,13 @@ def _prepare(request: pytest.FixtureRequest, process: ServerProcess) -> ConsulSe
 
 @pytest.fixture(scope="session")
 def consul_configuration() -> dict[str, object]:
-    """Settings for the servers of C{consul_server} and C{consul_cluster}, as in a configuration file. Override it."""
+    """Settings for the agents of txconsul's fixtures, as in a configuration file. Override it."""
     return {}
 
 
 @pytest.fixture(scope="session")
 def _consul_process(pytestconfig: pytest.Config) -> Iterator[ServerProcess]:
-    if sys.platform == "win32":
-        pytest.fail("txconsul's fixtures run an agent, which needs Linux, macOS or WSL.", pytrace=False)
+    _refuse_windows()
     from txconsul.testing.server_process import ServerProcess
 
     process = ServerProcess()
@@ -150,9 +155,22 @@ def consul_cluster(request: pytest.FixtureRequest, _consul_process: ServerProces
     cluster.stop()
 
 
+@pytest.fixture
+def consul_datacenters(request: pytest.FixtureRequest) -> Iterator[ProcessCluster]:
+    """Two secured datacenters of processes, new for each test. The marker of this name chooses other sizes."""
+    _refuse_windows()
+    from txconsul.testing.process_cluster import ProcessCluster
+
+    sizes = request.node.get_closest_marker("consul_datacenters")
+    with ProcessCluster(configuration=_settings(request), **(sizes.kwargs if sizes else {})) as cluster:
+        request.config.stash[_VARIABLES].point_at(cluster.agents.get("dc1-client1") or cluster["dc1-server1"])
+        yield cluster
+
+
 def pytest_configure(config: pytest.Config) -> None:
-    """Declare the marker."""
-    config.addinivalue_line("markers", f"{_MARKER}(**settings): settings for consul_server and consul_cluster")
+    """Declare the markers."""
+    config.addinivalue_line("markers", f"{_MARKER}(**settings): settings for the agents of txconsul's fixtures")
+    config.addinivalue_line("markers", "consul_datacenters(datacenters, servers, clients): sizes for that fixture")
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -1,0 +1,97 @@
+"""C{txconsul demo}, and the cluster of processes below it."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import signal
+import tempfile
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.cli.invoking import invoke
+from tests.real.process import COMMAND, ProcessTestCase
+from tests.waiting import DEADLINE_SECONDS
+from txconsul.demo import cluster as demo_cluster
+from txconsul.demo.cluster import DemoCluster
+from txconsul.demo.tour import Tour
+from txconsul.testing import ClusterError, ProcessCluster, supervisor
+from txconsul.testing.supervisor import Supervisor, supervising
+
+
+def exists(pid):
+    with contextlib.suppress(ProcessLookupError):
+        os.kill(pid, 0)
+        return True
+    return False
+
+
+class DemoTests(ProcessTestCase):
+    def setUp(self):
+        super().setUp()
+        self.temporary = Path(self.enterContext(tempfile.TemporaryDirectory()))
+
+    def run_demo(self, *arguments):
+        return self.run_program(*COMMAND, "demo", *arguments, env={"TMPDIR": str(self.temporary)})
+
+    def remains(self, pids):
+        return [*self.temporary.iterdir(), *filter(exists, pids)]
+
+    def starting_demo(self):
+        """Return a demo that has started its first server, and the IDs of its programs."""
+        demo = self.run_demo("-datacenters=1", "-servers=1", "-clients=0")
+        demo.wait_for("Starting the services")
+        (directory,) = self.temporary.iterdir()
+        self.assertEqual(directory.stat().st_mode & 0o777, 0o700)
+        return demo, Supervisor(directory).pids().values()
+
+    def test_tour(self):
+        """All steps pass, and nothing remains. Each step has a deadline of its own."""
+        tour = self.run_demo("tour")
+        self.assertEqual(tour.wait(10 * DEADLINE_SECONDS), 0, tour.output)
+        self.assertIn("All 9 steps passed", tour.output)
+        pids = re.findall(r"(?m)^dc\S+ +(?:running|leader) +(\d+)", tour.output)
+        self.assertEqual(len(pids), 14)
+        self.assertEqual(self.remains(map(int, pids)), [])
+
+    def test_failingStep(self):
+        """A step fails if its command has another output or status than it should."""
+        self.patch(Supervisor, "pids", lambda _: {})
+        self.patch(supervisor, "WAIT_SECONDS", -1)
+        demo = DemoCluster()
+        demo.supervisor = Supervisor(self.temporary)
+        for pattern, status, message in ("^other", 0, "the output was"), ("", 2, "status 0, not 2"):
+            error = self.assertRaises(ClusterError, Tour(demo, lambda line: None)._expect, "version", pattern, status)
+            self.assertIn(message, str(error))
+
+    def test_interrupted(self):
+        """After Ctrl-C, nothing remains."""
+        demo, pids = self.starting_demo()
+        demo.signal(signal.SIGINT)
+        self.assertEqual((demo.wait(), self.remains(pids)), (0, []))
+
+    def test_killed(self):
+        """If the demo is killed, its agents and files go too."""
+        demo, pids = self.starting_demo()
+        demo.signal(signal.SIGKILL)
+        self.comes(lambda: self.remains(pids), [])
+
+    def test_finding(self):
+        """Commands do not choose among several demos, and ignore those of other users."""
+        self.patch(tempfile, "tempdir", str(self.temporary))
+        for message in "not ready yet", "Several demos run":
+            self.enterContext(supervising("txconsul-demo-")).start("program", "this")
+            self.assertIn(message, invoke("demo", "status").err)
+        self.patch(demo_cluster, "user_id", lambda: os.geteuid() + 1)
+        self.assertIn("No demo runs", invoke("demo", "status").err)
+
+
+class ProcessClusterTests(SynchronousTestCase):
+    def test_agentDoesNotStart(self):
+        """The error names the agent, and has the end of its log."""
+        cluster = ProcessCluster(configuration={"colour": "blue"})
+        error = self.assertRaises(ClusterError, cluster.start)
+        self.assertRegex(str(error), "(?s)^dc1-server1 has ended unexpectedly.*colour")
+        self.assertFalse(cluster.supervisor.directory.exists())

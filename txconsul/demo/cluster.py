@@ -1,0 +1,151 @@
+"""The demo's cluster: C{web} in dc1 calls C{db} through the mesh, in another datacenter if its own has none."""
+
+from __future__ import annotations
+
+import json
+import tempfile
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Self
+
+from txconsul.system.file_locks import user_id
+from txconsul.testing.process_cluster import HOST, TOKEN_FILE, ProcessAgent, ProcessCluster, fetch
+from txconsul.testing.supervisor import ClusterError, Supervisor
+
+#: The environment variable with the directory of the demo that commands control.
+VARIABLE = "TXCONSUL_DEMO"
+
+
+class DemoCluster(ProcessCluster):
+    """
+    Adds the services and their proxies to the agents.
+
+    @ivar service_ports: by the name of the service's program, such as C{dc1-web}.
+    """
+
+    service_ports: dict[str, int]
+    _prefix = "txconsul-demo-"
+
+    @classmethod
+    def find(cls, directory: str) -> Self:
+        """
+        Return the demo that another process of this user runs.
+
+        @param directory: its directory; empty if it is the only one.
+        @raise ClusterError: there is none, there are several, or it still starts.
+        """
+        candidates = [Path(directory)] if directory else Path(tempfile.gettempdir()).glob(f"{cls._prefix}*")
+        found = sorted(filter(_is_own_and_running, candidates))
+        if not found and directory:
+            raise ClusterError(f"No demo of yours runs in {directory}. To find another one, unset {VARIABLE}.")
+        if not found:
+            raise ClusterError('No demo runs. Start one in another terminal with "txconsul demo".')
+        if len(found) > 1:
+            choices = "".join(f"\n    export {VARIABLE}={path}" for path in found)
+            raise ClusterError(f"Several demos run. Choose one:{choices}")
+        demo = cls()
+        demo.supervisor = Supervisor(found[0])
+        try:
+            demo._read_agents()
+            demo.service_ports = json.loads((found[0] / "services.json").read_bytes())
+        except FileNotFoundError:
+            raise ClusterError("The demo is not ready yet.") from None
+        return demo
+
+    def service_agent(self, datacenter: str = "dc1") -> ProcessAgent:
+        """Return the agent with a datacenter's services: its first client agent, or else its first server."""
+        return self.agents.get(f"{datacenter}-client1") or self.servers(datacenter)[0]
+
+    def service_url(self, name: str) -> str:
+        """Return the address of a service's program."""
+        return f"http://{HOST}:{self.service_ports[name]}"
+
+    def variables(self, agent: ProcessAgent) -> dict[str, str]:
+        """Return the environment variables with which commands use this demo and this agent."""
+        return {
+            VARIABLE: str(self.supervisor.directory),
+            "CONSUL_HTTP_ADDR": agent.url,
+            "CONSUL_GRPC_ADDR": f"http://{HOST}:{agent.ports['grpc']}",
+            "CONSUL_HTTP_TOKEN_FILE": str(self.supervisor.directory / TOKEN_FILE),
+            "DEMO_WEB": self.service_url("dc1-web"),
+        }
+
+    def programs(self, target: str) -> list[str]:
+        """Return the programs that a word stands for: one by its name, dc1's C{leader}, or a datacenter's servers."""
+        if target == "leader":
+            return [self.leader().name]
+        if target in self.datacenters:
+            return [server.name for server in self.servers(target)]
+        if target not in (names := self.supervisor.pids()):
+            choices = ", ".join(["leader", *self.datacenters, *sorted(names)])
+            raise ClusterError(f"The demo has no {target!r}. Choose from: {choices}")
+        return [target]
+
+    def ask_web(self) -> str:
+        """Return the response of C{web}, for which it opens a new connection to C{db}."""
+        return fetch(self.service_ports["dc1-web"], "GET", "/").decode()
+
+    def _start_programs(self) -> None:
+        super()._start_programs()
+        self._progress("Starting the services web and db, and their proxies")
+        self.service_ports = {}
+        intention = {"Kind": "service-intentions", "Name": "db", "Sources": [{"Name": "web", "Action": "allow"}]}
+        self._put(self.service_agent(), "/v1/config", intention)
+        self.supervisor.wait("the prepared query", self._create_query)
+        for datacenter in self.datacenters:
+            self._start_service("db", datacenter)
+        for datacenter in self.datacenters:  # first, or web's agent would keep an empty result for an outage
+            self._wait_until_healthy("db", datacenter)
+        self._start_service("web", "dc1", self._free_port())
+
+    def _wait_until_ready(self) -> None:
+        super()._wait_until_ready()
+        self._wait_until_healthy("web", "dc1")
+        self.supervisor.wait("web to reach db", self.ask_web, ["dc1-web-proxy", "dc1-db-proxy"])
+        self._write("services.json", self.service_ports)
+
+    def _wait_until_healthy(self, service: str, datacenter: str) -> None:
+        name = f"{datacenter}-{service}"
+        healthy = partial(self.service_agent(datacenter).call, "GET", f"/v1/health/connect/{service}?passing")
+        self.supervisor.wait(f"the checks of {name}", healthy, [name, f"{name}-proxy"])
+
+    def _create_query(self) -> object:
+        """Create the query that finds C{db}, unless an earlier attempt has done so."""
+        agent = self.service_agent()
+        service = {"Service": "db", "Failover": {"Datacenters": self.datacenters[1:]}}
+        return agent.call("GET", "/v1/query") or agent.call("POST", "/v1/query", {"Name": "db", "Service": service})
+
+    def _start_service(self, service: str, datacenter: str, *upstream_ports: int) -> None:
+        """Start and register a service and its proxy, with a token for only that service."""
+        name, agent = f"{datacenter}-{service}", self.service_agent(datacenter)
+        port, proxy_port = self._free_port(), self._free_port()
+        self.service_ports[name] = port
+        self.supervisor.start(name, "txconsul.demo.service", name, *map(str, (port, *upstream_ports)))
+        token = {"Description": name, "ServiceIdentities": [{"ServiceName": service}]}
+        secret = self._put(agent, "/v1/acl/token", token)["SecretID"]
+        self._write(f"{name}.token", secret)
+        upstream = {"DestinationType": "prepared_query", "DestinationName": "db"}
+        sidecar = {
+            "Port": proxy_port,
+            "Proxy": {
+                "Config": {"bind_address": HOST},
+                "Upstreams": [{**upstream, "LocalBindPort": number} for number in upstream_ports],
+            },
+            "Checks": [
+                {"Name": "The proxy listens", "TCP": f"{HOST}:{proxy_port}", "Interval": "1s"},
+                {"Name": f"{service} is healthy", "AliasService": service},
+            ],
+        }
+        check = {"Name": f"{service} responds", "HTTP": f"{self.service_url(name)}/health", "Interval": "1s"}
+        definition = {"Name": service, "Port": port, "Check": check, "Connect": {"SidecarService": sidecar}}
+        self._put(agent, "/v1/agent/service/register", definition, secret)
+        flags = f"-http-addr={agent.url}", f"-token-file={name}.token", f"-sidecar-for={service}"
+        self.supervisor.start(f"{name}-proxy", "txconsul", "connect", "proxy", *flags)
+
+
+def _is_own_and_running(directory: Path) -> bool:
+    """Return whether a demo of this user runs there. Anyone can create a directory or a link with such a name."""
+    with suppress(OSError, ClusterError):
+        return directory.lstat().st_uid == user_id() and bool(Supervisor(directory).pids())
+    return False
