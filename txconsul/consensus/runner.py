@@ -1,0 +1,416 @@
+"""
+Runs L{RaftCore<txconsul.raft.core.RaftCore>} with its log, state machine and peers.
+
+The driver collects the core's outputs once at the end of each reactor turn. All proposals of a turn are written with
+one append and one sync (L{txconsul.consensus.disk_writes}), in parallel with the messages to the followers. What
+arrives during the sync forms the next batch (L{txconsul.consensus.proposals}).
+
+A full disk makes the server refuse writes, but nothing else. If the disk fails, or applying a committed entry raises an
+exception, the server stops: each observer is called once, and the process should exit. An unknown command does not stop
+the server. It keeps its state, continues to store entries and to vote, and transfers leadership, until a release that
+supports the command runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from random import Random
+
+from twisted.internet.defer import Deferred, succeed
+from twisted.internet.interfaces import IReactorTime
+from twisted.logger import Logger
+from twisted.python.failure import Failure
+
+from txconsul.consensus.applier import Applier
+from txconsul.consensus.disk_writes import Durability
+from txconsul.consensus.leadership_transfer import LeadershipTransfer
+from txconsul.consensus.linearizable_reads import ReadBarriers
+from txconsul.consensus.observers import Observer, Observers
+from txconsul.consensus.proposals import Proposals
+from txconsul.consensus.raft_metrics import RaftMetrics
+from txconsul.consensus.snapshot_transfer import SnapshotTransfer
+from txconsul.consensus.snapshots import DiscardedSnapshot, SnapshotPolicy, Snapshots
+from txconsul.consensus.startup import Recovery, Startup, Stored
+from txconsul.consensus.status import ConsensusStatus
+from txconsul.driver import HOLD, Driver, TimeSlicer
+from txconsul.errors import (
+    DiskFull,
+    LeadershipLost,
+    NoLeader,
+    NoSpaceAtOthers,
+    TxconsulError,
+    UnknownCommand,
+)
+from txconsul.interfaces import (
+    ILogStore,
+    IRaftTransport,
+    ISnapshotReceiver,
+    ISnapshotStore,
+    IStableStore,
+    IStateMachine,
+)
+from txconsul.metrics.jobs import Job
+from txconsul.metrics.metrics import Metrics
+from txconsul.raft import messages as raft
+from txconsul.raft.core import RaftCore
+from txconsul.raft.messages import Role
+from txconsul.raft.timing import Timing
+from txconsul.records.raft.log import NO_TIME, Configuration, Suffrage
+from txconsul.storage.disk_thread import Inline, Worker
+
+
+class RaftRunner(ConsensusStatus):
+    """
+    Starts and stops the core, passes messages to it, and carries out its outputs.
+
+    @ivar id: its id.
+    """
+
+    log = Logger()
+
+    def __init__(
+        self,
+        id: str,
+        *,
+        log_store: ILogStore,
+        stable_store: IStableStore,
+        snapshot_store: ISnapshotStore,
+        machine: IStateMachine,
+        transport: IRaftTransport,
+        clock: IReactorTime,
+        rng: Random,
+        wall: Callable[[], bytes] = lambda: NO_TIME,
+        timing: Timing | None = None,
+        policy: SnapshotPolicy | None = None,
+        slices: TimeSlicer | None = None,
+        metrics: Metrics | None = None,
+        releases: Callable[[], Mapping[str, tuple[int, int, int]]] | None = None,
+        vote_worker: Worker | None = None,
+    ) -> None:
+        """
+        @param clock: monotonic.
+        @param wall: the time of day in Go's 15 bytes, for C{Entry.appended_at}.
+        @param slices: splits long work, by default into slices of 10 ms.
+        @param metrics: where to register the metrics.
+        @param releases: returns the txconsul releases of the servers, by id; None if all run this one.
+        @param vote_worker: writes term and vote; None to do it in the reactor's thread.
+        """
+        self.id = id
+        self.is_leader = False
+        self._log_store = log_store
+        self._stable_store = stable_store
+        self._vote_worker = vote_worker or Inline()
+        self._transport = transport
+        self._clock = clock
+        self._seconds = clock.seconds
+        self._rng = rng
+        self._wall = wall
+        self._releases = releases
+        self._timing = timing or Timing()
+        metrics = metrics or Metrics()
+        self._measures = RaftMetrics(metrics, clock.seconds)
+        metrics.counted(
+            "raft.transition.heartbeat_timeout", lambda: 0 if self._driver is None else self.core.heartbeat_timeouts
+        )
+        self._snapshots = Snapshots(snapshot_store, machine, clock, slices or TimeSlicer(clock), self._measures)
+        self._policy = policy or SnapshotPolicy()
+        self.snapshot_job = Job("raft_snapshot", clock.seconds)
+        self._applier = Applier(
+            log_store,
+            machine,
+            clock,
+            lambda: self._reads.applied(),
+            self._fail,
+            self._on_obstacle,
+            self._measures.record_wait,
+        )
+        self._reads = ReadBarriers(self._applier, clock)
+        self._observers = Observers()
+        self._driver: Driver | None = None
+        self._stopped = False
+        self._caught_up = self.has_bootstrapped = False
+        self._starting: Deferred[None] | None = None
+
+    # ---- start and stop ----
+
+    def observe(self, observer: Observer) -> None:
+        """Call C{observer} on changes from now on."""
+        self._observers.add(observer)
+
+    def start(self, bootstrap: Configuration | None = None, recovery: Recovery | None = None) -> Deferred[None]:
+        """
+        Read the stored state, load the newest snapshot, and join the group. Later entries of the log are applied as
+        soon as they are known to be committed.
+
+        @param bootstrap: the configuration with which a server without stored state creates the group. Without it, such
+            a server waits to be added to a group. All servers that bootstrap a group must use the same configuration.
+            Ignored if there is stored state.
+        @param recovery: see L{Recovery}. Everything in the log counts as committed.
+        @return: a Deferred firing when the server takes part. It fails with L{Corrupt} (the message contains the file
+            name) or L{DiskFull}.
+        """
+
+        async def work() -> None:
+            startup = Startup(
+                self._log_store,
+                self._stable_store,
+                self._snapshots,
+                self._applier,
+                self._reads.when_applied,
+                self._wall,
+            )
+            self._start(await startup.run(bootstrap, recovery))
+
+        self.has_bootstrapped = bootstrap is not None and not self._log_store.last
+        self._starting = Deferred.fromCoroutine(work())
+        return self._starting
+
+    def bootstrap(self, configuration: Configuration) -> None:
+        """
+        Create a group with a running server that L{is_blank}. All servers of the group do this; the order in their
+        configurations may differ. It raises L{RequestRefused<txconsul.errors.RequestRefused>} if the configuration is
+        invalid.
+        """
+        self.core.bootstrap(configuration, self._seconds())
+        self.has_bootstrapped = True
+        self._schedule_drain()
+
+    def _start(self, stored: Stored) -> None:
+        if self._stopped:
+            return
+        meta = stored.meta
+        self.core = core = RaftCore(
+            self.id,
+            log=self._log_store,
+            now=self._seconds(),
+            rng=self._rng,
+            timing=self._timing,
+            term=stored.term,
+            vote=stored.vote,
+            configuration=meta.configuration,
+            configuration_index=meta.configuration_index,
+            snapshot_index=meta.index,
+            snapshot_term=meta.term,
+        )
+        self._durability = durability = Durability(
+            core,
+            log_store=self._log_store,
+            stable_store=self._stable_store,
+            vote_worker=self._vote_worker,
+            transport=self._transport,
+            clock=self._clock,
+            resume=self._resume,
+            synced=self._on_synced,
+            timed=self._measures.record_sync,
+            failed=self._fail,
+        )
+        self._snapshot_transfer = traffic = SnapshotTransfer(
+            core,
+            snapshots=self._snapshots,
+            job=self.snapshot_job,
+            applier=self._applier,
+            log_store=self._log_store,
+            transport=self._transport,
+            clock=self._clock,
+            rng=self._rng,
+            policy=self._policy,
+            schedule_drain=self._schedule_drain,
+            failed=self._fail,
+            disk_full=durability.note_full,
+            meta=meta,
+        )
+        self._transfer = LeadershipTransfer(core, self._clock, self._schedule_drain)
+        self._proposals = Proposals(core, self._applier, self._measures, self._clock, self._wall, self._schedule_drain)
+        self._measures.record_role(Role.FOLLOWER)
+        self._driver = Driver(
+            core,
+            self._clock,
+            {
+                raft.Send: durability.send,
+                raft.PersistState: self._on_persist_state,
+                raft.Persist: self._on_persist,
+                raft.Truncate: durability.truncate,
+                raft.ResetLog: durability.reset_log,
+                raft.Commit: self._on_commit,
+                raft.RoleChanged: self._on_role_changed,
+                raft.LeaderChanged: self._on_leader_changed,
+                raft.ConfigurationChanged: self._on_configuration,
+                raft.Dropped: self._on_dropped,
+                raft.ReadReady: self._reads.ready,
+                raft.ReadFailed: self._reads.failed,
+                raft.TransferFailed: self._transfer.failed,
+                raft.DiskStalled: self._on_disk_stalled,
+                raft.SendSnapshot: traffic.send,
+                raft.ReceiveSnapshot: traffic.expect,
+            },
+            self._on_drained,
+            lambda failure: self._fail("driving the Raft core", failure),
+            self._proposals.append_if_due,
+        )
+        self._driver.drain()
+
+    def stop(self) -> Deferred[None]:
+        """
+        Stop. Everything that waits fails with L{LeadershipLost}. The stores stay open; their owner closes them.
+
+        @return: a Deferred firing when nothing is running any more.
+        """
+        self._halt()
+        return succeed(None)
+
+    def _halt(self) -> None:
+        if self._stopped:
+            return
+        self._stopped = True
+        if self._starting is not None and not self._starting.called:
+            self._starting.addErrback(lambda _: None)
+            self._starting.cancel()
+        if self._driver is not None:
+            self._driver.stop()
+            self._durability.stop()
+            self._snapshot_transfer.stop()
+            self.core.stop(self._seconds())
+        led, self.is_leader = self.is_leader, False
+        self._applier.stop(LeadershipLost)
+        self._reads.stop()
+        if self._driver is not None:
+            self._proposals.refuse(LeadershipLost)
+            self._transfer.stop()
+        if led:
+            self._observers.notify(lambda observer: observer.role_changed(Role.STOPPED, self.core.term))
+
+    def _fail(self, doing: str, failure: Failure) -> None:
+        """Stop for good after an error, because further results could be wrong."""
+        if self._stopped:
+            return
+        if failure.check(TxconsulError):
+            self.log.critical("Raft stopped while {doing}: {error}", doing=doing, error=failure.value)
+        else:
+            self.log.failure("Raft stopped while {doing}", failure, doing=doing)
+        self._halt()
+        self._observers.notify(lambda observer: observer.consensus_failed(failure))
+
+    # ---- incoming messages ----
+
+    def receive(self, sender: str, message: raft.Message) -> None:
+        """Handle a message from the server C{sender}."""
+        if self._driver is not None and not self._stopped:
+            self.core.receive(message, sender, self._seconds())
+            self._driver.schedule_drain()
+
+    def receive_snapshot(self, sender: str, message: raft.InstallSnapshot) -> ISnapshotReceiver:
+        """
+        A snapshot from the server C{sender} starts to arrive.
+
+        @return: the receiver for its bytes, even if the snapshot is not needed.
+        """
+        if self._driver is None or self._stopped:
+            return DiscardedSnapshot()
+        self.core.receive(message, sender, self._seconds())
+        self._snapshot_transfer.offer(message)
+        self._driver.drain()
+        self._snapshot_transfer.offer(None)
+        return self._snapshot_transfer.receiver(message)
+
+    def unreachable(self, server: str) -> None:
+        """The transport lost its connection to a server, or could not connect."""
+        if self._driver is not None and not self._stopped:
+            self.core.unreachable(server, self._seconds())
+            self._driver.schedule_drain()
+
+    # ---- outputs of the core ----
+
+    def _schedule_drain(self) -> None:
+        if self._driver is not None:
+            self._driver.schedule_drain()
+
+    def _drain(self) -> None:
+        if self._driver is not None:
+            self._driver.drain()
+
+    def _resume(self) -> None:
+        if self._driver is not None:
+            self._driver.resume()
+
+    def _on_synced(self) -> None:
+        self._proposals.synced()
+        self._drain()
+
+    def _on_drained(self) -> None:
+        self._durability.drained()
+        if self.core.no_space:
+            self._applier.give_up(self._applier.committed, NoSpaceAtOthers)
+        if not self._caught_up and self.core.has_caught_up():
+            self._caught_up = True
+            # This fails only when the server stops.
+            self._reads.when_applied(self.core.commit_index).addCallbacks(self._on_caught_up, lambda _: None)
+
+    def _on_caught_up(self, _: None) -> None:
+        self._observers.notify(lambda observer: observer.caught_up())
+
+    def _on_persist_state(self, output: raft.PersistState) -> object:
+        outcome = self._durability.persist_state(output)
+        if outcome is HOLD and self.is_leader:
+            # A leader stores only a newer term. It must stop serving now, however long the disk takes.
+            self._on_role_changed(raft.RoleChanged(Role.FOLLOWER, output.term))
+        return outcome
+
+    def _on_persist(self, output: raft.Persist) -> None:
+        self._measures.dispatched_logs.value = len(output.entries)
+        self._durability.persist(output)
+
+    def _on_commit(self, output: raft.Commit) -> None:
+        self._measures.committed_logs.value = output.index - self._applier.committed
+        self._measures.record_commit(output.index)
+        self._applier.commit(output.index)
+
+    def _on_role_changed(self, output: raft.RoleChanged) -> None:
+        led, self.is_leader = self.is_leader, output.role is Role.LEADER and not self._applier.obstacle
+        self._measures.record_role(output.role)
+        if output.role is Role.LEADER and not self.is_leader:
+            self._transfer.hand_over()
+        if led == self.is_leader:
+            return
+        if led:
+            self.log.info("lost leadership in term {term}", term=output.term)
+            self._applier.give_up(self._applier.committed, self._leadership_lost_error)
+            self._proposals.refuse(NoLeader)
+            self._transfer.succeeded()
+        else:
+            self.log.info("leading in term {term}", term=output.term)
+        self._observers.notify(lambda observer: observer.role_changed(output.role, output.term))
+
+    def _leadership_lost_error(self) -> LeadershipLost:
+        return LeadershipLost(f"{LeadershipLost.text}: {self.obstacle}" if self.obstacle else None)
+
+    def _on_obstacle(self) -> None:
+        """The next entry cannot be applied. For clients and observers, this server no longer leads."""
+        obstacle = self.obstacle
+        if self._driver is None:  # the start needs the state of the whole log
+            self._fail("applying the log", Failure(UnknownCommand(obstacle)))
+            return
+        self.log.error(
+            "{obstacle}. Until it is upgraded, this server applies no more entries and serves only stale reads",
+            obstacle=obstacle,
+        )
+        self._applier.give_up(self.applied_index, self._leadership_lost_error)
+        if self.is_leader:
+            self._on_role_changed(raft.RoleChanged(Role.LEADER, self.core.term))
+
+    def _on_leader_changed(self, output: raft.LeaderChanged) -> None:
+        self._observers.notify(lambda observer: observer.leader_changed(output.leader, output.address))
+
+    def _on_configuration(self, output: raft.ConfigurationChanged) -> None:
+        if output.committed:
+            servers = ", ".join(
+                f"{server.id} at {server.address}" + (" (non-voter)" if server.suffrage != Suffrage.VOTER else "")
+                for server in output.configuration.servers
+            )
+            self.log.info("the Raft servers are {servers}", servers=servers or "empty")
+
+    def _on_dropped(self, output: raft.Dropped) -> None:
+        self._applier.give_up(output.after, DiskFull if self._durability.full else LeadershipLost)
+
+    def _on_disk_stalled(self, output: raft.DiskStalled) -> None:
+        state = "is full" if self._durability.full else "has stalled"
+        self.log.warn("the disk {state}, transferring leadership to {to}", state=state, to=output.to)
