@@ -22,6 +22,9 @@ is_there() {
   return 1
 }
 
+# End a stage that can do nothing without a file: as skipped, or in CI as failed.
+skip_without() { is_there "$@" || { echo "skipped: it needs $2"; exit 0; }; }
+
 # Install the extra "dev", and a copy of the tracked files. pip writes into the directory that it installs from.
 install_tools() {
   local wanted

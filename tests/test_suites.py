@@ -90,6 +90,21 @@ class StageTests(SynchronousTestCase):
         done = subprocess.run(command, env={**os.environ, "CI": "true"}, capture_output=True, text=True)
         return done.returncode, done.stdout.splitlines()[-1]
 
+    def test_withoutShared(self) -> None:
+        """A stage that lacks its data is skipped with the reason. In CI it fails."""
+        clone = Path(self.mktemp()).resolve() / "clone"
+        (clone / ".ci").mkdir(parents=True)
+        for name in ("run", "support.sh", "tally", "allowed-skips"):
+            text = (ROOT / ".ci" / name).read_text()
+            (clone / ".ci" / name).write_text(text.replace("needs tools", ":"))  # nothing is installed
+        for ci, status, verdict in (("", 0, "skipped: it needs the released data"), ("true", 1, "FAILED")):
+            variables = {"PATH": os.environ["PATH"], "CI": ci}
+            done = subprocess.run(
+                ["bash", clone / ".ci/run", "released"], env=variables, capture_output=True, text=True
+            )
+            self.assertEqual(done.returncode, status)
+            self.assertRegex(done.stdout, rf"(?m)^released .* {verdict}")
+
     def test_tally(self) -> None:
         """A missing program fails the run, and so does a stage that has failed or has not ended."""
         allowed, failed = "TXCONSUL_TEST_CONSUL is not set", (1, "2 passed, 1 failed, 1 skipped")
