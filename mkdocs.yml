@@ -112,6 +112,7 @@ nav:
   - About:
       - docs/compatibility.md
       - docs/tested.md
+      - SECURITY.md
       - Benchmarks: benchmarks/RESULTS.md
       - docs/glossary.md
       - Changelog: CHANGELOG.md
