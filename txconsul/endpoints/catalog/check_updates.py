@@ -19,7 +19,7 @@ from txconsul.records.health import HealthCheck
 from txconsul.records.kv.sessions import SessionRequest
 from txconsul.records.txn import TxnRequest
 from txconsul.state.catalog.outdated_checks import needs_update, update_request
-from txconsul.state.schema.tables import SESSION_CHECK
+from txconsul.state.schema.names import SESSION_CHECK
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext

@@ -8,10 +8,13 @@ apply a command alike. So the leader writes such checks again.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from txconsul.records.health import CRITICAL, HealthCheck
 from txconsul.records.txn import TxnCheckOp, TxnOp, TxnRequest
-from txconsul.state.schema.tables import Tables
+
+if TYPE_CHECKING:
+    from txconsul.state.schema.tables import Tables
 
 
 def needs_update(tables: Tables, check: HealthCheck) -> bool:

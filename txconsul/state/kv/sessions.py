@@ -19,7 +19,8 @@ from txconsul.records.health import CRITICAL, PASSING, HealthCheck
 from txconsul.records.kv.sessions import LOCK_DELAY_MAX, Session
 from txconsul.state.kv.keys import KVStore
 from txconsul.state.prepared_queries import PreparedQueries
-from txconsul.state.schema.tables import NAMELESS_CHECK, SESSION_CHECK, Tables, session_check_ids
+from txconsul.state.schema.names import SESSION_CHECK
+from txconsul.state.schema.tables import NAMELESS_CHECK, Tables, session_check_ids
 
 #: The behaviors for a session's keys.
 RELEASE = "release"

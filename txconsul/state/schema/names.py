@@ -7,6 +7,8 @@ from txconsul.records.catalog.services import NodeService
 #: The prefix of index names in Consul's catalog, which has separate indexes for each peer; C{~} is this cluster. Here,
 #: the tables of imported data have their own index table with the same names.
 PEER = "peer.~:"
+#: The type of a check that shows whether a session with a certain name exists.
+SESSION_CHECK = "session"
 
 
 def mesh_name(service: NodeService) -> str | None:

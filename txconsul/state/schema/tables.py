@@ -39,14 +39,11 @@ from txconsul.state.schema.chunked_commands import Chunks
 from txconsul.state.schema.expiring_keys import ExpiringKeys
 from txconsul.state.schema.gateway_kinds import ANY, TERMINATING, linked_services, routed_services
 from txconsul.state.schema.gateways import Gateways
-from txconsul.state.schema.names import PEER, mesh_name, reaches_all, upstream_names
+from txconsul.state.schema.names import PEER, SESSION_CHECK, mesh_name, reaches_all, upstream_names
 from txconsul.state.schema.old_intentions import OldIntentions
 from txconsul.state.schema.service_tags import ServiceTags
 from txconsul.state.schema.upstream_names import UpstreamNames
 from txconsul.state.schema.usage import Usage
-
-#: The type of a check that shows whether a session with a certain name exists.
-SESSION_CHECK = "session"
 
 #: The error for a check without a node or an id.
 NAMELESS_CHECK = "index error: object is missing a value for this index"
