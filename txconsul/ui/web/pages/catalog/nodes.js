@@ -65,9 +65,9 @@ function withHealth(node, unseen) {
 
 function NodeRow({ dc, node, leader, since, isFlapping }) {
   const services = (node.Services || []).filter((service) => !isProxy(service));
-  const isServer = services.some((service) => service.ID === "consul");
+  const server = services.find((service) => service.ID === "consul");
   const isExternal = agentState(node.Checks || []) === "none";
-  const role = isServer ? (node.Address === leader ? "leader" : "server") : isExternal && "external";
+  const role = server ? (`${node.Address}:${server.Port}` === leader ? "leader" : "server") : isExternal && "external";
   const health = html`<${Status} status=${node.status} />
     ${isFailing(node.ofServices) && html`<div class=${`of-services ${node.ofServices}`}>services fail</div>`}`;
   return html`<${Row} to=${address(dc, "nodes", node.Node)} health=${health}
@@ -90,7 +90,7 @@ function headingNote(nodes, result) {
 export function Nodes({ dc }) {
   const { query } = useRoute();
   const result = useLive(url`/v1/internal/ui/nodes?dc=${dc}`);
-  const leader = String(useLive(url`/v1/status/leader?dc=${dc}`).data || "").replace(/^\[|\]?:\d+$/g, "");
+  const leader = String(useLive(url`/v1/status/leader?dc=${dc}`).data || "").replace(/[[\]]/g, "");
   const failing = useFailing(dc, { limit: ROWS_MAX, polls: false }).data;
   const times = new Map((failing?.Nodes || []).map((row) => [row.Name, row]));
   const flapping = useFlapping(dc);

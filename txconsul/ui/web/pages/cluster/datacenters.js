@@ -108,7 +108,9 @@ function View({ dc, view }) {
     ${
       links.length > 1
         ? html`<${Links} view=${view} />`
-        : html`<p class="soft below">No other datacenter has joined. Servers join one with <code>retry_join_wan</code>.</p>`
+        : links[0]?.State === "unreachable"
+          ? html`<p class="soft below">Other datacenters are not known while no server responds.</p>`
+          : html`<p class="soft below">No other datacenter has joined. Servers join one with <code>retry_join_wan</code>.</p>`
     }
     ${findings.length > 0 && html`<section><h2>Findings</h2><${Findings} dc=${dc} findings=${findings} /></section>`}`;
 }
