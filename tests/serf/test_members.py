@@ -49,6 +49,14 @@ class SameTimeTests(SynchronousTestCase):
         self.assertEqual([self.intents.receive_join("other", 8, 0) for _ in range(2)], [True, False])
         self.assertIs(self.members.get("other").status, MemberStatus.ALIVE)
 
+    def test_forcedDuringOwnJoin(self) -> None:
+        """A forced leave can have the time of a join that was still on its way. This node refutes it, once."""
+        self.members.mark_joined(Member("me", bytes(4), 8301, {}, MemberStatus.ALIVE, bytes(6)))
+        self.intents.receive_join("me", 8, 0)
+        for _ in range(2):
+            self.intents.receive_leave(LeaveIntent(l_time=8, node="me"), 0)
+            self.assertEqual(self.intents.clock.time, 10)  # it has announced a join with the time 9
+
     def test_realLeave(self) -> None:
         """A push/pull that has the time of a real leave intent does not undo it."""
         self.intents.receive_leave(LeaveIntent(l_time=8, node="other"), 0)

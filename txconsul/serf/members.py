@@ -214,10 +214,12 @@ class MemberStates:
         known = self._known.get(name)
         if known is None:
             return self._remember(Intent.LEAVE, name, l_time, now)
+        # Whoever has a real leave intent ignores a join of the same time, so this node needs a newer one.
+        is_tie = l_time == known.l_time and not guessed
+        if name == self._name and staying and (l_time > known.l_time or is_tie):
+            return IntentOutcome.REFUTE
         if l_time <= known.l_time:
             return IntentOutcome.OLD
-        if name == self._name and staying:
-            return IntentOutcome.REFUTE
         # Store the time even if the status does not change. Otherwise two such intents would be sent on forever.
         known.l_time = l_time
         known.guessed = guessed and (known.guessed or known.member.status is MemberStatus.ALIVE)
