@@ -15,9 +15,18 @@ from txconsul import sized_cache
 from txconsul.api import request_dispatch
 from txconsul.api.overload import ABANDONED_MIN, PRESSURE_SECONDS
 from txconsul.dns.message import NXDOMAIN, SERVFAIL, read_rcode
-from txconsul.dns.pending_queries import CROWDED_QUERIES, GROUP_QUERIES_MAX, QUERIES_MAX, PendingQueries
+from txconsul.dns.pending_queries import (
+    CROWDED_QUERIES,
+    FLOODING_QUERIES_MAX,
+    GROUP_QUERIES_MAX,
+    QUERIES_MAX,
+    PendingQueries,
+)
 from txconsul.door.overload import bounds
+from txconsul.endpoints.catalog.large_removals import ROWS_MAX
 from txconsul.http.request import Request
+from txconsul.records.kv.keys import DirEntry, KVSRequest
+from txconsul.records.query import ITSELF
 from txconsul.testing import MemoryCluster
 
 
@@ -124,6 +133,12 @@ class GoneClientTests(OverloadCase):
         )
         self.assertEqual([len(ask("GET", f"/v1/{path}").json()) for path in ("catalog/nodes", "session/list")], [2, 1])
 
+    def test_otherToken(self):
+        """The pressure of one token does not end the requests of another."""
+        self.hold_requests(True)
+        self.abandon([("GET", "kv/a?token=noisy")] * ABANDONED_MIN)
+        self.assertEqual([self.half_closed(f"kv/a?token={token}") for token in ("noisy", "quiet")], [False, True])
+
     def half_closed(self, target):
         """Return whether a client gets a response after it has closed its sending side."""
         self.hold_requests(True)
@@ -185,6 +200,33 @@ class DoorTests(OverloadCase):
         self.assertEqual(set(self.statuses(accepted)), {200})
         self.assertEqual(self.client.ask("GET", "/v1/kv/?keys").json(), ["0", "1", "3", "4"])
         self.assertEqual(self.server.agent.server.door._writes.pending_bytes, 0)
+
+    def test_reserve(self):
+        """Anti-entropy and transactions that only delete use the last reserve. The leader's own writes need none."""
+        door = self.server.agent.server.door
+        door._writes.pending_bytes += bounds.WRITE_BYTES_MAX + bounds.RESERVE_BYTES + 1
+        for path, body, status in (
+            ("catalog/register", {"Node": "client1", "Address": self.client.address, "NodeMeta": {"a": "b"}}, 200),
+            ("catalog/register", {"Node": "external", "Address": "10.9.9.9"}, 503),
+            ("txn", [{"KV": {"Verb": "delete", "Key": "a"}}], 200),
+            ("txn", [{"KV": {"Verb": verb, "Key": "a"}} for verb in ("delete", "set")], 503),
+        ):
+            self.assertEqual(self.client.ask("PUT", f"/v1/{path}", body).status, status, body)
+        self.cluster.result(door.call("KVS.Apply", KVSRequest(op="set", dir_ent=DirEntry(key=b"own")), ITSELF))
+        self.assertEqual(self.client.ask("GET", "/v1/kv/?keys").json(), ["own"])
+
+    def test_begunWrite(self):
+        """A deregistration in several commands finishes although all reserves are used up meanwhile."""
+        server = self.server.agent.server
+        checks = [{"CheckID": f"c{number}", "Name": "c"} for number in range(ROWS_MAX + 1)]
+        self.server.ask("PUT", "/v1/catalog/register", {"Node": "n", "Address": "10.9.9.9", "Checks": checks})
+        server.consensus._applier.pause()
+        request = self.client.request("PUT", "/v1/catalog/deregister", {"Node": "n"})
+        self.cluster.advance(0.1)
+        server.door._writes.pending_bytes += 2 * bounds.WRITE_BYTES_MAX
+        server.consensus._applier.resume()
+        self.assertEqual(self.statuses([request]), [200])
+        self.assertIsNone(self.client.ask("GET", "/v1/catalog/node/n").json())
 
     def test_largeBodies(self):
         """Once large bodies have used up a turn, the next ones wait, and other requests go first."""
@@ -250,6 +292,16 @@ class DNSTests(OverloadCase):
         self.assertLess(len(dns.cache.entries), 100)
         self.assertLess(len(self.server.agent.server.door.views), 100)
         self.assertEqual(read_rcode(self.cluster.result(dns.respond(query("late.service"), True, "a"))), NXDOMAIN)
+
+    def test_lowerBound(self):
+        """A group that has reached its bound has a lower one, until none of its queries waits."""
+        pending, group = PendingQueries(), ("a", b"", False)
+        for bound, left in ((GROUP_QUERIES_MAX, 1), (FLOODING_QUERIES_MAX, 0), (GROUP_QUERIES_MAX, 0)):
+            while not pending.is_full(group):
+                pending.add(group)
+            self.assertEqual(pending.total, bound)
+            for _ in range(bound - left):
+                pending.remove(group)
 
     def test_manyClients(self):
         """Many clients together have a bound too, of which a few cannot take all."""
