@@ -42,6 +42,15 @@ class ConditionTests(SynchronousTestCase):
         )
         self.assertEqual([one.line for one in Probed("a.py", SOURCE, only_permissions=True).mutants], [3, 8, 8])
 
+    def test_connections(self) -> None:
+        """Where the parts of an agent are connected, calls and assignments to other objects are deleted too."""
+        source = "def f(self, a):\n self.a = b = a\n a.listen(b)\n self.a.on_end = b\n log.info('')"
+        connecting, other = (
+            [one.change for one in Probed(f"txconsul/agent/{folder}/a.py", source, only_permissions=False).mutants]
+            for folder in ("lifecycle", "local")
+        )
+        self.assertEqual((connecting, other), (["a.listen(b) -> deleted", "self.a.on_end = b -> deleted"], []))
+
     def test_nested(self) -> None:
         """A condition also decides if the demand that it leads to is within another statement."""
         source = "def f(a):\n if a:\n  with b:\n   require(a)"

@@ -8,6 +8,9 @@ which no test fails, and then counts by package. A test that does not end is cou
 Conditions are chosen by their form: they lead to an exit or to one of those calls, filter a comprehension, give a
 Boolean result, or mention a permission. A condition that only guards another assignment or call is not changed.
 
+In C{txconsul/agent/lifecycle}, it also deletes each statement that connects parts: a call whose result is not used,
+and an assignment to another object. Most tests with an agent run these, so name the likely ones with C{--tests}.
+
 Without arguments, the check takes the conditions that are new or changed since the last release, but not those that
 only moved. The arguments are:
 

@@ -1,5 +1,5 @@
 """
-Finds the conditions of a module that grant, refuse or filter, and puts a probe around each of them.
+Puts a probe around each condition that grants, refuses or filters, and around each statement that connects parts.
 
 A probe is a call C{__probe__(place, value)}. It returns the value, or another one while a mutant is active. So the
 code is compiled once for all mutants.
@@ -20,6 +20,9 @@ _REFUSAL = re.compile(r"refus|reject|problem|den(y|ied)|abort|verify", re.IGNORE
 _DEMAND = re.compile(r"(?!_check_in$)_?(require|check|verify|refuse)(_\w+)?")  # _check_in sets a timer
 _QUESTION = re.compile(r"may(_\w+)?|same_secret")
 _EXITS = (ast.Raise, ast.Return, ast.Continue, ast.Break)
+#: The code that connects the parts of an agent. If one of its statements is missing, each part still passes its tests.
+_CONNECTING = "txconsul/agent/lifecycle/"
+_LOGGING = re.compile(r"(self\.)?_?log\.")
 
 
 def digest(*texts: str) -> str:
@@ -68,6 +71,13 @@ def _is_boolean(node: ast.expr) -> bool:
     return negates or isinstance(node, ast.Compare) or bool(re.fullmatch(r"any|all|_?(is|may)(_\w+)?", _called(node)))
 
 
+def _changes_another_object(node: ast.Assign | ast.Expr) -> bool:
+    """Return whether a statement sets an attribute of another object than C{self}, or is a call that does not log."""
+    if isinstance(node, ast.Assign):
+        return any(isinstance(one, ast.Attribute) and ast.unparse(one.value) != "self" for one in node.targets)
+    return bool(_called(node.value)) and not _LOGGING.match(ast.unparse(node))
+
+
 class Probed(ast.NodeTransformer):
     """
     A module with probes.
@@ -90,6 +100,9 @@ class Probed(ast.NodeTransformer):
 
     def _takes(self, *nodes: ast.stmt | ast.expr) -> bool:
         return not self._only_permissions or any(_PERMISSION.search(self._text(node)) for node in nodes)
+
+    def _connects(self, node: ast.Assign | ast.Expr) -> bool:
+        return bool(self._scopes) and self._path.startswith(_CONNECTING) and _changes_another_object(node)
 
     def _add(self, node: ast.stmt | ast.expr, text: str, changes: dict[bool, str]) -> str:
         """Add the mutants of one probe, and return its place."""
@@ -163,6 +176,8 @@ class Probed(ast.NodeTransformer):
         return self.generic_visit(node)
 
     def visit_Assign(self, node: ast.Assign) -> ast.AST:
+        if self._connects(node):
+            return self._deletable(node)
         if self._scopes and _is_boolean(node.value) and self._takes(node):
             node.value = self._condition(node.value)
         return self.generic_visit(node)
@@ -173,9 +188,12 @@ class Probed(ast.NodeTransformer):
         return self.generic_visit(node)
 
     def visit_Expr(self, node: ast.Expr) -> ast.AST:
-        """Let a probe skip a call such as C{require}. The probe sees the value True only where the call raises."""
-        if not (self._scopes and _DEMAND.fullmatch(_called(node.value)) and self._takes(node)):
-            return self.generic_visit(node)
+        if self._connects(node) or (self._scopes and _DEMAND.fullmatch(_called(node.value)) and self._takes(node)):
+            return self._deletable(node)
+        return self.generic_visit(node)
+
+    def _deletable(self, node: ast.stmt) -> ast.stmt:
+        """Let a probe skip a statement. The probe sees the value True only where the statement raises."""
         probe = f"{PROBE}({self._add(node, ast.unparse(node), {False: DELETED})!r}"
         source = f"if {probe}, None) is None:\n try: pass\n except Exception:\n  {probe}, True)\n  raise"
         guarded = ast.parse(source).body[0]
