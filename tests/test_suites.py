@@ -8,6 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from twisted.trial.runner import TestLoader
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import ROOT, long_search, planted_error, slow
@@ -104,6 +105,11 @@ class StageTests(SynchronousTestCase):
             )
             self.assertEqual(done.returncode, status)
             self.assertRegex(done.stdout, rf"(?m)^released .* {verdict}")
+
+    def test_trialOfThePackage(self) -> None:
+        """C{trial txconsul} fails, and names README's command."""
+        error = self.assertRaises(LookupError, TestLoader().findByName, "txconsul", recurse=True)
+        self.assertIn(f"&& {str(error).partition('run: ')[2]}\n", (ROOT / "README.md").read_text("utf-8"))
 
     def test_tally(self) -> None:
         """A missing program fails the run, and so does a stage that has failed or has not ended."""
