@@ -19,7 +19,7 @@ from twisted.trial.runner import DestructiveTestSuite, TestLoader, TestSuite
 from tests import ROOT
 
 #: The folders with tests that start agents as processes, or need other programs. Each is a stage of its own.
-OWN_STAGES = ("browser", "clients", "mesh", "real")
+OWN_STAGES = ("browser", "clients", "mesh", "real", "released")
 #: The modules that any change can break.
 RULES = ("docs", "guards", "job_declarations", "layers", "names", "single_places", "suite_rules", "system_calls")
 

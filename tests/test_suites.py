@@ -98,13 +98,13 @@ class StageTests(SynchronousTestCase):
         for name in ("run", "support.sh", "tally", "allowed-skips"):
             text = (ROOT / ".ci" / name).read_text()
             (clone / ".ci" / name).write_text(text.replace("needs tools", ":"))  # nothing is installed
-        for ci, status, verdict in (("", 0, "skipped: it needs the released data"), ("true", 1, "FAILED")):
+        for ci, status, verdict in (("", 0, "skipped: it needs the recordings"), ("true", 1, "FAILED")):
             variables = {"PATH": os.environ["PATH"], "CI": ci}
             done = subprocess.run(
-                ["bash", clone / ".ci/run", "released"], env=variables, capture_output=True, text=True
+                ["bash", clone / ".ci/run", "recordings"], env=variables, capture_output=True, text=True
             )
             self.assertEqual(done.returncode, status)
-            self.assertRegex(done.stdout, rf"(?m)^released .* {verdict}")
+            self.assertRegex(done.stdout, rf"(?m)^recordings .* {verdict}")
 
     def test_trialOfThePackage(self) -> None:
         """C{trial txconsul} fails, and names README's command."""

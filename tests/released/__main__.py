@@ -1,0 +1,99 @@
+"""Record the data and the names of this checkout as a release, under its version: C{python -m tests.released}."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+
+from twisted.trial.reporter import TextReporter
+
+from tests.real.process import ProcessTestCase, until
+from tests.released import additions
+from tests.released.agents import SECURED_HOSTS, PlainServer, SecuredAgents
+from tests.released.offered import record_names
+from tests.released.releases import DATA, pack, read_requests, releases, unpack, write_requests
+from tests.released.responses import with_response
+from txconsul import __version__
+
+
+class Recording(ProcessTestCase):
+    """The steps of a recording. They are run as tests, which clean up their agents."""
+
+    def __init__(self, step: str, folder: Path) -> None:
+        super().__init__(step)
+        self.folder = folder
+
+    def plain(self) -> None:
+        """Add to the last release's data, and record the responses after a restart."""
+        last = releases()[-1]
+        configuration = json.loads((last / "agent.json").read_bytes()) | additions.SETTINGS
+        (self.folder / "agent.json").write_text(json.dumps(configuration, indent=1) + "\n")
+        unpack(last / "data.tar.gz", self.data)
+        server = PlainServer(self, configuration)
+        process = server.start(**additions.WRITING_PORTS)
+        for path, body in additions.WRITES:
+            response = server.ask("PUT", path, body)
+            self.assertEqual(response.status, 200, f"{path}: {response.body!r}")
+        self.stopped(process)
+        self.stopped(server.start())  # anti-entropy completes the catalog
+        pack(self.data, self.folder / "data.tar.gz")
+
+        server.start()
+        requests = [one for one in read_requests(last) if one["path"] not in additions.READS]
+        for path, after_restore in additions.READS.items():
+            self.assertEqual(server.ask("GET", path).status, 200, path)
+            requests.append({"method": "GET", "path": path, "after_restore": after_restore})
+        write_requests(self.folder, [with_response(server, request) for request in requests])
+        server.command("snapshot", "save", str(self.folder / "backup.snap"))
+
+    def secured(self) -> None:
+        """Start a secured server, and invite a client agent with a service of the mesh."""
+        agents = SecuredAgents(self)
+        agents.start("server", "-secure")
+        agents.expect("server", "PUT", "/v1/kv/kept", b"^true$", b"secured")
+        invitation = self.directory / "invitation"
+        invitation.write_text(agents.command("invite", "create"))
+        agents.start("client", "-invitation-file", str(invitation))
+        sidecar = {"Proxy": {"LocalServiceAddress": SECURED_HOSTS["client"]}}
+        service = {
+            "Name": "till",
+            "Address": SECURED_HOSTS["client"],
+            "Port": 7000,
+            "Connect": {"SidecarService": sidecar},
+        }
+        agents.expect("client", "PUT", "/v1/agent/service/register", b"^$", service)
+        agents.expect("client", "GET", "/v1/agent/connect/ca/leaf/till", b"BEGIN CERTIFICATE")
+        until(
+            lambda: all(
+                [*self.data.glob(f"client/cache/{kind}-*")] for kind in ("contact", "leaf", "response", "token")
+            ),
+            lambda: "the client agent has not stored its cache",
+        )
+        for process in reversed(agents.processes):
+            self.stopped(process)
+        pack(self.data, self.folder / "secured.tar.gz")
+
+
+def main() -> None:
+    """Record the release. If a step fails, nothing is changed."""
+    release = DATA / __version__
+    if release.exists():
+        sys.exit(f"{release} exists. Delete it to record this version again.")
+    with tempfile.TemporaryDirectory() as directory:
+        folder, result = Path(directory, "release"), TextReporter()
+        folder.mkdir()
+        for step in ("plain", "secured"):
+            Recording(step, folder).run(result)
+        if not result.wasSuccessful():
+            result.done()
+            sys.exit(1)
+        shutil.move(folder, release)
+    record_names()
+    print(f"Recorded {release} and the names. Check them with: trial tests.released")
+
+
+if __name__ == "__main__":
+    main()

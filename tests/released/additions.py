@@ -1,0 +1,29 @@
+"""
+What a recording adds to the data of the release before. Add each kind that is stored for the first time.
+
+Nothing here may expire, or have a response that depends on the time.
+"""
+
+from __future__ import annotations
+
+from txconsul import __version__
+
+#: The default checks of a sidecar would connect to its port.
+_SIDECAR = {"check": {"ttl": "876000h"}}
+
+#: Settings for C{agent.json}. The automatic port of this sidecar has a file of its own.
+SETTINGS = {"services": [{"name": "configured", "port": 7100, "connect": {"sidecar_service": _SIDECAR}}]}
+#: Ports only for the writes, so that a sidecar gets another port if the stored one is not read.
+WRITING_PORTS = {"sidecar_min_port": 21100}
+#: Paths and bodies for PUT.
+WRITES = (
+    ("/v1/agent/service/register", {"Name": "registered", "Port": 7101, "Connect": {"SidecarService": _SIDECAR}}),
+    ("/v1/txconsul/verify-state", None),
+    (f"/v1/kv/release/{__version__}", b"recorded"),
+)
+#: Paths for GET, and whether a snapshot has their data.
+READS = {
+    "/v1/agent/service/configured-sidecar-proxy": False,
+    "/v1/agent/service/registered-sidecar-proxy": False,
+    "/v1/kv/release/?recurse": True,
+}

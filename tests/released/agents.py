@@ -1,0 +1,125 @@
+"""Agents at the loopback addresses that the recorded data has. Test processes take turns at them."""
+
+from __future__ import annotations
+
+import json
+import re
+import socket
+import subprocess
+from typing import Any
+
+from tests.real.process import (
+    COMMAND,
+    DEADLINE_SECONDS,
+    ESTABLISHED,
+    LISTENING,
+    PATIENT_GOSSIP,
+    Answer,
+    Process,
+    ProcessTestCase,
+    environment,
+    fetch,
+    until,
+)
+
+SECURED_HOSTS = {"server": "127.0.28.20", "client": "127.0.28.21"}
+#: The ports of the plain server. No recorded response has one of these numbers, and Linux assigns only higher ones.
+PORTS = {
+    "http": 28500,
+    "dns": 28600,
+    "serf_lan": 28301,
+    "serf_wan": 28302,
+    "server": 28300,
+    "grpc": 28502,
+    "grpc_tls": 28503,
+}
+
+
+def _reserve(case: ProcessTestCase, host: str) -> None:
+    """Wait until no other test uses an address, and keep it until the agents of this test have ended."""
+    reservation = socket.socket(socket.AF_UNIX)
+    case.addCleanup(reservation.close)
+    seconds = 10 * DEADLINE_SECONDS  # all other tests may come first
+    until(lambda: reservation.bind(f"\0txconsul-tests-{host}") is None, lambda: f"another test uses {host}", seconds)
+
+
+def _fetch(host: str, port: int, token: str, method: str, path: str, body: object) -> Answer:
+    text = body if body is None or isinstance(body, bytes) else json.dumps(body)
+    return fetch(host, port, method, path, text, headers={"X-Consul-Token": token})
+
+
+def _command(case: ProcessTestCase, host: str, port: int, token: str, *words: str) -> str:
+    variables = environment(CONSUL_HTTP_ADDR=f"{host}:{port}", CONSUL_HTTP_TOKEN=token)
+    done = subprocess.run([*COMMAND, *words], env=variables, capture_output=True, text=True, timeout=DEADLINE_SECONDS)
+    case.assertEqual(done.returncode, 0, done.stderr)
+    return done.stdout
+
+
+class PlainServer:
+    """A server with a release's C{agent.json}, on the test's data directory."""
+
+    def __init__(self, case: ProcessTestCase, configuration: dict[str, Any]) -> None:
+        self._case, self._configuration = case, configuration
+        _reserve(case, configuration["bind_addr"])
+
+    def start(self, **ports: int) -> Process:
+        """Start the server, and wait until it leads and has written itself and its services to the catalog."""
+        file = self._case.directory / "agent.json"
+        own = {"data_dir": str(self._case.data), "ports": PORTS | ports}
+        file.write_text(json.dumps({**self._configuration, **own, "telemetry": {"prometheus_retention_time": "1h"}}))
+        process = self._case.run_agent("-config-file", str(file))
+        self._case.wait_until_it_serves(process)
+        until(self._has_synced, lambda: f"the catalog is not up to date:\n{process.output}")
+        return process
+
+    def _has_synced(self) -> bool:
+        ports = [row["ServicePort"] for row in self.ask("GET", "/v1/catalog/service/consul").json()]
+        metrics = self.ask("GET", "/v1/agent/metrics?format=prometheus").body  # the JSON format is up to 10 s old
+        return ports == [PORTS["server"]] and bool(re.search(rb'job_last_success{.*"anti_entropy".*} [1-9]', metrics))
+
+    @property
+    def _access(self) -> tuple[str, int, str]:
+        token = self._configuration["acl"]["tokens"]["initial_management"]
+        return self._configuration["client_addr"], PORTS["http"], token
+
+    def ask(self, method: str, path: str, body: object = None) -> Answer:
+        """Send a request with the management token."""
+        return _fetch(*self._access, method, path, body)
+
+    def command(self, *words: str) -> str:
+        """Run a command with the management token, and return its output."""
+        return _command(self._case, *self._access, *words)
+
+
+class SecuredAgents:
+    """The agents C{server} and C{client}, with folders of these names in the test's data directory."""
+
+    def __init__(self, case: ProcessTestCase) -> None:
+        self._case = case
+        self.processes: list[Process] = []
+        _reserve(case, SECURED_HOSTS["server"])
+
+    def start(self, name: str, *flags: str) -> None:
+        """Start an agent, and wait until it listens. The server also leads then."""
+        host, file = SECURED_HOSTS[name], self._case.directory / f"{name}.json"
+        own = {"node_name": name, "bind_addr": host, "client_addr": host, "data_dir": str(self._case.data / name)}
+        file.write_text(json.dumps({**own, **PATIENT_GOSSIP, "server": name == "server"}))
+        self.processes.append(self._case.run_agent("-config-file", str(file), *flags))
+        self.processes[-1].wait_for(ESTABLISHED if name == "server" else LISTENING)
+
+    def _access(self, name: str) -> tuple[str, int, str]:
+        return SECURED_HOSTS[name], 8500, (self._case.data / "server/management.token").read_text().strip()
+
+    def expect(self, name: str, method: str, path: str, pattern: bytes, body: object = None) -> None:
+        """Repeat a request with the management token until it succeeds with a body that has the pattern."""
+        last: list[Answer] = []
+
+        def matches() -> bool:
+            last[:] = [_fetch(*self._access(name), method, path, body)]
+            return last[0].status == 200 and bool(re.search(pattern, last[0].body))
+
+        until(matches, lambda: "\n".join([*(one.output for one in self.processes), f"{method} {path}: {last}"]))
+
+    def command(self, *words: str) -> str:
+        """Run a command at the server with the management token, and return its output."""
+        return _command(self._case, *self._access("server"), *words)

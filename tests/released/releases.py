@@ -1,0 +1,75 @@
+"""
+The recorded releases. Each has a folder in C{data}, named by its version:
+
+  - C{data.tar.gz}: the data directory of a stopped server. Each release has added to that of the one before.
+  - C{agent.json}: the configuration of that server, without its directory and ports.
+  - C{backup.snap}: a snapshot of it.
+  - C{expected.json}: requests, with the release's responses. C{after_restore} is false for what no snapshot has.
+  - C{secured.tar.gz}, since 0.3.0: the data directories of a secured server and of its client agent.
+
+C{0.1.0-c158538} is of an earlier commit with the version 0.1.0.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import tarfile
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+DATA = Path(__file__).parent / "data"
+
+
+def releases() -> list[Path]:
+    """Return the folders, the oldest first."""
+
+    def order(folder: Path) -> tuple[list[int], bool]:
+        version, _, commit = folder.name.partition("-")
+        return [int(number) for number in re.findall(r"\d+", version)], not commit
+
+    return sorted(DATA.glob("[0-9]*"), key=order)
+
+
+def for_each(folders: list[Path]) -> Callable[[type], type]:
+    """Return a decorator that gives a class one test for each folder and each method C{check_NAME(folder)}."""
+
+    def decorate(case: type) -> type:
+        assert folders, "no release is recorded"
+        for name in [name for name in vars(case) if name.startswith("check_")]:
+            for folder in folders:
+                test = re.sub(r"\W", "_", f"test_{name.removeprefix('check_')}_{folder.name}")
+                setattr(case, test, lambda self, name=name, folder=folder: getattr(self, name)(folder))
+        return case
+
+    return decorate
+
+
+def read_requests(release: Path) -> list[dict[str, Any]]:
+    """Return a release's requests, with their responses."""
+    return json.loads((release / "expected.json").read_bytes())["answers"]
+
+
+def write_requests(release: Path, requests: list[dict[str, Any]]) -> None:
+    """Store requests with their responses, one in each line."""
+    (release / "expected.json").write_text('{"answers": [\n' + ",\n".join(map(json.dumps, requests)) + "\n]}\n")
+
+
+def unpack(archive: Path, folder: Path, only: tuple[str, ...] = ("",)) -> None:
+    """Extract the files whose names have one of the prefixes in C{only}."""
+    with tarfile.open(archive) as packed:
+        packed.extraction_filter = getattr(tarfile, "tar_filter", None)  # since Python 3.11.4
+        packed.extractall(folder, (member for member in packed if member.name.startswith(only)))
+
+
+def pack(folder: Path, archive: Path) -> None:
+    """Write the contents of a folder into an archive, without their owner."""
+
+    def without_owner(member: tarfile.TarInfo) -> tarfile.TarInfo:
+        member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
+        return member
+
+    with tarfile.open(archive, "w:gz") as packed:
+        for path in sorted(folder.iterdir()):
+            packed.add(path, path.name, filter=without_owner)

@@ -1,0 +1,57 @@
+"""Today's agents on the data of each release."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+from tests.real.process import ProcessTestCase, until
+from tests.released.agents import SECURED_HOSTS, PlainServer, SecuredAgents
+from tests.released.releases import for_each, read_requests, releases, unpack
+from tests.released.responses import differences
+
+
+@for_each(releases())
+class PlainDataTests(ProcessTestCase):
+    """A server responds as the release did."""
+
+    def check_directory(self, release: Path) -> None:
+        """It starts on the data directory."""
+        unpack(release / "data.tar.gz", self.data)
+        self.compare(self.server(release), read_requests(release))
+
+    def check_snapshot(self, release: Path) -> None:
+        """It restores the snapshot. It has its own services, or anti-entropy would remove them from the catalog."""
+        unpack(release / "data.tar.gz", self.data, only=("format", "services", "checks", "sidecar-ports"))
+        server = self.server(release)
+        server.command("snapshot", "restore", str(release / "backup.snap"))
+        self.compare(server, [one for one in read_requests(release) if one.get("after_restore", True)])
+
+    def server(self, release: Path) -> PlainServer:
+        """Start a server with the release's configuration."""
+        server = PlainServer(self, json.loads((release / "agent.json").read_bytes()))
+        server.start()
+        return server
+
+    def compare(self, server: PlainServer, requests: list[dict[str, Any]]) -> None:
+        """Wait until all responses are the recorded ones."""
+        until(lambda: not differences(server, requests), lambda: "\n".join(differences(server, requests)))
+
+
+@for_each([release for release in releases() if not release.name.startswith(("0.1.", "0.2."))])
+class SecuredDataTests(ProcessTestCase):
+    """A secured server and its client agent."""
+
+    def check_start(self, release: Path) -> None:
+        """Both work without a new invitation, also if their certificates have expired."""
+        unpack(release / "secured.tar.gz", self.data)
+        agents = SecuredAgents(self)
+        agents.start("server")
+        agents.start("client")
+        agents.expect("client", "GET", "/v1/kv/kept?raw&consistent", b"^secured$")
+        agents.expect("client", "PUT", "/v1/kv/new", b"^true$", b"x")
+        agents.expect("server", "GET", "/v1/catalog/service/till", b'"till"')
+        agents.expect("client", "GET", "/v1/agent/connect/ca/leaf/till", b"BEGIN CERTIFICATE")
+        for name in SECURED_HOSTS:
+            agents.expect("server", "GET", "/v1/operator/agents", f'"Name":"{name}"'.encode())
