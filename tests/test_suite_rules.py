@@ -17,6 +17,7 @@ from tests.suites import has_own_stage
 #: The modules that may measure time, and why no result depends on the machine's speed.
 TIMED = {
     "tests/agent/introspection/test_profiles.py": "it uses CPU time as the input of the profiler",
+    "tests/conformance/conversation.py": "whether a blocking query waited; a scenario that fails is tried again",
     "tests/fuzz/__main__.py": "a program that prints durations",
     "tests/mutations/__main__.py": "a program that prints durations",
     "tests/mutations/hunt.py": "durations for that program",

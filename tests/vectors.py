@@ -1,20 +1,21 @@
 """
 The recorded wire vectors: files of C{[{"name", "hex", "decoded", "notes"}]}.
 
-The folder is named by the environment variable TXCONSUL_WIRE_VECTORS; by default it is ../shared/wire/vectors beside
-the repository. Where it is absent the tests that need it are skipped.
+They are in wire/vectors of the folder of recordings. Without them, the tests that need them are skipped.
 """
 
 from __future__ import annotations
 
 import json
 import os
-from pathlib import Path
 from typing import Any
 from unittest import SkipTest
 
-_ROOT = Path(__file__).resolve().parent.parent
-FOLDER = Path(os.environ.get("TXCONSUL_WIRE_VECTORS", _ROOT.parent / "shared" / "wire" / "vectors"))
+from tests import ROOT
+
+#: The folder with Consul's output. A relative path begins at the checkout, since trial changes the directory.
+RECORDINGS = ROOT / (os.environ.get("TXCONSUL_RECORDINGS") or ROOT.parent / "shared")
+FOLDER = RECORDINGS / "wire" / "vectors"
 
 
 def load(name: str) -> list[dict[str, Any]]:
