@@ -17,14 +17,18 @@ EXCEPTIONS = {
 }
 
 
-def _comparable(value: object) -> object:
-    """Return a value with names for the server's ports, and without what each start changes in its own rows."""
+def _is_own_coordinate(value: object) -> bool:
+    return isinstance(value, dict) and "Coord" in value and value["Node"] == "kept"
+
+
+def _comparable(value: object) -> Any:
+    """Return a value with names for the server's ports, and without what a running server writes about itself."""
     if isinstance(value, dict):
         is_own = any(value.get(key) in ("consul", "serfHealth") for key in ("Service", "ServiceName", "CheckID"))
-        changing = ("ModifyIndex", "Output") if is_own else ()
+        changing = ("ModifyIndex", "Output") if is_own else ("LastIndex",) if "Voter" in value else ()
         return {key: _comparable(one) for key, one in value.items() if key not in changing}
     if isinstance(value, list):
-        return [_comparable(one) for one in value]
+        return [_comparable(one) for one in value if not _is_own_coordinate(one)]
     for name, number in PORTS.items():
         if value in (number, str(number)):
             return f"<{name}>"
@@ -46,7 +50,7 @@ def with_response(server: PlainServer, request: dict[str, Any]) -> dict[str, Any
 def differences(server: PlainServer, requests: list[dict[str, Any]]) -> list[str]:
     """Send the requests, and return the lines of a diff for the responses that have changed without an exception."""
     lines: list[str] = []
-    for recorded in requests:
+    for recorded in _comparable(requests):
         path, today = recorded["path"], with_response(server, recorded)
         excepted = json.loads(json.dumps(recorded, sort_keys=True).replace(*EXCEPTIONS.get(path, ("", ""))))
         if today not in (recorded, excepted):
