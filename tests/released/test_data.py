@@ -51,6 +51,7 @@ class SecuredDataTests(ProcessTestCase):
         agents.start("client")
         agents.expect("client", "GET", "/v1/kv/kept?raw&consistent", b"^secured$")
         agents.expect("client", "PUT", "/v1/kv/new", b"^true$", b"x")
+        agents.expect("client", "GET", "/v1/agent/services", b'"till"')
         agents.expect("server", "GET", "/v1/catalog/service/till", b'"till"')
         agents.expect("client", "GET", "/v1/agent/connect/ca/leaf/till", b"BEGIN CERTIFICATE")
         for name in SECURED_HOSTS:
