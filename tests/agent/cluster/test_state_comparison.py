@@ -72,6 +72,13 @@ class StateComparisonTests(LoggingTestCase):
         self.follower.kill(silent=True)
         self.assertIn(f"Not compared: - {self.follower.name}", self.verify()[1])
 
+    def test_nothingCompared(self):
+        """The command fails if no other server could be compared with the leader."""
+        followers = [server for server in self.cluster.servers if server is not self.leader]
+        for server, status in zip(followers, (0, 1), strict=True):
+            server.agent.server.consensus._applier.pause()
+            self.assertEqual(self.verify()[0], status)
+
     def test_replay(self):
         """A state that was frozen during a replay is dropped when nobody asks for its digests."""
         index = self.cluster.result(self.request()).json()["Index"]

@@ -120,7 +120,9 @@ def _verify_state(call: Call) -> int:
         call.print("Nothing was compared: that needs two servers.")
     others = comparison.get("NotCompared") or []
     _print_list(call, "Not compared:", [f"{one['Server']}: {one['Reason']}" for one in others])
-    return TROUBLE if differences else 0
+    if differences:
+        return TROUBLE
+    return 1 if others and len(compared) < 2 else 0
 
 
 def _untried(probes: Iterable[dict[str, Any]]) -> list[str]:
