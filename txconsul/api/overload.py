@@ -38,8 +38,17 @@ KINDS_MAX = 256
 _SMALL_BODY_BYTES = 1 << 14
 
 _READING = frozenset({b"GET", b"HEAD", b"OPTIONS"})
-#: Reads that agents and operators need during an overload.
-_EXEMPT_READS = ("/v1/agent/", "/v1/status/", "/v1/operator/", "/v1/txconsul/", "/v1/connect/ca/", "/v1/acl/token/")
+#: Reads that agents and operators need during an overload, and a stream, which its client always ends.
+_EXEMPT_READS = (
+    "/v1/acl/token/",
+    "/v1/agent/",
+    "/v1/connect/ca/",
+    "/v1/operator/",
+    "/v1/status/",
+    "/v1/txconsul/diagnosis",
+    "/v1/txconsul/kv/events",
+    "/v1/txconsul/requests",
+)
 #: Writes that are one call of the door, so that they happen completely or not at all.
 _SINGLE_WRITES = frozenset({"/v1/kv/", "/v1/txn", "/v1/catalog/register", "/v1/session/create", "/v1/snapshot"})
 _RELEASING_VERB = re.compile(rb'"(?:unlock|delete[a-z-]*)"')
