@@ -29,8 +29,9 @@ class ProbeResult(Record, frozen=True):
     """
     The result of one probe.
 
-    @ivar name: a key of L{PROBE_TITLES}.
+    @ivar name: which probe it is, such as C{commit}.
     @ivar subject: the other datacenter or the auth method, if it concerns one.
+    @ivar state: C{ok}, C{failed}, or C{unknown} if it could not be made.
     @ivar error: why it has failed, or could not be made.
     @ivar from_traffic: requests of users were the evidence, so nothing was sent.
     @ivar since: the first of the failures in a row.
