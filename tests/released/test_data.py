@@ -8,7 +8,7 @@ from typing import Any
 
 from tests.real.process import ProcessTestCase, until
 from tests.released.agents import SECURED_HOSTS, PlainServer, SecuredAgents
-from tests.released.releases import for_each, read_requests, releases, unpack
+from tests.released.releases import DATA, for_each, read_requests, releases, unpack
 from tests.released.responses import differences
 
 
@@ -27,6 +27,13 @@ class PlainDataTests(ProcessTestCase):
         server = self.server(release)
         server.command("snapshot", "restore", str(release / "backup.snap"))
         self.compare(server, [one for one in read_requests(release) if one.get("after_restore", True)])
+
+    def test_killed(self) -> None:
+        """It starts on the data of a killed server, which has objects both in a Raft snapshot and in the later log."""
+        unpack(DATA / "killed-0.1.0.tar.gz", self.data)
+        self.started(kv_events={"enabled": True, "max_age": "876000h"})
+        for target, lines in json.loads((self.data / "answers.json").read_bytes()).items():
+            self.assertEqual([*map(json.loads, self.ask("GET", f"/v1/{target}").body.splitlines())], lines, target)
 
     def server(self, release: Path) -> PlainServer:
         """Start a server with the release's configuration."""
