@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.links.world import SCENARIOS
 from simulation.seeds import simulate
-from tests import long_search, planted_error, seeds
+from tests import planted_error, seeds, slow
 from txconsul.agent.requests import leader_checks
 from txconsul.grpc.pings import PingTimer
 from txconsul.raft import window
@@ -19,10 +19,10 @@ from txconsul.rpc_api import health_subscriptions
 class LinksTests(SynchronousTestCase):
     """The rules hold."""
 
-    @long_search
+    @slow
     def test_seeds(self):
-        """Each fault is tried three times."""
-        reports = [simulate(seed, kind="links") for seed in seeds("links", 3 * len(SCENARIOS))]
+        """Each fault is tried, also in the smallest sample."""
+        reports = [simulate(seed, kind="links") for seed in seeds("links", 10 * len(SCENARIOS) // 3)]
         self.assertEqual("\n".join(filter(None, reports)), "")
 
     def test_agentMovesSubscriptions(self):

@@ -67,7 +67,6 @@ class TruthTests(SynchronousTestCase):
                 world.round(partial(world.write, ("PUT", "config", entry)))
         self.assertRight(world)
 
-    @long_search
     def test_cutOff(self):
         """A client agent has missed a restore."""
         with TruthWorld(2, "^catalog/service/web$|^web.service.consul") as world:

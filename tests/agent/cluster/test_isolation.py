@@ -191,7 +191,6 @@ class IsolationTests(FederationTestCase):
         self.begin(replicates=False)
         self.check_outage()
 
-    @long_search
     def test_primary(self):
         """The primary, while a secondary is silent."""
         self.begin("dc1")
@@ -275,7 +274,6 @@ class CachedTokenTests(FederationTestCase):
         statuses = [self.cluster.result(response, NOTICE_SECONDS).status for response in waiting]
         self.assertEqual(statuses, [403, 500] * 60)
 
-    @long_search
     def test_waitsOnce(self):
         """A request that is checked by a client agent and then by a server waits only once, whichever server it is."""
         self.begin()
@@ -309,7 +307,6 @@ class CachedTokenTests(FederationTestCase):
         _, seconds = self.timed(self.write, client, "GET", "agent/connect/ca/leaf/web", b"", secret)
         self.assertTrue(3 < seconds < 4, seconds)
 
-    @long_search
     def test_stopAndStart(self):
         """Servers leave, stop, start and elect a leader without waiting for the silent datacenter."""
         self.begin(enable_token_replication=True)

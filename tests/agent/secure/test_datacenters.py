@@ -5,7 +5,7 @@ from random import Random
 from msgspec.structs import replace
 from twisted.logger import LogLevel, formatEvent, globalLogPublisher
 
-from tests import long_search, slow
+from tests import slow
 from tests.agent.secure.federation import SecuredDatacentersTestCase
 from tests.leader.secure.applicants import Applicant
 from txconsul.connect.agents_authority import new_founding, public_key_of, setup_chain, sign_agent
@@ -239,7 +239,6 @@ class ExchangeTests(SecuredDatacentersTestCase):
             self.do(name, "GET", "config/service-intentions/db")
         self.assertEqual(self.failing_jobs("dc1", "dc2", "dc3"), {})
 
-    @long_search
     def test_newAddresses(self):
         """If one side has moved, it finds the other. If both have, one entry of retry_join_wan is enough."""
         cluster = self.federate()
@@ -310,7 +309,6 @@ class LossTests(SecuredDatacentersTestCase):
         cluster.until(lambda: self.do("dc1", "GET", "catalog/datacenters").json() == ["dc1", "dc2"], 120)
         self.assertEqual([self.findings(name) for name in ("dc1", "dc2")], [[], []])
 
-    @long_search
     def test_replaceSecondary(self):
         """A lost secondary gets a new first server, and its snapshot. Then its client agents return."""
         cluster = self.federate(3)

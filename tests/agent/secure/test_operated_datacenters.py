@@ -1,6 +1,6 @@
 """Rotations, removals and restores in a federation."""
 
-from tests import long_search, slow
+from tests import slow
 from tests.agent.secure.operated import OperatedTestCase, SteadyLoad, secured
 
 NEW_ID = "11111111-1111-4111-8111-111111111111"
@@ -37,7 +37,6 @@ class FederationTests(OperatedTestCase):
         far.start()
         self.wait(lambda: self.are_federated(near, far), 60)
 
-    @long_search
     def test_lost_primary(self):
         """A secondary accepts a primary that is restored on a new machine, and replicates from it."""
         cluster = self.start(1, 0, datacenters=("dc1", "dc2"))

@@ -2,7 +2,7 @@
 
 import json
 
-from tests import long_search, slow
+from tests import slow
 from tests.agent.secure.operated import OperatedTestCase, SteadyLoad, secured
 from txconsul.agent.secure.renewal import CredentialsRenewal
 from txconsul.leader.secure import removal
@@ -213,7 +213,6 @@ class ServerRemovalTests(OperatedTestCase):
         self.assertIn(NEW_ID, self.raft_addresses())
         self.wait(lambda: lost.name in self.nodes(client), 30)
 
-    @long_search
     def test_new_leader_in_each_phase(self):
         """Each leader goes on where the last one has stopped."""
         cluster = self.start(4, 0)
