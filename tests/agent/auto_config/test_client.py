@@ -251,6 +251,7 @@ class FileTests(DatacenterTestCase):
         self.cluster.advance(10)
         self.assert_registers()
         self.assertEqual(decode_file(self.file.read_bytes()).signed.issued_cert.agent, "Web-1.example")
+        self.assertEqual(self.logged("restart"), [])
 
     def test_newRoot(self) -> None:
         """After a change of the CA's root, the file has the new roots and a new certificate."""

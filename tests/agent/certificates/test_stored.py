@@ -8,8 +8,10 @@ from cryptography import x509
 from twisted.internet.defer import maybeDeferred
 
 from simulation.agents_tls import openssl_time
+from tests import slow
 from tests.agent.certificates.issued import BEHIND, CA, SERVER, VERIFIED, Files
 from tests.net.tls.issued import authority
+from txconsul.agent.certificates.automatic import CHECK_SECONDS
 from txconsul.connect.certificate_parsing import read_certificate
 from txconsul.testing import MemoryCluster
 from txconsul.testing.cache_disk import CacheDisk
@@ -176,6 +178,19 @@ class OwnCertificateTests(_Restarts):
         self.rebuild_server()
         self.reboot()
         self.assert_replaced(12)
+
+    @slow
+    def test_receivedAuthority(self):
+        """Without C{ca_file}, a running client with an expired certificate asks only servers of its known CA."""
+        self.client.configuration["tls"] = {}
+        self.start()
+        self.server.configuration["tls"]["defaults"].update(
+            self.files(authority("server.dc1.consul", OTHER_CA), OTHER_CA)
+        )
+        self.rebuild_server()
+        self.client.wall_offset += 4 * 24 * 3600
+        self.cluster.advance(CHECK_SECONDS + 10)
+        self.assertEqual(self.certificate(), self.first)
 
     def test_settingsOfServers(self):
         """What the servers have changed meanwhile arrives with the next renewal."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import struct
 from itertools import count
+from unittest.mock import Mock
 
 from twisted.internet.defer import gatherResults
 from twisted.internet.protocol import Factory, Protocol
@@ -22,11 +23,16 @@ from txconsul.dns.pending_queries import (
     QUERIES_MAX,
     PendingQueries,
 )
+from txconsul.door.method_registry import METHODS
 from txconsul.door.overload import bounds
+from txconsul.door.overload.importance import ANTI_ENTROPY
 from txconsul.endpoints.catalog.large_removals import ROWS_MAX
+from txconsul.errors import RetryLater
 from txconsul.http.request import Request
+from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.kv.keys import DirEntry, KVSRequest
-from txconsul.records.query import ITSELF
+from txconsul.records.query import ITSELF, Context
+from txconsul.records.txn import TxnOp, TxnRequest
 from txconsul.testing import MemoryCluster
 
 
@@ -202,18 +208,38 @@ class DoorTests(OverloadCase):
         self.assertEqual(self.server.agent.server.door._writes.pending_bytes, 0)
 
     def test_reserve(self):
-        """Anti-entropy and transactions that only delete use the last reserve. The leader's own writes need none."""
+        """Anti-entropy and writes that only delete use the last reserve. The leader's own writes need none."""
         door = self.server.agent.server.door
+        session = self.client.ask("PUT", "/v1/session/create").json()["ID"]
         door._writes.pending_bytes += bounds.WRITE_BYTES_MAX + bounds.RESERVE_BYTES + 1
         for path, body, status in (
             ("catalog/register", {"Node": "client1", "Address": self.client.address, "NodeMeta": {"a": "b"}}, 200),
             ("catalog/register", {"Node": "external", "Address": "10.9.9.9"}, 503),
             ("txn", [{"KV": {"Verb": "delete", "Key": "a"}}], 200),
             ("txn", [{"KV": {"Verb": verb, "Key": "a"}} for verb in ("delete", "set")], 503),
+            ("session/create", {}, 503),
+            (f"session/destroy/{session}", {}, 200),
+            ("catalog/deregister", {"Node": "external"}, 200),
         ):
             self.assertEqual(self.client.ask("PUT", f"/v1/{path}", body).status, status, body)
         self.cluster.result(door.call("KVS.Apply", KVSRequest(op="set", dir_ent=DirEntry(key=b"own")), ITSELF))
         self.assertEqual(self.client.ask("GET", "/v1/kv/?keys").json(), ["own"])
+
+    def test_heldWrite(self):
+        """A write that has only waited for a leader is refused like a new one."""
+        self.hold_requests(True)
+        request = self.server.request("PUT", "/v1/kv/a")
+        self.cluster.advance(0.1)
+        self.server.agent.server.door._writes.pending_bytes += 2 * bounds.WRITE_BYTES_MAX
+        self.hold_requests(False)
+        self.assertEqual(self.statuses([request]), [503])
+
+    def test_emptyOperation(self):
+        """A transaction gets no reserve for an operation without a kind, which RPC can carry."""
+        context, command = self.server.agent.server.context, TxnRequest(ops=(TxnOp(),))
+        authorizer, excess = context.authorize(Context(), True), bounds.RESERVE_BYTES + 1
+        with self.assertRaises(RetryLater):
+            bounds.check_write(context, METHODS["Txn.Apply"], command, Context(), authorizer, 1, excess)
 
     def test_begunWrite(self):
         """A deregistration in several commands finishes although all reserves are used up meanwhile."""
@@ -256,6 +282,21 @@ class DoorTests(OverloadCase):
         self.assertEqual(self.server.ask("GET", "/v1/kv/a").status, 404)
         slices._gap_seconds = 0.0
         self.assertEqual(self.statuses(burst), [200] * 8)
+
+    def test_exemptLongReads(self):
+        """A few slow reads are no overload. Those of the server, operators and anti-entropy are never refused."""
+        server, many = self.server.agent.server.context, bounds.LONG_READS_MIN
+        authorizer, request = server.authorize(Context(), True), DCSpecificRequest()
+        for method, context, waiting, expected in (
+            ("Health.NodeChecks", Context(), many, True),
+            ("Health.NodeChecks", Context(), many - 1, False),
+            ("Health.NodeChecks", ITSELF, many, False),
+            ("Health.NodeChecks", Context(source=ANTI_ENTROPY), many, False),
+            ("Operator.UsageHere", Context(), many, False),
+        ):
+            slices = Mock(backlog=Mock(return_value=(waiting, bounds.SLICE_WAIT_SECONDS_MAX)))
+            is_refused = bounds.refuses_long_read(server, METHODS[method], request, context, authorizer, slices)
+            self.assertEqual(is_refused, expected, (method, context, waiting))
 
     def test_sharedReadEnds(self):
         """A server ends a long read when the last request for it is cancelled."""

@@ -76,6 +76,13 @@ class ProtectionTests(ConfigurationTestCase):
                 (earlier.has_lost_raft_data, earlier.restrict(configuration).bootstrap), (is_lost, bootstraps)
             )
 
+    def test_copiedFromGroup(self):
+        """A server whose directory was copied from one of several servers does not found a second cluster."""
+        server = self.load("-server", "-bootstrap")
+        self.files[PROTECTION_FILE] = encode(ProtectionRecord(copied_from_group=True))
+        self.stores.log.last, self.stores.snapshots.list = 0, list
+        self.assertFalse(EarlierStarts(server, self.stores, None).restrict(server).bootstrap)
+
     def test_earlierRelease(self):
         """Without a record, other files show that a server has run here."""
         server = replace(self.load("-server"), data_dir=self.directory())

@@ -276,6 +276,23 @@ class EntranceTests(MeshTestCase):
             self.cluster.advance(10)
             self.assertEqual(self.findings(self.server), [])
 
+    def test_gatewayHiddenFromToken(self):
+        """A gateway is not missing only because the token of a registration cannot read it."""
+        acl = {**ACL, "tokens": {**ACL["tokens"], "replication": SECRET}}
+        self.start(("dc1", "dc2"), primary_datacenter="dc1", ports={"grpc": 8502}, acl=acl)
+        self.ask("PUT", "acl/policy", {"Name": "web", "Rules": 'service_prefix "" { policy = "write" }'})
+        token = self.ask("PUT", "acl/token", {"Policies": [{"Name": "web"}]}).json()["SecretID"]
+        self.write("proxy-defaults", "global", MeshGateway={"Mode": "local"})
+        gateway = {"Kind": "mesh-gateway", "Service": "gateway", "Port": 8443}
+        self.ask("PUT", "catalog/register", {"Node": "n", "Address": "10.9.9.9", "Service": gateway})
+        sidecar = {"Proxy": {"Upstreams": [{"DestinationName": "db", "Datacenter": "dc2", "LocalBindPort": 1}]}}
+        web = {"Name": "web", "Port": 80, "Connect": {"SidecarService": sidecar}}
+        self.assertEqual(
+            self.client.ask("PUT", "/v1/agent/service/register", web, {"X-Consul-Token": token}).status, 200
+        )
+        self.cluster.advance(12)
+        self.assertEqual(self.findings(self.client), [])
+
     def test_upstreamOutsideOfMesh(self):
         """A service that does not run is no finding, nor is one empty subset beside another."""
         self.start(ports={"grpc": 8502})

@@ -7,6 +7,7 @@ import os
 from twisted.internet.task import Clock
 
 from tests.agent.configuring import ConfigurationTestCase
+from tests.storage.held_worker import HeldWorker
 from txconsul.agent.lifecycle.auto_reload_config import INTERVAL_SECONDS, ChangedFiles, files_of
 
 
@@ -84,6 +85,21 @@ class ChangedFilesTests(ConfigurationTestCase):
         self.files._changed = read
         self.assertEqual([self.look(), self.look()], [1, 0])
         self.assertEqual(self.configuration.node_name, "later")
+
+    def test_dataDirectory(self) -> None:
+        """The agent's own files cause no reload if the configuration is in the data directory."""
+        for name in ("node-id", "server_metadata.json"):
+            self.write(name, "{}", self.folder)
+        self.assertEqual(self.look(), 0)
+
+    def test_stoppedDuringPoll(self) -> None:
+        """A change that is found after the stop causes no reload."""
+        disk = self.files._worker = HeldWorker()
+        self.write("b.hcl", 'node_name = "b"', self.folder)
+        self.look()
+        self.files.stopService()
+        disk.release()
+        self.assertEqual(self.reads, 0)
 
     def test_stopped(self) -> None:
         """After the stop, no check is scheduled."""

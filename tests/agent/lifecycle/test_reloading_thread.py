@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from twisted.internet.defer import succeed
+from twisted.logger import capturedLogs
 
 from tests.agent.configuring import ConfigurationTestCase
 from tests.storage.held_worker import HeldWorker
@@ -59,6 +62,38 @@ class ReloadingTests(ConfigurationTestCase):
         self.reloading.renew(lambda: [self.prepare])
         self.disk.release()
         self.assertEqual(self.steps, ["read", "prepare", "debug", "prepare", "debug"])
+
+    def test_nothingToRead(self) -> None:
+        """An agent without files, or one that is stopping, reads nothing."""
+        self.successResultOf(Reloading(self.load(), None, lambda: [self.prepare], lambda new: succeed(None)).reload())
+        self.reloading.stop()
+        self.successResultOf(self.reloading.reload())
+        self.assertEqual(self.steps, [])
+
+    def test_stoppedDuringChange(self) -> None:
+        """A long change ends at its next step. That is no error of a renewal."""
+
+        def change() -> Iterator[None]:
+            self.steps.append("first")
+            self.reloading.stop()
+            yield
+            self.steps.append("second")
+
+        self.reloading.renew(lambda: [lambda configuration: change])
+        self.disk.release()
+        self.assertEqual((self.steps, self.flushLoggedErrors()), (["first"], []))
+
+    def test_failedRenewal(self) -> None:
+        """The log says that a new certificate is not in use."""
+
+        def refuse(configuration: AgentConfiguration) -> Change:
+            raise ConfigurationError("no key")
+
+        with capturedLogs() as events:
+            self.reloading.renew(lambda: [refuse])
+            self.disk.release()
+        self.assertEqual([event["log_format"] for event in events], ["Cannot use the renewed certificate"])
+        self.flushLoggedErrors(ConfigurationError)
 
     def test_stopped(self) -> None:
         """Nothing is applied to an agent that is stopping."""

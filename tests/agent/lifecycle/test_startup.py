@@ -68,6 +68,12 @@ class StoresTests(TestCase):
         *_, found = await self.written("disable_host_node_id = false")
         self.assertEqual(found, host_node_id() or RANDOM)
 
+    async def test_inMemory(self) -> None:
+        """Without a data directory, there are no files."""
+        stores = open_stores(load(agent_flags(["-dev"]), host=host_info()), reactor, lambda: RANDOM)
+        await stores.close()
+        self.assertEqual((stores.data_directory, stores.serf), (None, ""))
+
     def test_files(self) -> None:
         """The first file with an ID counts. The node ID is what Consul makes of it."""
         directory = self.mktemp()

@@ -7,7 +7,9 @@ from pathlib import Path
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.agent.lifecycle.one_agent import INVITATION
 from txconsul.agent.lifecycle.startup_validation import load_and_validate
+from txconsul.agent.links import TransportFileError
 from txconsul.configuration import ConfigurationError, agent_flags
 
 CHECK = '{ id = "c" name = "c" ttl = "1s" }'
@@ -42,6 +44,7 @@ class VettingTests(SynchronousTestCase):
             (f'log_file = "{self.folder}/file/log"', "log_file"),
             ('unix_sockets { user = "no-such-user" }', "'no-such-user'"),
             ('unix_sockets { group = "no-such-group" }', "'no-such-group'"),
+            ('server = true\nraft_logstore { backend = "none" }', "'none'"),
             ('domain = "a..b"', "domain: 'a..b'"),
             ('recursors = ["127.0.0.1:99999"]', "127.0.0.1:99999"),
             ('log_level = "loud"', "loud"),
@@ -72,6 +75,22 @@ class VettingTests(SynchronousTestCase):
             found = load_and_validate(agent_flags([f"-config-file={path}"]), Clock(), here=False)
             self.assertIn(words, "\n".join(found.warnings), text)
 
+    def test_filesOfTransport(self) -> None:
+        """A transport's missing file is an error here, and a warning for another machine."""
+        files = 'tls { internal_rpc { ca_file = "none" cert_file = "none" key_file = "none" } }'
+        flags = agent_flags(["-dev", f"-hcl={files}", '-hcl=transports { lan = "tls" }'])
+        self.assertRaises(TransportFileError, load_and_validate, flags, Clock())
+        warnings = load_and_validate(flags, Clock(), here=False).warnings
+        self.assertIn("would not start: transports.lan", "\n".join(warnings))
+
+    def test_invitation(self) -> None:
+        """An invitation must be for the agent's role."""
+        (path := self.folder / "invitation").write_text(INVITATION.line())
+        self.assertEqual(self.load(f'invitation_file = "{path}"'), "")
+        flags = ["-server", "-bind=127.0.0.1", f"-data-dir={self.folder}/data", f"-invitation-file={path}"]
+        with self.assertRaisesRegex(ConfigurationError, "the invitation is for the role client agent"):
+            load_and_validate(agent_flags(flags), Clock())
+
     def test_filesInNewDataDirectory(self) -> None:
         """Files may be in the data directory or beside it. The start creates it; C{validate} does not."""
         data = self.folder / "new" / "data"
@@ -101,8 +120,11 @@ class VettingTests(SynchronousTestCase):
 
     def test_taken(self) -> None:
         """Valid configurations are accepted."""
+        (self.folder / "run").mkdir()
         for text in (
             f'pid_file = "{self.folder}/pid"\nlog_file = "{self.folder}/"',
+            f'pid_file = "{self.folder}/run/pid"',
+            f'snapshot_agent {{ local_storage {{ path = "{self.folder}/only/servers/need/it" }} }}',
             'unix_sockets { user = "12345" }',
             'watches = [{ type = "key" key = "a" args = ["true"] }]',
             f'service {{ name = "a" check {CHECK} }}',

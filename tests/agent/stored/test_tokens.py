@@ -80,6 +80,19 @@ class StoredTokenTests(RestartingTestCase):
         self.cluster.advance(1)
         self.assertEqual(self.kinds(self.old), [])
 
+    def test_responsesOfRefusedToken(self):
+        """The stored responses of a token are deleted with it, also those that nobody has read since the start."""
+        self.begin()
+        secret = self.old["SecretID"]
+        self.authorize(secret)
+        self.cluster.advance(1)
+        self.reboot()
+        self.cluster.advance(3)
+        self.assertIn("response", self.kinds(self.old))
+        self.delete(self.old)
+        self.assertEqual(ask(self.client, "GET", "kv/a", secret=secret).status, 403)
+        self.assertNotIn("response", self.kinds(self.old))
+
     def test_preparedQuery(self):
         """An answer that is not refreshed in the background ages from its last request."""
         super().begin(cache={"persist_max_age": f"{MAX_AGE}s"})

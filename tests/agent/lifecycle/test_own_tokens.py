@@ -1,0 +1,166 @@
+"""The tokens of an agent and of its proxies get to each part that uses them."""
+
+from __future__ import annotations
+
+from tests.agent.cluster.envoys import SECRET
+from tests.agent.cluster.memory_mesh import ACL, MeshTestCase
+from tests.agent.cluster.secured import ROOT, acl, ask
+from tests.agent.stored.restarting import WEB, RestartingTestCase
+from txconsul.agent.stored.items import secret_hash
+from txconsul.agent.stored.unconfirmed import TRY_SECONDS
+from txconsul.agent.tokens.token_use_sender import GATHER_SECONDS
+from txconsul.endpoints.acl.token_use import report_token_use
+from txconsul.testing.cache_disk import CacheDisk
+from txconsul.xds.envoy_protobuf import LISTENER
+
+MAX_AGE = 20
+
+
+class AgentTokenTests(RestartingTestCase):
+    def set_token(self, agent, kind, secret):
+        self.assertEqual(ask(agent, "PUT", f"agent/token/{kind}", {"Token": secret}).status, 200)
+
+    def test_default(self):
+        """A default token applies from the start, until it is removed. Without C{secure}, any token may be set."""
+        access = acl()
+        access["tokens"]["default"] = ROOT
+        server = self.start(acl=access)["server1"]
+        statuses = [server.ask("PUT", "/v1/kv/a").status]
+        for secret in ("", ROOT):
+            self.set_token(server, "default", secret)
+            statuses.append(server.ask("PUT", "/v1/kv/a").status)
+        self.assertEqual(statuses, [200, 403, 200])
+
+    def test_dns(self):
+        """DNS repeats no answer that only its former token could read."""
+        self.begin()
+        self.assertEqual([self.resolve("db.service") for _ in range(2)], [["10.9.0.1"]] * 2)
+        self.set_token(self.client, "dns", "")
+        self.assertEqual(self.resolve("db.service"), [])
+
+    def test_agent(self):
+        """A registration that was refused is repeated with the new token."""
+        access = acl() | {"tokens": {"initial_management": ROOT}}
+        server = self.start(acl=access, node_meta={"rack": "a"})["server1"]
+        self.assertEqual(ask(server, "GET", "catalog/nodes?node-meta=rack:a").json(), [])
+        self.set_token(server, "agent", ROOT)
+        self.cluster.advance(4)
+        self.assertEqual(len(ask(server, "GET", "catalog/nodes?node-meta=rack:a").json()), 1)
+
+    def test_stored(self):
+        """A token that the agent has resolved earlier is stored when it becomes the default."""
+        self.begin()
+        secret = self.token(WEB)["SecretID"]
+        ask(self.client, "GET", "agent/services", secret=secret)
+        self.cluster.advance(2)
+        self.set_token(self.client, "default", secret)
+        self.cluster.advance(2)
+        self.stop_servers()
+        self.reboot()
+        self.assertIn("web", ask(self.client, "GET", "agent/services", secret=secret).json())
+
+    def test_usesShareReport(self):
+        """The uses of several tokens that no server has seen go into one report."""
+        self.begin()
+        resolver, asked = self.client.agent.context.token_resolver, self.server.agent.server.door.asked
+        before = asked[report_token_use.name]
+        for _ in range(3):
+            accessor = self.token("")["AccessorID"]
+            resolver.on_unseen_use(accessor)
+        self.cluster.advance(GATHER_SECONDS + 1)
+        self.assertEqual(asked[report_token_use.name] - before, 1)
+
+    def test_withoutACLs(self):
+        """Stored permissions are deleted at a start without ACLs."""
+        self.begin()
+        self.cluster.advance(2)
+        self.assertTrue(self.files("token"))
+        self.client.configuration["acl"] = acl(enabled=False)
+        self.reboot()
+        self.assertEqual(self.files("token"), [])
+
+    def test_waitsOnce(self):
+        """A request that has waited for its token does not wait for the servers again for its data."""
+        self.begin()
+        secret = self.token(WEB)["SecretID"]
+        self.intend("allow")
+        self.authorize(secret)
+        self.cluster.advance(2)
+        self.reboot()
+        self.cluster.advance(5)
+        self.server.kill(silent=True)
+        started = self.cluster.clock.now
+        self.assertTrue(self.authorize(secret))
+        self.assertLess(self.cluster.clock.now - started, 1.5 * TRY_SECONDS)
+
+    def test_defaultsOfProxy(self):
+        """An agent without a gRPC port also keeps the defaults of a proxy, and the token that has read them."""
+        self.begin()
+        ask(self.server, "PUT", "config", {"Kind": "proxy-defaults", "Name": "global", "Config": {"a": "b"}})
+        web = {"name": "web", "port": 80, "connect": {"sidecar_service": {}}, "token": ROOT}
+        self.client.configuration["services"] = [web]
+        ask(self.client, "PUT", "agent/reload")
+        self.cluster.advance(2)
+        self.assertTrue(self.client.agent._basic.proxy_tokens.has(ROOT))
+        self.stop_servers()
+        self.client.kill()
+        self.client.start()
+        self.cluster.advance(0.5)
+        self.assertEqual(ask(self.client, "GET", "agent/service/web-sidecar-proxy").json()["Proxy"]["Config"]["a"], "b")
+
+
+class ProxyTokenTests(MeshTestCase):
+    """An Envoy has another token than its registration."""
+
+    def setUp(self):
+        self.disk = CacheDisk()
+        self.start(cache_disk=self.disk, acl={**ACL, "token_ttl": "1h"}, cache={"persist_max_age": f"{MAX_AGE}s"})
+        self.sidecar()
+        self.token = self.ask("PUT", "acl/token", {"ServiceIdentities": [{"ServiceName": "web"}]}).json()
+        self.secret, self.client = self.token["SecretID"], self.cluster["client1"]
+        self.assertTrue(self.connect(token=self.secret)[0].has[LISTENER])
+
+    def is_stored(self):
+        hash = secret_hash(self.secret).encode()
+        return any(name.startswith("token-") and hash in data for name, data in self.disk.contents.items())
+
+    def test_kept(self):
+        """The token stays for a restart of the Envoy, although the application has used another one since."""
+        self.disconnect()
+        self.ask("GET", "agent/connect/ca/leaf/web")
+        self.cluster.advance(2 * MAX_AGE)
+        self.assertTrue(self.is_stored())
+
+    def test_withoutCertificate(self):
+        """The token of a gateway that needs no certificate is stored too."""
+        self.gateway("terminating-gateway")
+        identities = [{"ServiceName": "terminating-gateway"}]
+        self.secret = self.ask("PUT", "acl/token", {"ServiceIdentities": identities}).json()["SecretID"]
+        self.connect("terminating-gateway", token=self.secret)
+        self.assertTrue(self.is_stored())
+
+    def test_deregistered(self):
+        """What a token has read may be evicted as soon as its proxy is deregistered, also without servers."""
+        tokens = self.client.agent._basic.proxy_tokens
+        self.assertTrue(tokens.has(self.secret))
+        self.cluster.part(["client1"], ["server1"])
+        self.ask("PUT", "agent/service/deregister/web")
+        self.assertFalse(tokens.has(self.secret))
+        self.cluster.mend()
+        self.cluster.until(lambda: not self.client.agent.local.services, 30)
+        self.deny("api")
+        self.assertFalse(tokens.has(self.secret))
+
+    def test_narrowed(self):
+        """Permissions that a server has refused do not come back with a restart."""
+        self.ask("PUT", f"acl/token/{self.token['AccessorID']}", {})
+        self.deny("api")
+        self.disconnect()
+        self.cluster["server1"].kill()
+        self.client.kill()
+        web = {"name": "web", "port": 80, "connect": {"sidecar_service": {}}, "token": SECRET}
+        self.client.configuration["services"] = [web]
+        self.client.start()
+        self.cluster.advance(0.5)
+        response = ask(self.client, "PUT", "agent/service/deregister/web", secret=self.secret)
+        self.assertEqual(response.status, 403)

@@ -1,0 +1,291 @@
+"""What an agent does for whoever runs it: its files, its signals, and its messages to systemd."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import sys
+from unittest import skipUnless
+from unittest.mock import Mock, patch
+
+from tests.agent.damage import disk_agents
+from tests.agent.lifecycle.one_agent import OneAgentTestCase
+from tests.net.tls.issued import CA, SERVER, certificate_pem, key_pem
+from tests.storage.held_worker import HeldWorker
+from txconsul import sized_cache
+from txconsul.agent.lifecycle import installation, startup
+from txconsul.agent.lifecycle.graceful_leave import LEAVE_SECONDS
+from txconsul.agent.logs import syslog
+from txconsul.agent.monitoring import long_turns
+from txconsul.errors import TxconsulError
+from txconsul.testing import MemoryCluster
+from txconsul.testing.memory_agent import BEGAN_UTC
+
+
+class StartTests(OneAgentTestCase):
+    def test_supervisor(self):
+        """The PID file and systemd follow the start and the stop."""
+        path = self.folder / "pid"
+        self.begin(pid_file=str(path))
+        self.assertEqual((path.read_text(), self.notified), (f"{os.getpid()}\n", ["READY=1"]))
+        self.stop()
+        self.assertEqual((path.exists(), self.notified), (False, ["READY=1", "STOPPING=1"]))
+
+    def test_failedStart(self):
+        """An error during the start ends the agent."""
+        (path := self.folder / "pid").symlink_to(self.folder / "none/pid")
+        self.assertIn("pid_file", self.refusal(pid_file=str(path)))
+
+    def test_awayTooLong(self):
+        """A server does not rejoin with data that is older than C{server_rejoin_age_max}."""
+        self.begin()
+        self.stop()
+        self.host.wall_offset = 8 * 24 * 3600
+        self.assertIn("server_rejoin_age_max", self.refusal())
+
+    def test_refusedLate(self):
+        """An agent whose parts cannot be made releases its data directory."""
+        with patch.object(startup, "Agent", side_effect=OSError("no memory")):
+            self.assertEqual(self.refusal(), "no memory")
+        self.begin()
+
+    def test_damagedKeyring(self):
+        """A damaged keyring ends the start before any file is written."""
+        (path := self.host.data / "serf/local.keyring").parent.mkdir(parents=True)
+        path.write_text("{")
+        self.assertIn("local.keyring", self.refusal())
+        self.assertEqual([*self.host.data.iterdir()], [path.parent])
+
+    def test_lostLog(self):
+        """A server whose log is older than at its stop does not start, and advises against deleting its data."""
+        self.begin()
+        earlier = {path: path.read_bytes() for path in self.host.data.glob("raft/*.log")}
+        self.host.do("PUT", "kv/a")
+        self.stop()
+        for path, data in earlier.items():
+            path.write_bytes(data)
+        self.assertIn("raft-progress", self.refusal())
+        self.assertIn("Do not delete the data directory", startup.explain_error(self.host.failure.value))
+
+    def test_logs(self):
+        """A log file and syslog are opened only if they are configured."""
+        self.patch(syslog, "Syslog", observer := Mock())
+        for enabled, expected in ((False, None), (True, observer())):
+            self.configure(enable_syslog=enabled)
+            configuration = self.host._load_configuration()
+            self.assertEqual((startup.log_file(configuration), startup.syslog(configuration)), (None, expected))
+
+    def test_lostFile(self):
+        """The agent notices a deleted file without being asked, also right after its start."""
+        self.begin()
+        self.host.do("PUT", "agent/service/register", {"Name": "web"})
+        self.stop()
+        self.host.start()
+        shutil.rmtree(self.host.data / "services")
+        self.cluster.advance(11)
+        self.assertIn("lost-data-files", self.host.warnings)
+
+    def test_damagedRegistration(self):
+        """The agent warns of a service whose file is damaged, until it is registered again."""
+        self.begin()
+        self.host.do("PUT", "agent/service/register", {"Name": "web"})
+        self.stop()
+        (path,) = self.host.data.glob("services/*")
+        path.write_text("{")
+        self.begin()
+        self.assertEqual(self.host.warnings, ("lost-registration",))
+        self.host.do("PUT", "agent/service/register", {"Name": "web"})
+        self.assertEqual(self.host.warnings, ())
+
+
+class ServingTests(OneAgentTestCase):
+    def test_userEvent(self):
+        self.begin()
+        self.host.do("PUT", "event/fire/deploy")
+        self.cluster.advance(1)
+        self.assertEqual([event["Name"] for event in self.host.do("GET", "event/list")], ["deploy"])
+
+    def test_lostZone(self):
+        """A server registers its zone again as soon as autopilot misses it."""
+        self.begin(autopilot={"redundancy_zone_tag": "zone"}, node_meta={"zone": "a"})
+        self.cluster.advance(10)
+        (node,) = self.host.do("GET", "catalog/nodes")
+        self.host.do("PUT", "catalog/register", {key: node[key] for key in ("ID", "Node", "Address")})
+        self.cluster.advance(8)
+        self.assertEqual(len(self.host.do("GET", "catalog/nodes?node-meta=zone:a")), 1)
+
+    def test_lowLimit(self):
+        """The doctor names a limit that no ordinary request can meet, before any has failed."""
+        self.begin(limits={"kv_max_value_size": 1})
+        self.assertIn("kv_max_value_size is too low", self.host.call("GET", "txconsul/diagnosis").text)
+
+    def test_expiredCertificate(self):
+        files = {"cert_file": certificate_pem(SERVER[0]), "key_file": key_pem(SERVER[1])}
+        for name, data in files.items():
+            (self.folder / name).write_bytes(data)
+        self.host.wall_offset = SERVER[0].not_valid_after_utc.timestamp() - BEGAN_UTC
+        self.begin(tls={"internal_rpc": {name: str(self.folder / name) for name in files}})
+        self.assertTrue(self.lines("This agent's TLS certificate has expired"))
+
+    def test_timeline(self):
+        """A server's timeline has the members that come."""
+        self.begin()
+        self.cluster.advance(30)
+        self.addCleanup(self.cluster.stop)
+        client = self.cluster.add(server=False)
+        client.configuration["retry_join"] = [self.host.address]
+        client.start()
+        self.cluster.advance(11)
+        self.assertIn("Node client1 joined", self.host.call("GET", "txconsul/timeline").text)
+
+    @skipUnless(sys.platform == "linux", "the metrics of the host need /proc")
+    def test_diskMetrics(self):
+        """The first metrics have the disk, although they do not wait for it."""
+        self.configure(telemetry={"enable_host_metrics": True})
+        self.host.start()
+        self.host.agent._basic.disk_usage._worker = HeldWorker()
+        self.cluster.advance(1)
+        self.assertIn("host.disk.size", self.host.call("GET", "agent/metrics").text)
+
+    def test_probeMetrics(self):
+        """Only a server that Prometheus can scrape has the results of probes among its metrics."""
+        for is_server, retention, expected in ((True, "1m", True), (True, "0s", False), (False, "1m", False)):
+            with MemoryCluster(
+                1, int(not is_server), configuration={"telemetry": {"prometheus_retention_time": retention}}
+            ) as cluster:
+                host = cluster["server1" if is_server else "client1"]
+                cluster.advance(2)
+                host.ask("GET", "/v1/txconsul/diagnosis")
+                host.ask("GET", "/v1/agent/metrics?format=prometheus")
+                cluster.advance(11)
+                self.assertEqual(
+                    "probe.failing" in host.ask("GET", "/v1/agent/metrics").text, expected, (is_server, retention)
+                )
+
+
+class ReloadTests(OneAgentTestCase):
+    def test_changedFile(self):
+        """With C{auto_reload_config}, new metadata gets to the agent's own description and to the catalog."""
+        self.begin(auto_reload_config=True)
+        self.configure(node_meta={"rack": "a"})
+        self.cluster.advance(5)
+        for node in self.host.do("GET", "agent/self"), *self.host.do("GET", "catalog/nodes"):
+            self.assertEqual(node["Meta"].get("rack"), "a")
+
+    def test_externalChecks(self):
+        """A reload restarts external checks only if their settings or their authorities may have changed."""
+        self.begin(external_checks={"enabled": True})
+        running = [*self.host.agent._external_checks]
+        self.reload()
+        self.assertEqual([*self.host.agent._external_checks], running)
+        (path := self.folder / "ca.pem").write_bytes(certificate_pem(CA[0]))
+        self.reload(external_checks={"enabled": True, "ca_file": str(path)})
+        path.write_text("no certificate")
+        self.assertRaises(TxconsulError, self.reload)
+
+    def test_smallerCache(self):
+        """A lower limit is reached, although one turn evicts only a few entries."""
+        self.patch(sized_cache, "EVICTIONS_MAX", 1)
+        self.begin()
+        for number in range(20):
+            self.host.do("PUT", f"kv/{number}")
+        for number in [*range(20)] * 2:
+            self.host.do("GET", f"kv/{number}")
+        limit = self.host.agent.budget.size // 2
+        self.reload(cache={"max_bytes": limit})
+        self.assertLessEqual(self.host.agent.budget.size, limit)
+
+
+class SignalTests(OneAgentTestCase):
+    """A secured agent gets its signals through the service that has prepared its start."""
+
+    def test_hangUp(self):
+        """SIGHUP reloads. It reopens the logs even if the configuration is refused."""
+        paths = log, audit = self.folder / "agent.log", self.folder / "audit.json"
+        self.begin(secure=True, log_file=str(log), audit={"enabled": True, "sink": {"file": {"path": str(audit)}}})
+        log_file = startup.log_file(self.host.agent.reloading.current)
+        self.addCleanup(log_file.close)
+        for path in paths:
+            path.rename(path.with_suffix(".1"))
+        self.configure(log_level="loud")
+        self.host._service.hang_up(log_file)
+        self.cluster.advance(0.01)
+        self.assertEqual([path.exists() for path in paths], [True, True])
+        self.assertIn("loud", "".join(self.lines("The configuration cannot be used")))
+
+    def test_printMetrics(self):
+        """SIGUSR1 prints the metrics."""
+        self.patch(sys, "__stderr__", self.enterContext((self.folder / "errors").open("w")))
+        self.begin(secure=True)
+        self.host._service.print_metrics()
+        self.host.agent._standard_error.close()
+        for name in ("runtime.heap_objects", "cache.max_bytes"):
+            self.assertIn(name, (self.folder / "errors").read_text())
+
+
+class WholeProcessTests(OneAgentTestCase):
+    """An agent that has the process for itself, as in C{txconsul agent}."""
+
+    def setUp(self):
+        super().setUp()
+        self.levels, self.fail_process, self.stop_reactor = [], Mock(), Mock()
+        self.patch(disk_agents, "open_agent", self.assemble)
+        self.freeze, self.map_large_blocks = Mock(), Mock()  # this process belongs to the tests
+        self.patch(startup.PeriodicFreezer, "_count_objects", self.freeze)
+        self.patch(startup, "map_large_blocks", self.map_large_blocks)
+
+    def assemble(self, configuration, clock, network, environment, failed, ended, made, reread):
+        self.patch(startup, "DirectNetwork", lambda reactor, early: network)
+        self.patch(startup, "this_process", lambda: environment)
+        clock.running, clock.stop, clock._poller = True, self.stop_reactor, Mock()
+        made(agent := startup.assemble(configuration, clock, self.fail_process, reread, self.levels.append))
+        return agent
+
+    def test_memory(self):
+        """A client agent sets up its allocator, and looks for objects to freeze."""
+        self.configure(server=False, bootstrap=False)
+        self.host.start()
+        self.cluster.until(lambda: self.freeze.called, 10)
+        self.map_large_blocks.assert_called_once()
+
+    def test_longTurn(self):
+        """A long time between two waits of the reactor is logged."""
+        self.patch(long_turns, "is_tested", lambda library: True)
+        self.patch(long_turns, "LONG_SECONDS", -1.0)
+        self.begin()
+        for _ in range(2):
+            self.host._clock._poller.poll(0)
+        self.assertTrue(self.lines("A turn of the reactor took long"))
+
+    def test_logLevel(self):
+        self.begin()
+        self.reload(log_level="warn")
+        self.assertEqual(self.levels, ["warn"])
+
+    def test_newInstallation(self):
+        self.begin()
+        self.patch(installation, "_identify", lambda path: None)
+        self.cluster.advance(installation.CHECK_SECONDS)
+        self.assertEqual(self.host.warnings, (installation.NEEDS_RESTART,))
+
+    def test_failure(self):
+        """An agent that cannot continue logs the cause, and ends the process with a failure."""
+        (path := self.folder / "pid").symlink_to(self.folder / "none/pid")
+        self.configure(pid_file=str(path))
+        self.host.start()
+        (line,) = self.lines("The agent cannot continue")
+        self.assertTrue(line.endswith("No such file or directory"), line)
+        self.fail_process.assert_called_once()
+
+    def test_leave(self):
+        """A server serves for C{leave_drain_time}. Then all who asked get a response, and the process ends."""
+        self.begin(leave_on_terminate=True, performance={"leave_drain_time": f"{LEAVE_SECONDS}s"})
+        self.assertIsNone(self.host.agent.leave_at(signal.SIGINT))
+        left, asked = self.host.agent.leave_at(signal.SIGTERM), self.host.request("PUT", "/v1/agent/leave")
+        self.cluster.advance(LEAVE_SECONDS - 0.1)
+        self.assertNoResult(left)
+        self.assertEqual(self.cluster.result(asked, LEAVE_SECONDS).status, 200)
+        self.successResultOf(left)
+        self.cluster.advance(0.01)
+        self.stop_reactor.assert_called_once()
