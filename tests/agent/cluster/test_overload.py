@@ -165,6 +165,12 @@ class GoneClientTests(OverloadCase):
         self.cluster.advance(PRESSURE_SECONDS)
         self.assertTrue(self.half_closed("kv/b"))
 
+    def test_ownRoutes(self):
+        """Pages of keys come under pressure, as Consul's reads do."""
+        self.hold_requests(True)
+        self.abandon([("GET", "txconsul/kv")] * ABANDONED_MIN)
+        self.assertFalse(self.half_closed("txconsul/kv"))
+
 
 class DoorTests(OverloadCase):
     @slow
