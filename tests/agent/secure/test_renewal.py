@@ -5,10 +5,12 @@ from __future__ import annotations
 from functools import partial
 
 from msgspec.structs import replace
+from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionRefusedError
 
 from tests import slow
 from tests.agent.secure.invited import DAY, InvitedTestCase
+from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.connect.agents_authority import new_gossip_key, with_new_root
 from txconsul.errors import DiskFull
 from txconsul.net.dialing import factory_for
@@ -111,6 +113,17 @@ class RenewalTests(InvitedTestCase):
             self.assertEqual(agent.files["secure/ca.pem"].decode(), authority.roots[0])
         cluster.until(lambda: absent[0].agent.secured.can_sign, 10)
 
+    def exchange(self, agent, port, request):
+        """Send bytes with TLS, and return the response. It is empty if the agent's certificate is not valid."""
+        cluster, peer = self.cluster, Collector()
+        trusted = Identity(trusted=certificates(agent.files["secure/ca.pem"]))
+        tls = ClientTLS(trusted, now=BEGAN_UTC + cluster.clock.now + agent.wall_offset).creator(agent.address)
+        factory = factory_for(partial(TLSTransport, tls, peer, is_client=True))
+        cluster.result(cluster.client.connect(f"tcp:{agent.address}:{port}", factory))
+        peer.transport.write(request)
+        cluster.advance(0.1)
+        return bytes(peer.data)
+
     def test_https(self) -> None:
         """Other machines get the API and the UI only by HTTPS, with the newest certificate and without their own."""
         cluster = self.create(clients=1, configuration={"ui_config": {"enabled": True}}).start()
@@ -120,14 +133,29 @@ class RenewalTests(InvitedTestCase):
             for port in (8500, 8502):
                 plain = cluster.client.connect(f"tcp:{agent.address}:{port}", factory_for(Collector))
                 self.assertRaises(ConnectionRefusedError, cluster.result, plain)
-            trusted = Identity(trusted=certificates(agent.files["secure/ca.pem"]))
-            tls = ClientTLS(trusted, now=BEGAN_UTC + cluster.clock.now + agent.wall_offset).creator(agent.address)
-            browser = Collector()
-            factory = factory_for(partial(TLSTransport, tls, browser, is_client=True))
-            cluster.result(cluster.client.connect(f"tcp:{agent.address}:8501", factory))
-            browser.transport.write(b"GET /ui/ HTTP/1.1\r\nHost: agent\r\n\r\n")
-            cluster.advance(0.1)
-            self.assertEqual(bytes(browser.data[:12]), b"HTTP/1.1 200")
+            self.assertEqual(self.exchange(agent, 8501, b"GET /ui/ HTTP/1.1\r\nHost: a\r\n\r\n")[:12], b"HTTP/1.1 200")
+
+    def test_whilePortOpens(self) -> None:
+        """Envoys get a certificate that was renewed while their port was being opened."""
+        settings = {"ports": {"grpc_tls": 8503}, "tls": {"grpc": {"use_auto_cert": True}}}
+        cluster = self.create(clients=1, configuration=settings).start()
+        client, opened, serve = cluster["client1"], Deferred(), GRPCTLSPort.serve_envoys
+
+        async def serve_later(*arguments):
+            await opened
+            await serve(*arguments)
+
+        self.patch(GRPCTLSPort, "serve_envoys", serve_later)
+        client.kill()
+        client.start()
+        cluster.advance(1)
+        first = client.agent.secured.certificate
+        self.step_clocks(40)
+        cluster.until(lambda: client.agent.secured.certificate != first, 60)
+        cluster.advance(1)
+        opened.callback(None)
+        cluster.advance(1)
+        self.assertTrue(self.exchange(client, 8503, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"))
 
     def test_failing(self) -> None:
         """With a full disk the new certificate is used. The doctor reports that, and a refusal too."""
