@@ -34,6 +34,21 @@ class ThreadTests(SynchronousTestCase):
         runtime.close_inherited()
         self.assertEqual((thread.is_alive(), renewals), (False, []))
 
+    def test_finalizer_at_start(self) -> None:
+        """A finalizer can submit in the new thread, while the first caller still waits for that thread to start."""
+        runtime, called, start = ThreadRuntime(), Queue(), threading.Thread.start
+
+        def start_after_finalizer(thread) -> None:
+            finalizer = threading.Thread(target=runtime.submit, args=[lambda: called.put(2)], daemon=True)
+            start(finalizer)
+            finalizer.join(DEADLINE_SECONDS)
+            self.assertFalse(finalizer.is_alive())
+            start(thread)
+
+        self.patch(threading.Thread, "start", start_after_finalizer)
+        runtime.submit(lambda: called.put(1))
+        self.assertEqual([called.get(timeout=DEADLINE_SECONDS) for _ in range(2)], [1, 2])
+
     def test_sleep(self) -> None:
         """Deadlines use the clock that advances while the machine sleeps, which has another name on each system."""
         for names, right in (({"CLOCK_MONOTONIC": 1, "CLOCK_BOOTTIME": 7}, 7), ({"CLOCK_MONOTONIC": 6}, 6)):

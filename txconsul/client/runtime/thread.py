@@ -42,6 +42,7 @@ class ThreadRuntime(Runtime):
         self._lock = threading.RLock()  # signal handlers and finalizers submit, too
         self._waker: tuple[socket.socket, socket.socket] | None = None  # while the thread runs
         self._thread_id = 0
+        self._is_starting = False
 
     def seconds(self) -> float:
         return seconds_with_sleep()
@@ -53,10 +54,17 @@ class ThreadRuntime(Runtime):
     def submit(self, function: Function) -> None:
         if self.process != os.getpid() or sys.is_finalizing():
             return
+        self._submitted.append(function)
+        if self._is_starting:  # this may be a finalizer in the new thread, for which the holder of the lock waits
+            return
         with self._lock:
-            self._submitted.append(function)
             if self._waker is None:
-                self._start()
+                try:
+                    self._start()
+                except RuntimeError:
+                    with suppress(ValueError):  # the last thread has still taken it
+                        self._submitted.remove(function)
+                    raise
             else:
                 with suppress(BlockingIOError):
                     self._waker[1].send(b"!")
@@ -70,12 +78,11 @@ class ThreadRuntime(Runtime):
             for end in waker:
                 end.close()
             return
-        self._waker = waker
+        self._waker, self._is_starting = waker, True
         try:
             thread.start()
         except RuntimeError:
-            self._waker = None
-            self._submitted.clear()
+            self._waker, self._is_starting = None, False
             raise
 
     def call_later(self, seconds: float, function: Function) -> Function:
@@ -106,6 +113,7 @@ class ThreadRuntime(Runtime):
                 sock.close()
 
     def _run(self, reading_end: socket.socket, writing_end: socket.socket) -> None:
+        self._is_starting = False
         self._adopt_thread()
         self._selector.register(reading_end, selectors.EVENT_READ, lambda: reading_end.recv(4096))
         while self.process == os.getpid():  # with gevent, this is a greenlet, which goes on in the child of a fork
