@@ -1,1 +1,0 @@
-`txconsul demo` runs two secured datacenters with services on one machine, `txconsul demo tour` shows how they survive failures, and tests get the same agents from `ProcessCluster` or the fixture `consul_datacenters`.

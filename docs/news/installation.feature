@@ -1,1 +1,0 @@
-An agent whose installation has changed says that it needs a restart.

@@ -1,1 +1,0 @@
-`txconsul doctor -verify-state` checks that the servers of a datacenter have equal data.
