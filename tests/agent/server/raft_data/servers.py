@@ -99,6 +99,7 @@ class Group:
         self.words: list[bytes] = []
         self.clock = SimulatedClock()
         self.servers: list[Consensus] = []
+        self._founders = self.ids[:]
         for id, path in zip(self.ids, self.paths, strict=True):
             path.mkdir(parents=True)
             store_node_id(path / "node-id", id)
@@ -107,7 +108,7 @@ class Group:
     def running(self, *, killed: bool = False) -> Iterator[Consensus]:
         """Start the servers, and yield the leader. If they are C{killed}, they write nothing at their end."""
         network = Network(self.clock, Random(1), lambda line: None)
-        first = Configuration(servers=tuple(Server(id=id, address=f"{id}:8300") for id in self.ids))
+        first = Configuration(servers=tuple(Server(id=id, address=f"{id}:8300") for id in self._founders))
         opened = [accepted(path, self.backend) for path in self.paths]
         self.servers, recorders = [], []
         for path, (id, stores) in zip(self.paths, [one.__enter__() for one in opened], strict=True):
@@ -126,7 +127,7 @@ class Group:
             self.servers.append(server)
             recorders.append(ProgressRecorder(path, server, stores.log, AgentWarnings(), self.clock, Inline()))
             recorders[-1].startService()
-            server.start(first, find_peers_file(path / "raft"))
+            server.start(first if id in self._founders else None, find_peers_file(path / "raft"))
         self.clock.advance(1.5)
         yield next(server for server in self.servers if server.is_leader)
         for path, server, recorder, one in zip(self.paths, self.servers, recorders, opened, strict=True):
@@ -155,6 +156,20 @@ class Group:
             leader.restore(SnapshotMeta(index=100, size=len(word) + 1), BytesIO(word + b"\n"))
             self.clock.advance(1)
         self.words = [word]
+
+    def replace_oldest(self) -> None:
+        """Add a new server. Then remove the oldest one, which does not run again."""
+        id = str(UUID(int=UUID(self.ids[-1]).int + 1))
+        self.ids.append(id)
+        self.paths.append(self.root / id)
+        self.paths[-1].mkdir()
+        store_node_id(self.paths[-1] / "node-id", id)
+        with self.running() as leader:
+            leader.add_voter(id, f"{id}:8300")
+            self.clock.advance(2)
+            leader.remove(self.ids[0])
+            self.clock.advance(2)
+        del self.ids[0], self.paths[0]
 
     def copy(self, name: str, server: int = 0) -> Path:
         """Return a new copy of a server's data directory."""

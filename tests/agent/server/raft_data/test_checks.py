@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import shutil
+from itertools import product
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.agent.server.raft_data.servers import (
     MANY_SEGMENTS,
     ONE_SEGMENT,
@@ -192,6 +194,45 @@ class ForeignFilesTests(GroupTestCase):
         for name in ("vote", "newest", "000000000001.log", "000000000002.log.new"):
             self.assertNotEqual(after.get(f"raft/{name}"), before[f"raft/{name}"])
         self.assertEqual(snapshots(path), [])
+
+
+class ReplacedServersTests(GroupTestCase):
+    """No server of the first group is left, and the files are those that Raft has written."""
+
+    @slow
+    def test_restart(self) -> None:
+        """Each server starts, whichever snapshots are from the time of the first servers."""
+        histories = {
+            "no snapshot": lambda group: group.run(5),
+            "log continues a snapshot": lambda group: group.run(5, snapshot_after=2),
+            "snapshot is sent": lambda group: group.run(20, snapshot_after=20),
+            "restore": lambda group: group.restore(b"restored"),
+        }
+        for size, (name, history) in product((1, 3), histories.items()):
+            group = self.group(size=size, backend=MANY_SEGMENTS)
+            history(group)
+            for _ in range(size):
+                group.replace_oldest()
+            for snapshot_after in (0, 1):
+                group.run(1, snapshot_after=snapshot_after)
+                for path in group.paths:
+                    self.assertEqual(start(path, MANY_SEGMENTS), (group.words, True), (size, name))
+                    like_former_release(former := group.copy("former", group.paths.index(path)))
+                    self.assertEqual(start(former, MANY_SEGMENTS), (group.words, True), (size, name))
+
+    def test_crashWhileReturning(self) -> None:
+        """A removed server is added again, and crashes when it has stored the snapshot of the new servers."""
+        group = self.group(size=2)
+        group.run(2)
+        removed = group.copy("removed")
+        for _ in range(2):
+            group.replace_oldest()
+        group.run(2, snapshot_after=2)
+        shutil.copy(group.paths[0] / "raft/vote", removed / "raft/vote")
+        folder = self.add_snapshot(group.paths[0], removed)
+        self.assert_refused(removed, "its servers are")  # only the server that has written a snapshot has this file
+        (folder / "last-entry").unlink()
+        self.assertEqual(start(removed, ONE_SEGMENT), (group.words, False))
 
 
 class IntendedChangesTests(GroupTestCase):

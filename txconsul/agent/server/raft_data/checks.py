@@ -8,6 +8,7 @@ checksum of a snapshot's last entry, and in C{raft-progress}. Directories of 0.3
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
 
 from txconsul.agent.server.peers_file import BadPeers, PeersFile
 from txconsul.agent.server.raft_data.progress import ProgressFile, RaftProgress, entry_checksum
@@ -94,10 +95,9 @@ class RaftData:
         is_compared = bool(in_log and self._last_entry)
         # A recovery writes a snapshot with any group, then erases the log, and then deletes its file.
         is_recovering = self._has_peers_file and bool(in_log) and snapshot.index == log.last
-        low = 1 if self.erases_log else snapshot.configuration_index
-        high = 0 if is_compared and low < log.first else log.last  # the checksum saves reading the whole log
         group = _ids(snapshot.configuration)
-        if not is_recovering and (others := _strangers(group, _groups_in(log, low, high))):
+        high = 0 if is_compared or is_recovering or self._may_have_strangers(node_id) else log.last
+        if others := _strangers(group, _groups_in(log, 1, high)):
             raise self._foreign_snapshot(f"its servers are {_names(group)}, and those of the log {_names(others)}")
         if is_compared and in_log != self._last_entry:
             raise self._foreign_snapshot(f"it ends with another entry {snapshot.index} than the log has")
@@ -105,26 +105,38 @@ class RaftData:
             # No leader sends a snapshot to a single server, and that of a restore ends with no entry of a log.
             raise self._foreign_snapshot(f"the log lacks its entry {snapshot.index} of term {snapshot.term}")
 
+    def _may_have_strangers(self, node_id: str) -> bool:
+        """
+        Return whether the files look as if this server had missed a change of all others, and crashed when it had
+        stored their leader's snapshot.
+        """
+        log, snapshot = self._log, self.snapshot
+        is_received = self.erases_log and not self._last_entry and _ids(snapshot.configuration) != {node_id}
+        return is_received and (log.term(log.last) if log.last else 0) < snapshot.term <= self._term
+
     def _earlier_groups(self) -> set[frozenset[str]]:
         """Return the groups of the log and of the older snapshots."""
         older = [_ids(meta.configuration) for meta in self._older_snapshots]
         return {*older, *_groups_in(self._log, 1, self._log.last)}
 
     def _check_group(self, node_id: str, progress: RaftProgress) -> None:
-        """Compare the servers of snapshot or log with those that this server has known before."""
-        log = self._log
+        """
+        Refuse Raft data that has no server which this one has known before.
+
+        The snapshot alone shows nothing: all its servers may have been replaced since. The log then has these changes.
+        """
+        log, in_snapshot = self._log, _ids(self.snapshot.configuration)
         older = [meta for meta in self._older_snapshots if continues_snapshot(log, meta.index, meta.term)]
         for group in filter(None, [progress.group, *[_ids(meta.configuration) for meta in older]]):
-            known = {*group, node_id}
-            if not self.snapshot.index:
-                if others := _strangers(known, _groups_in(log, 1, log.last)):
-                    raise self._other_than_before(
-                        f"the log is from another cluster: its servers are {_names(others)}",
-                        f"the group {_names(group)}",
-                    )
-            elif others := _strangers(known, [_ids(self.snapshot.configuration)]):
+            in_log = _groups_in(log, 1, 0 if self.erases_log else log.last)
+            others = _strangers({*group, node_id}, chain([in_snapshot], in_log))
+            if others and not self.snapshot.index:
+                raise self._other_than_before(
+                    f"the log is from another cluster: its servers are {_names(others)}", f"the group {_names(group)}"
+                )
+            if others and not self._may_have_strangers(node_id):
                 raise self._foreign_snapshot(
-                    f"its servers are {_names(others)}, and this server's group was {_names(group)}"
+                    f"its servers are {_names(in_snapshot)}, and this server's group was {_names(group)}"
                 )
 
     def _check_term(self, progress: RaftProgress) -> None:
