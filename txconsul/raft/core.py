@@ -39,6 +39,7 @@ from txconsul.raft.messages import (
 )
 from txconsul.raft.progress import Progress
 from txconsul.raft.replication import Leadership, Transfer
+from txconsul.raft.slow_disk import PROBE, DiskAction
 from txconsul.records.raft.log import NO_TIME, Configuration, Entry, EntryType
 
 #: Terms are unsigned 64-bit integers on the wire. A term among the last 2**32 comes from a broken peer; accepting it
@@ -111,7 +112,11 @@ class RaftCore(Elections, Follower):
         return now >= leadership.space.give_up_at and self.log.commit < leadership.reads_from
 
     def _leave_slow_disk(self, leadership: Leadership, now: float) -> None:
-        if leadership.is_slowed_by_disk(now) and leadership.accepting:
+        """Append a probe or hand over, if the leader's disk calls for that (L{txconsul.raft.slow_disk})."""
+        action = leadership.check_disk(now)
+        if action is DiskAction.APPEND_PROBE:
+            self._append_own(EntryType.BARRIER, PROBE, NO_TIME)
+        elif action is DiskAction.HAND_OVER:
             self._emit(DiskStalled(self.transfer_leadership(None, now)))
 
     def next_deadline(self) -> float | None:
@@ -124,7 +129,7 @@ class RaftCore(Elections, Follower):
     def take_output(self) -> list[Output]:
         """Return the outputs since the last call. The driver carries them out in this order."""
         if self._leadership is not None:
-            if self._leadership.space.refusals:
+            if self._leadership.space.refusals or self._leadership.disk.is_waiting:
                 self._leave_slow_disk(self._leadership, self._now)
             self._leadership.flush(self._now)
         self._emit_persist()

@@ -318,8 +318,8 @@ class TransferFailed(msgspec.Struct, frozen=True):
 
 class DiskStalled(msgspec.Struct, frozen=True):
     """
-    This leader's disk is full or has stored nothing for longer than C{Timing.lease}, unlike a majority's. Leadership is
-    being transferred to the server C{to}. L{TransferFailed} may follow.
+    This leader's disk is full or clearly slower than a majority's (L{txconsul.raft.slow_disk}). Leadership is being
+    transferred to the server C{to}. L{TransferFailed} may follow.
     """
 
     to: str

@@ -25,28 +25,12 @@ from txconsul.raft.log import RaftLog
 from txconsul.raft.messages import AppendEntries, AppendEntriesReply, Output, Send, SendSnapshot, TimeoutNow
 from txconsul.raft.progress import Mode, Progress, SentAppend
 from txconsul.raft.reads import Reads, Rounds
+from txconsul.raft.slow_disk import DiskAction, DiskWatch
 from txconsul.raft.timing import Timing
 from txconsul.raft.window import APPENDS_MAX, APPENDS_PER_WINDOW, ENTRY_BYTES, SendWindow
 from txconsul.records.raft.log import Entry
 
 _MATCH, _CONTACT, _REPLIED_AT, _ROUND, _SIZE = map(attrgetter, ("match", "contact", "replied_at", "round", "size"))
-
-
-class DiskWatch:
-    """Detects a stalled disk: whether the entry that was newest at one check is durable at a later one."""
-
-    def __init__(self, log: RaftLog, now: float) -> None:
-        self._log = log
-        self._awaited = log.last
-        self._since = now
-
-    def stalled_for(self, now: float) -> float:
-        """Return for how many seconds at least an entry has been waiting, or 0.0 if the disk makes progress."""
-        log = self._log
-        if log.durable >= self._awaited:
-            self._awaited = log.last
-            self._since = now
-        return now - self._since
 
 
 class Transfer(msgspec.Struct):
@@ -67,7 +51,7 @@ class Leadership:
     @ivar lease_until: until when no other server can have been elected.
     @ivar transfer: the current leadership transfer, or None.
     @ivar restoring: whether a user's snapshot is being restored.
-    @ivar disk: detects whether this server's disk stalls.
+    @ivar disk: compares this server's disk with the others.
     @ivar space: which disks are full.
     @ivar may_lease: False once a successor was requested to start an election, because it does not wait for the lease
         to end.
@@ -95,7 +79,7 @@ class Leadership:
         self.restoring = False
         self.term_start = self.reads_from = log.last + 1
         self._settled_index = settled_index(log)
-        self.disk = DiskWatch(log, now)
+        self.disk = DiskWatch(log, timing, now)
         self.lease_until = float("-inf")
         self.may_lease = True
         self.space = DiskSpace(timing)
@@ -159,16 +143,16 @@ class Leadership:
         value = self.quorum(durable, _MATCH)
         return int(max(min(value, durable), 0))
 
-    def is_slowed_by_disk(self, now: float) -> bool:
-        """
-        Whether this server's disk is full, or has stored nothing for longer than a lease, while the others could have
-        committed more without this server. Then another leader would be better.
-        """
-        durable = self._log.durable
-        if self.disk.stalled_for(now) > self._timing.lease:
-            return durable < self.quorum(float("-inf"), _MATCH)
+    def check_disk(self, now: float) -> DiskAction | None:
+        """Return what to do because this server's disk is full or slow, while the others could commit without it."""
+        if not self.accepting:
+            self.disk.restart(now)
+            return None
+        majority, is_full = self.quorum(float("-inf"), _MATCH), self.space.refusals > 0
         # Full disks, too, store the entries up to the first of this term.
-        return self.space.refusals > 0 and max(durable, self.term_start) < self.quorum(float("-inf"), _MATCH)
+        if is_full and majority > max(self._log.durable, self.term_start):
+            return DiskAction.HAND_OVER
+        return self.disk.check(majority, max(map(_MATCH, self._voting_followers), default=0), now, is_full=is_full)
 
     def may_commit(self, index: int) -> bool:
         """
@@ -509,7 +493,7 @@ class Leadership:
 
     def next_deadline(self) -> float:
         """When L{wake} has work, the leadership times out, or a transfer times out."""
-        deadline = min(self.lost_at, self.space.retry_at)
+        deadline = min(self.lost_at, self.space.retry_at, self.disk.due_at)
         if self.transfer is not None:
             deadline = min(deadline, self.transfer.deadline)
         for progress in self.progress.values():

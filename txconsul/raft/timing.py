@@ -19,8 +19,8 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     @ivar election: a candidate tries again after this long, and up to twice as long at random. A leadership transfer
         fails after this long.
     @ivar lease: no other leader can be elected for this long after the leader sent a message that a majority replied to
-        (Raft dissertation 6.4.1); at most C{heartbeat}. A leader whose disk stores nothing for this long transfers its
-        leadership.
+        (Raft dissertation 6.4.1); at most C{heartbeat}. A leader whose disk keeps a majority waiting for this long may
+        hand over (L{txconsul.raft.slow_disk}).
     @ivar commit: a follower without other traffic receives the commit index within this long, and up to twice.
     @ivar retry: after this long without a reply, an empty append checks whether the earlier ones have arrived. It is
         also the pause after a failure.
