@@ -15,6 +15,7 @@ from simulation.datacenters.world import DatacentersWorld
 from simulation.gossip_experiments import EXPERIMENTS
 from simulation.links.world import LinksWorld
 from simulation.nodes import NodesWorld
+from simulation.ordinary.world import OrdinaryWorld
 from simulation.outages.world import OutagesWorld
 from simulation.raft_cluster import RaftWorld
 from simulation.secured.world import SecuredWorld
@@ -41,7 +42,8 @@ def _parser() -> argparse.ArgumentParser:
     zones = kinds.add_parser(ZonesWorld.kind, help="redundancy zones that lose servers, are lost, and return")
     years = kinds.add_parser(YearsWorld.kind, help="25 years of a secured federation with the mesh")
     links = kinds.add_parser(LinksWorld.kind, help="thin links, forgotten connections, and servers that are cut off")
-    for kind in (raft, agents, nodes, federation, outages, secured, doctor, zones, years, links):
+    ordinary = kinds.add_parser(OrdinaryWorld.kind, help="no fault at all: the manual's procedures, and slow days")
+    for kind in (raft, agents, nodes, federation, outages, secured, doctor, zones, years, links, ordinary):
         _add_world_options(kind)
     gossip = kinds.add_parser("gossip", help="pools of gossip nodes: what they do, measured in virtual time")
     gossip.add_argument("experiments", nargs="*", metavar="EXPERIMENT", help=f"{', '.join(EXPERIMENTS)}; else all")

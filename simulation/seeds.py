@@ -20,6 +20,7 @@ from simulation.failure_report import format_report
 from simulation.invariants import InvariantViolated
 from simulation.links.world import LinksWorld
 from simulation.nodes import NodesWorld
+from simulation.ordinary.world import OrdinaryWorld
 from simulation.outages.world import OutagesWorld
 from simulation.raft_cluster import RaftWorld
 from simulation.secured.world import SecuredWorld
@@ -38,6 +39,7 @@ World = (
     | ZonesWorld
     | YearsWorld
     | LinksWorld
+    | OrdinaryWorld
 )
 #: A report about the violated invariant, or None; and how many histories were checked.
 Result = tuple[str | None, int]

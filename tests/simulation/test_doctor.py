@@ -22,8 +22,8 @@ class DeclarationTests(SynchronousTestCase):
         self.assertEqual(sorted(FAULTS), sorted(declared), "see simulation/single_faults/expectations.py")
 
     def test_everySimulation(self):
-        """Each simulation with whole agents is a source of faults. Zones, years and links have those of others."""
-        self.assertEqual(set(WORLDS) - set(SOURCES), {"raft", "doctor", "zones", "years", "links"})
+        """Each simulation with whole agents is a source of faults. The others have no faults of their own."""
+        self.assertEqual(set(WORLDS) - set(SOURCES), {"raft", "doctor", "zones", "years", "links", "ordinary"})
 
 
 @slow

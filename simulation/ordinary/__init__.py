@@ -1,0 +1,1 @@
+"""Takes clusters through ordinary life, without any fault."""

@@ -1,0 +1,155 @@
+"""Steps that save, restore and recover data, or change the datacenters of a cluster."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from io import BytesIO
+
+from simulation.ordinary.health import SOURCE, wait_for_group
+from simulation.ordinary.operator import OrdinaryOperator
+from simulation.ordinary.servers import shrink
+from simulation.ordinary.site import OrdinaryDatacenter
+from txconsul.cli.dispatch import dispatch
+
+#: So many values of this size fill more than a segment of the log, and make a snapshot due.
+VALUES, VALUE_BYTES = 200, 6_000
+#: The longest time between two checks whether a snapshot is due.
+SNAPSHOT_SECONDS = 10.0
+
+
+def write_much(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Write until the servers take a snapshot and delete the beginning of their logs."""
+    for _ in range(VALUES):
+        operator.site.insist(dc, "PUT", "/v1/kv/large", bytes(VALUE_BYTES))
+    operator.site.insist(dc, "DELETE", "/v1/kv/large")
+    operator.site.advance(SNAPSHOT_SECONDS)
+
+
+def restore_snapshot(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Restore a new or an earlier snapshot in the running datacenter."""
+    operator.save(dc)
+    operator.wait_until_well(dc.cluster)
+    operator.restore(dc, operator.rng.choice(dc.saved))
+
+
+def restore_single_server(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Shrink an open datacenter to one server. Then delete its folder C{raft/}, and restore a snapshot."""
+    shrink(operator, dc)
+    saved, (server,) = operator.save(dc), dc.servers
+    operator.stop(dc, [server])
+    shutil.rmtree(server.directory / "raft")
+    server.configuration["bootstrap_expect"] = 1
+    operator.start(server)
+    operator.restore(dc, saved)
+
+
+def put_back_copy(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Copy the data directories of the stopped servers. Later, go back to these copies."""
+    site, release = operator.site, dc.release
+    operator.stop(dc, dc.servers)
+    for server in dc.servers:
+        shutil.copytree(server.directory, site.disks.root / "copies" / server.name)
+    operator.start_all(dc.servers)
+    operator.wait_until_well(dc.cluster)
+    operator.stop(dc, dc.servers)
+    for server in dc.servers:
+        shutil.rmtree(server.directory)
+        (site.disks.root / "copies" / server.name).rename(server.directory)
+    dc.release = release
+    operator.start_all(dc.servers)
+
+
+def restore_on_new_servers(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Switch off all servers of a datacenter, start new ones, and restore its snapshot."""
+    site, saved, old, token = operator.site, operator.save(dc), dc.servers, dc.cluster.token
+    for server in old:
+        site.discard(dc, server)
+    operator.pause()
+    operator.start_first_servers(dc, len(old), replaces=True)
+    operator.pause()
+    operator.restore(dc, saved)
+    dc.cluster.token = token
+    operator.grow(dc, len(old))
+    if not operator.is_secured:
+        for server in old:
+            _forget_in_wan(operator, dc, server.node_name)
+
+
+def _forget_in_wan(operator: OrdinaryOperator, dc: OrdinaryDatacenter, name: str) -> None:
+    for other in dc.cluster.datacenters:
+        if other is not dc:
+            operator.site.send(other, other.servers[0], "PUT", f"/v1/agent/force-leave/{name}.{dc.name}?wan&prune")
+
+
+def recover_alone(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Let one server continue alone with C{operator raft recover}. The others return with empty data directories."""
+    operator.grow(dc, 3)
+    operator.wait_until_well(dc.cluster)
+    operator.stop(dc, dc.servers, "SIGKILL")
+    chosen, *others = operator.rng.sample(dc.servers, len(dc.servers))
+    words, output = ["operator", "raft", "recover", f"-data-dir={chosen.directory}", "-alone"], BytesIO()
+    status = dispatch(words, {}, BytesIO(), output, output, None)  # type: ignore[arg-type]  # it asks no agent
+    operator.site.require("no_repair_is_needed", status == 0, f"raft recover fails: {output.getvalue().decode()}")
+    operator.start(chosen)
+    for server in others:
+        operator.empty(dc, server)
+    for server in others:  # each removal has deleted the open invitations
+        server.invitation = operator.invite(dc, server=True)
+        operator.start(server)
+
+
+def recover_with_peers_file(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Write C{peers.json} at all servers while they are stopped, for their new addresses."""
+    operator.stop(dc, dc.servers)
+    for server in dc.servers:
+        server.address = operator.site.new_address()
+    peers = [{"id": one.stored_id(), "address": f"{one.address}:8300", "non_voter": False} for one in dc.servers]
+    for server in dc.servers:
+        (server.directory / "raft" / "peers.json").write_text(json.dumps(peers))
+    operator.start_all(dc.servers)
+
+
+def rotate_secrets(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Replace the root certificate of a secured datacenter."""
+    operator.site.insist(dc, "PUT", "/v1/operator/authority/rotate")
+
+
+def promote_secondary(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Make the secondary the primary, while the old primary runs or is off. That one then becomes a secondary."""
+    old, new = dc.cluster.datacenters
+    is_off = operator.rng.random() < 0.5
+    if is_off:
+        operator.stop(old, old.machines)
+    dc.cluster.datacenters.reverse()
+    for each in (new, old):
+        each.saved.clear()
+        for server in each.servers:
+            server.configuration["primary_datacenter"] = new.name
+        if each is old and is_off:
+            operator.start_all(old.machines)
+            continue
+        for server in each.servers:
+            operator.stop(each, [server])
+            operator.start(server)
+            wait_for_group(operator.site, each)
+
+
+def replace_secondary(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Give up the datacenter that copies the keys, and found an empty one with the same name."""
+    site, cluster = operator.site, dc.cluster
+    primary, old = cluster.datacenters
+    if old.name == SOURCE:  # its keys would be missing in the other one, which rightly waits for a confirmation
+        return
+    servers = old.servers
+    for machine in [*old.machines]:
+        site.discard(old, machine)
+    if operator.is_secured:
+        site.insist(primary, "DELETE", f"/v1/operator/datacenter/{old.name}")
+    else:
+        for server in servers:
+            _forget_in_wan(operator, old, server.node_name)
+    cluster.datacenters.remove(old)
+    primary.saved.clear()
+    operator.pause()
+    operator.found(operator.new_datacenter(cluster, old.name), len(servers))

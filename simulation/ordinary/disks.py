@@ -1,0 +1,117 @@
+"""
+Real data directories in simulated time.
+
+The checks at an agent's start read its directory, so the stores in memory cannot be used. The files are real, but no
+thread is started and nothing is synced: a simulated thread takes the time that its syncs would take.
+"""
+
+from __future__ import annotations
+
+import os
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, TypeVar
+from unittest.mock import patch
+
+from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.interfaces import IReactorTime
+
+from txconsul.agent.server import stores
+from txconsul.storage.directory import DataDirectory
+from txconsul.storage.file_system import Files
+from txconsul.system import files as system_files
+
+T = TypeVar("T")
+
+
+class SimulatedDisks:
+    """
+    The disks of all machines.
+
+    @ivar root: the temporary folder with all data directories.
+    @ivar sync_seconds: returns the duration of a sync, on any machine.
+    @ivar syncs: the number of syncs so far.
+    """
+
+    def __init__(self) -> None:
+        self.root = Path()
+        self.sync_seconds: Callable[[], float] = lambda: 0.0
+        self.syncs = 0
+        self._descriptors: dict[int, str] = {}
+        self._directories: dict[Path, DataDirectory] = {}
+
+    @contextmanager
+    def mounted(self) -> Iterator[None]:
+        """Let the agents of this process use these disks. All files are deleted afterwards."""
+        open_file, close_file = Files.open, Files.close
+
+        def open_and_note(files: Files, path: str, flags: int) -> int:
+            descriptor = open_file(files, path, flags)
+            self._descriptors[descriptor] = path
+            return descriptor
+
+        def close_and_forget(files: Files, descriptor: int) -> None:
+            self._descriptors.pop(descriptor, None)
+            close_file(files, descriptor)
+
+        with (
+            TemporaryDirectory(prefix="ordinary-") as root,
+            patch.multiple(Files, open=open_and_note, close=close_and_forget),
+            patch.multiple(system_files, sync=self._count_sync, sync_data=self._count_sync),
+            patch.multiple(stores, DiskThread=self._new_thread, DataDirectory=self._new_directory),
+        ):
+            self.root = Path(root)
+            yield
+
+    def _count_sync(self, descriptor: int) -> None:
+        self.syncs += 1
+
+    def _new_thread(self, clock: IReactorTime, name: str) -> _SimulatedThread:
+        return _SimulatedThread(self, clock)
+
+    def _new_directory(self, path: str) -> DataDirectory:
+        directory = self._directories[Path(path)] = DataDirectory(path)
+        return directory
+
+    def release(self, directory: Path) -> None:
+        """Close the lock and the files of a data directory, as the end of its process does."""
+        if directory in self._directories:
+            self._directories.pop(directory).close()
+        for descriptor, path in [*self._descriptors.items()]:
+            if Path(path).is_relative_to(directory):
+                del self._descriptors[descriptor]
+                os.close(descriptor)
+
+
+class _SimulatedThread:
+    """A L{Worker<txconsul.storage.disk_thread.Worker>} whose tasks end when their syncs would."""
+
+    def __init__(self, disks: SimulatedDisks, clock: IReactorTime) -> None:
+        self._disks = disks
+        self._clock = clock
+        self._tasks: deque[tuple[Callable[[], Any], Deferred[Any]]] = deque()
+
+    def run(self, work: Callable[..., T], *arguments: object) -> Deferred[T]:
+        done: Deferred[T] = Deferred()
+        self._tasks.append((lambda: work(*arguments), done))
+        if len(self._tasks) == 1:
+            self._clock.callLater(0, self._begin)
+        return done
+
+    def close(self) -> Deferred[None]:
+        return self.run(lambda: None)
+
+    def _begin(self) -> None:
+        disks = self._disks
+        before = disks.syncs
+        result = maybeDeferred(self._tasks[0][0])
+        self._clock.callLater(sum(disks.sync_seconds() for _ in range(disks.syncs - before)), self._end, result)
+
+    def _end(self, result: Deferred[Any]) -> None:
+        _, done = self._tasks.popleft()
+        if self._tasks:
+            self._clock.callLater(0, self._begin)
+        result.chainDeferred(done)

@@ -1,0 +1,197 @@
+"""Steps in which disks or links are evenly slow, or clients give up early. No agent has much to do in any of them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from twisted.internet.defer import Deferred, DeferredList
+from twisted.internet.task import LoopingCall
+
+from simulation.ordinary.machine import OrdinaryMachine
+from simulation.ordinary.operator import OrdinaryOperator
+from simulation.ordinary.site import OWNER_KEY, OrdinaryDatacenter, OrdinarySite
+from txconsul.net.memory import Conditions
+
+#: How long things are slow.
+SLOW_SECONDS = 40.0
+#: How long a patient client waits for a response, and the interval of its requests.
+PATIENT_SECONDS, PATIENT_INTERVAL = 60.0, 2.0
+#: The usual durations of a sync. Each takes from 0.4 to 1.6 times as long.
+SYNC_SECONDS = (0.1, 0.5, 1.5, 1.5)
+#: The longest round trips within a datacenter, and the round trips between two, with their rates in Mbit/s.
+LAN_ROUND_TRIPS, WAN_ROUND_TRIPS, WAN_RATES = (0.1, 0.3), (0.3, 1.5, 3.5, 3.5), (2.0, 100.0)
+#: The timeouts of impatient clients, and the interval of their requests.
+IMPATIENT_SECONDS, IMPATIENT_INTERVAL = (0.2, 1.0, 2.0), 0.2
+#: The number of an application's watches. Twice as many exceed the limit of connections.
+WATCHES = 120
+_OVERLOAD_STATUSES = ("429", "503")
+_CACHED = "/v1/catalog/service/consul?cached"
+
+
+class _Clients:
+    """Send requests at fixed intervals, whatever became of the earlier ones."""
+
+    def __init__(self, site: OrdinarySite, dc: OrdinaryDatacenter) -> None:
+        self._site, self._dc = site, dc
+        self._loops: list[LoopingCall] = []
+        self._requests: list[Deferred[None]] = []
+
+    def add(
+        self, machine: OrdinaryMachine, request: str, interval: float, seconds: float, must_succeed_by: str = ""
+    ) -> None:
+        """
+        Start a client.
+
+        @param request: method and target.
+        @param seconds: its timeout.
+        @param must_succeed_by: the rule that any error violates. Without one, only refusals violate a rule.
+        """
+        site, (method, target) = self._site, request.split()
+
+        async def send() -> None:
+            result = await site.request(self._dc, machine, method, target, seconds=seconds)
+            error = result if isinstance(result, str) else ""
+            text = f"{request} fails at {machine}: {error}"
+            site.require("idle_agents_are_not_overloaded", not error.startswith(_OVERLOAD_STATUSES), text)
+            if must_succeed_by:
+                site.require(must_succeed_by, not error, text)
+
+        loop = LoopingCall(lambda: self._requests.append(Deferred.fromCoroutine(send()).addErrback(site.failed)))
+        loop.clock = site.clock
+        loop.start(interval)
+        self._loops.append(loop)
+
+    def add_patient(self, machine: OrdinaryMachine, request: str) -> None:
+        """Start a client whose requests must all succeed."""
+        self.add(machine, request, PATIENT_INTERVAL, PATIENT_SECONDS, "patient_clients_succeed")
+
+    def stop(self) -> None:
+        """Send no more requests, and wait for the last responses."""
+        for loop in self._loops:
+            loop.stop()
+        self._site.memory.result(DeferredList(self._requests))
+
+
+def _check_no_overload(site: OrdinarySite, dc: OrdinaryDatacenter, machine: OrdinaryMachine) -> None:
+    """Require that neither the metrics of the last seconds nor the doctor report an overload."""
+    metrics = site.send(dc, machine, "GET", "/v1/agent/metrics")
+    for counter in () if isinstance(metrics, str) else metrics.json()["Counters"]:
+        is_counted = counter["Name"].endswith("requests.overload") and counter["Count"]
+        site.require("idle_agents_are_not_overloaded", not is_counted, f"{machine} counts {counter}")
+    diagnosis = site.send(dc, machine, "GET", "/v1/txconsul/diagnosis")
+    for finding in () if isinstance(diagnosis, str) else diagnosis.json()["Findings"] or ():
+        text = f"the doctor of {machine} finds: {finding['Cause']} {finding['Action']}"
+        site.require("idle_agents_are_not_overloaded", finding["Problem"] != "rate-limited", text)
+
+
+# ---- evenly slow ----
+
+
+@contextmanager
+def _leaders_stay(site: OrdinarySite, dc: OrdinaryDatacenter) -> Iterator[None]:
+    """Require that no datacenter of a cluster has an election during the block."""
+
+    def terms() -> dict[str, str]:
+        responses = {str(each): site.insist(each, "GET", "/v1/agent/self") for each in dc.cluster.datacenters}
+        return {name: response.json()["Stats"]["raft"]["term"] for name, response in responses.items()}
+
+    before = terms()
+    yield
+    after = terms()
+    site.require("leader_stays", before == after, f"the terms were {before}, and are {after}")
+
+
+def _while_slow(operator: OrdinaryOperator, dc: OrdinaryDatacenter, slow_down: Callable[[], object]) -> None:
+    """Let patient clients use each agent of a datacenter while things are slow. There may also be impatient ones."""
+    site, rng, clients = operator.site, operator.rng, _Clients(operator.site, dc)
+    with _leaders_stay(site, dc):
+        for machine in dc.machines:
+            for other in dc.cluster.datacenters:
+                clients.add_patient(machine, f"PUT /v1/kv/patient?dc={other.name}")
+                clients.add_patient(machine, f"GET {OWNER_KEY}?dc={other.name}{rng.choice(('', '&consistent'))}")
+        site.advance(rng.uniform(1.0, 5.0))
+        slow_down()
+        machine = rng.choice(dc.machines)
+        if rng.random() < 0.5:
+            request = f"{rng.choice(('GET', 'PUT'))} /v1/kv/patient?dc={rng.choice(dc.cluster.datacenters).name}"
+            clients.add(machine, request, IMPATIENT_INTERVAL, rng.choice(IMPATIENT_SECONDS))
+        site.advance(SLOW_SECONDS)
+        _check_no_overload(site, dc, machine)
+        site.disks.sync_seconds, site.wire.conditions = lambda: 0.0, Conditions()
+        site.wire.queues.clear()
+        clients.stop()
+
+
+def slow_disks(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Throttle the disks of all machines."""
+    rng, seconds = operator.rng, operator.rng.choice(SYNC_SECONDS)
+
+    def slow_down() -> None:
+        operator.trace(f"a sync takes about {seconds} s")
+        operator.site.disks.sync_seconds = lambda: seconds * rng.uniform(0.4, 1.6)
+
+    _while_slow(operator, dc, slow_down)
+
+
+def slow_links(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Delay the packets between all machines."""
+    seconds = operator.rng.choice(LAN_ROUND_TRIPS)
+
+    def slow_down() -> None:
+        operator.trace(f"a round trip takes up to {seconds} s")
+        operator.site.wire.conditions = Conditions(delay=seconds / 4)  # a packet takes up to twice the delay
+
+    _while_slow(operator, dc, slow_down)
+
+
+def slow_wan(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Delay the packets between the two datacenters."""
+    seconds, rate = operator.rng.choice(WAN_ROUND_TRIPS), operator.rng.choice(WAN_RATES)
+    near, far = ([machine.name for machine in each.machines] for each in dc.cluster.datacenters)
+
+    def slow_down() -> None:
+        operator.trace(f"the WAN has {rate} Mbit/s, and a round trip of {seconds} s")
+        operator.site.wire.limit(near, far, rate, seconds)
+
+    _while_slow(operator, dc, slow_down)
+
+
+# ---- clients that give up ----
+
+
+def give_up_during_restart(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Stop or suspend the servers. One application keeps giving up its requests, and another reads from the cache."""
+    site, rng, client, clients = operator.site, operator.rng, dc.clients[0], _Clients(operator.site, dc)
+    site.wait(lambda: result if isinstance(result := site.send(dc, client, "GET", _CACHED), str) else "")
+    clients.add(client, f"GET {_CACHED}", 2 * IMPATIENT_INTERVAL, 0.5, "idle_agents_are_not_overloaded")
+    request = rng.choice(("GET /v1/catalog/service/other?cached", f"GET {OWNER_KEY}", "PUT /v1/kv/impatient"))
+    if is_suspended := rng.random() < 0.5:
+        operator.trace("the servers are suspended")
+        for server in dc.servers:
+            server.pause(SLOW_SECONDS / 2)
+    else:
+        operator.stop(dc, dc.servers)
+    clients.add(client, request, IMPATIENT_INTERVAL, rng.choice(IMPATIENT_SECONDS))
+    site.advance(SLOW_SECONDS / 2 - 1)
+    _check_no_overload(site, dc, client)
+    if not is_suspended:
+        operator.start_all(dc.servers)
+    site.advance(2.0)
+    clients.stop()
+
+
+def restart_application(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Let an application with many watches close its connections, and open new ones a second later."""
+    site, machine = operator.site, operator.rng.choice(dc.machines)
+    target = f"{OWNER_KEY}?index={site.insist(dc, 'GET', OWNER_KEY).headers['x-consul-index']}"
+
+    async def watch() -> None:
+        result = await site.request(dc, machine, "GET", target, seconds=2.0)
+        text = f"a watch at {machine} has ended: {result}"
+        site.require("idle_agents_are_not_overloaded", result == "TimeoutError", text)
+
+    for _ in range(2):
+        for _ in range(WATCHES):
+            Deferred.fromCoroutine(watch()).addErrback(site.failed)
+        site.advance(3.0)

@@ -1,0 +1,72 @@
+"""
+The table of all steps of ordinary life.
+
+To add the harmless twin of a fault, write a function that gets the operator and a datacenter, and give it a row. It
+finds a working cluster, does what an operator or a client may do, and need not wait for the end: the world does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from simulation.ordinary import data, neighbours, servers, slowness
+from simulation.ordinary.operator import OrdinaryOperator, OrdinarySetup
+from simulation.ordinary.site import OrdinaryDatacenter
+
+
+class OrdinaryStep(NamedTuple):
+    """
+    @ivar weight: how often it is drawn, compared with the others.
+    @ivar needs: what a world must be for it: C{open} or C{secured}, and C{single} or C{federated}.
+    """
+
+    run: Callable[[OrdinaryOperator, OrdinaryDatacenter], None]
+    weight: float = 1.0
+    needs: tuple[str, ...] = ()
+
+    def fits(self, setup: OrdinarySetup) -> bool:
+        """Return whether a world can have this step."""
+        security = "secured" if setup.security == "secured" else "open"
+        return {*self.needs} <= {security, "federated" if len(setup.sizes) > 1 else "single"}
+
+
+#: By the names of their functions.
+STEPS = {
+    step.run.__name__: step
+    for step in (
+        OrdinaryStep(servers.replace_one_by_one, 3),
+        OrdinaryStep(servers.replace_at_once),
+        OrdinaryStep(servers.shrink),
+        OrdinaryStep(servers.grow),
+        OrdinaryStep(servers.empty_each_server),
+        OrdinaryStep(servers.use_read_replica),
+        OrdinaryStep(servers.rebuild_or_rename),
+        OrdinaryStep(servers.restart_one),
+        OrdinaryStep(servers.restart_in_turn),
+        OrdinaryStep(servers.restart_all),
+        OrdinaryStep(servers.restart_at_other_addresses, 2),
+        OrdinaryStep(servers.transfer_leadership, 0.5),
+        OrdinaryStep(servers.move_data_directory),
+        OrdinaryStep(servers.switch_one_off_for_weeks),
+        OrdinaryStep(servers.switch_all_off_for_weeks, 0.5),
+        OrdinaryStep(data.write_much, 2),
+        OrdinaryStep(data.restore_snapshot, 2),
+        OrdinaryStep(data.restore_single_server, needs=("open",)),
+        OrdinaryStep(data.put_back_copy, 0.5),
+        OrdinaryStep(data.restore_on_new_servers, 2),
+        OrdinaryStep(data.recover_alone),
+        OrdinaryStep(data.recover_with_peers_file, 0.5),
+        OrdinaryStep(data.rotate_secrets, 0.5, needs=("secured",)),
+        OrdinaryStep(data.promote_secondary, 2, needs=("federated",)),
+        OrdinaryStep(data.replace_secondary, needs=("federated",)),
+        OrdinaryStep(neighbours.found_neighbour),
+        OrdinaryStep(neighbours.move_to_new_cluster, 2, needs=("single",)),
+        OrdinaryStep(neighbours.practise_restore),
+        OrdinaryStep(slowness.slow_disks, 2),
+        OrdinaryStep(slowness.slow_links),
+        OrdinaryStep(slowness.slow_wan, 3, needs=("federated",)),
+        OrdinaryStep(slowness.give_up_during_restart),
+        OrdinaryStep(slowness.restart_application, 0.5),
+    )
+}
