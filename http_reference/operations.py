@@ -649,7 +649,8 @@ OPERATIONS = {
     "Secured clusters": [
         Usage(
             "PUT invitation",
-            "Creates an invitation, and needs `acl:write`. Only this response has `Invitation`, the secret line.",
+            "Creates an invitation, and needs `acl:write`. Only this response has `Invitation`, the secret line. With "
+            "`TakeOverAfter`, a new client agent takes over the name of one that has left, or is silent for so long.",
             "dc",
             Omissible(InvitationBody),
         ),

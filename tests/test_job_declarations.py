@@ -28,7 +28,7 @@ LOOPS_WITHOUT_JOB = {
         agent.mesh.peer_queries agent.mesh.prepared_queries agent.mesh.update_rate agent.mesh.xds_stream agent.requests
         agent.server.native_tls agent.streaming agent.tokens consensus.applier consensus.leadership_transfer
         consensus.proposals leader.mesh.concurrency_limit leader.mesh.leaf_signing leader.peering.tokens
-        providers.oidc.exchange_queue
+        leader.secure.redemption providers.oidc.exchange_queue
     """,
     "it is a step of a job that another module reports": """
         agent.joining.discovery agent.monitoring.telemetry agent.pools.join_addresses agent.stored.items

@@ -75,7 +75,7 @@ RAW = {("kv", "get"), ("kv", "export"), ("watch",), ("connect", "envoy"), ("conn
 WRITTEN = dict.fromkeys(["ID", "AccessorID", "SecretID", "PeeringToken", "Description", "Selector", "Rules"], "x")
 WRITTEN |= {"Success": True, "CreateIndex": 1, "ModifyIndex": 1, "Hash": "", "Local": False}
 WRITTEN |= dict.fromkeys(["Name", "Type", "AuthMethod", "BindType", "BindName"], "x")
-WRITTEN |= {"CreateTime": "2020-01-01T00:00:00Z", "Config": {}}
+WRITTEN |= {"CreateTime": "2020-01-01T00:00:00Z", "Config": {}, "TakeOverAfter": "10m0s"}
 
 
 def examples():

@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from txconsul.records.acl.objects import ACLToken
     from txconsul.records.operator.doctor import RefusingLimit
     from txconsul.records.operator.state_comparison import StateComparison, StateDigests
+    from txconsul.records.secure.cluster import AgentRecord
     from txconsul.records.secure.invitation import InvitationInfo, InvitationRequest
     from txconsul.records.secure.operator import AuthorityStatus, ListedAgent, RemovedAgent
     from txconsul.state.check_assignments import CheckAssignments
@@ -313,6 +314,16 @@ class RemovalAccess(Protocol):
     async def remove(self, name: str) -> RemovedAgent:
         """At the leader: store the first phase of an agent's removal."""
 
+    async def shut_out(self, agent: AgentRecord) -> None:
+        """In the writer's exclusive work: store the first phase of a client agent's removal."""
+
+
+class TakeoverAccess(Protocol):
+    """The presence of client agents; L{txconsul.leader.secure.name_takeover.NameTakeover} implements it."""
+
+    async def report(self, name: str, accessor: str, is_leaving: bool) -> None:
+        """At the leader: take the report that an agent has sent with the token of this accessor ID."""
+
 
 class RotationAccess(Protocol):
     """The roots of the agents; L{txconsul.leader.secure.root_rotation.RootRotation} implements it."""
@@ -343,6 +354,7 @@ class SecureAccess(Protocol):
     invitations: InvitationAccess
     datacenters: DatacenterAccess
     removal: RemovalAccess
+    takeover: TakeoverAccess
     rotation: RotationAccess
     gossip_keys: StoredGossipKeys
     now: Callable[[], float]

@@ -46,6 +46,8 @@ TOKEN_USE = "tu"
 ANNOUNCES_PRIMARY = "pd"
 #: The feature of servers that keep one voter in each redundancy zone when they lead.
 REDUNDANCY_ZONES = "rz"
+#: The feature of servers that know invitations with C{TakeOverAfter}.
+NAME_TAKEOVER = "nt"
 #: The tag with a server's C{primary_datacenter}, if its configuration has that key.
 PRIMARY_TAG = "primary_dc"
 #: Longer strings cannot be 64-bit numbers.

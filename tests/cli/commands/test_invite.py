@@ -40,16 +40,37 @@ class InviteTests(SynchronousTestCase):
 
     def test_emptyValues(self):
         """Zero and an empty name are refused, so that they do not become the defaults."""
-        for flag in ("-uses=0", "-uses=-1", "-ttl=0s", "-ttl=999ms", "-new-datacenter=", "-replace"):
+        for flag in (
+            "-uses=0",
+            "-uses=-1",
+            "-ttl=0s",
+            "-ttl=999ms",
+            "-new-datacenter=",
+            "-replace",
+            "-take-over-after=0s",
+        ):
             outcome, bodies = create(flag)
             self.assertEqual((outcome.status, outcome.out, bodies), (1, b"", []))
             self.assertIn(flag.partition("=")[0], outcome.err)
+
+    def test_takeover(self):
+        """The time is sent and shown. An invitation that an older agent has made without it is deleted."""
+        outcome, [body] = create("-take-over-after=10m", TakeOverAfter="10m0s")
+        self.assertEqual((outcome.status, body["TakeOverAfter"]), (0, "10m0s"))
+        self.assertIn("is silent for 10m0s", outcome.err)
+        created = answer(json.dumps({**STORED, "Invitation": "the-line"}))
+        agent = FakeAgent({"PUT /v1/invitation": created, "DELETE /v1/invitation/0a": answer("true")})
+        outcome = invoke("invite", "create", "-take-over-after=10m", agent=agent)
+        self.assertEqual((outcome.status, outcome.out, len(agent.requests)), (1, b"", 2))
+        self.assertIn("needs txconsul 0.6.0", outcome.err)
 
     def test_list(self):
         """A description stays in its row."""
         agent = FakeAgent({"GET /v1/invitations": answer(json.dumps([{**STORED, "Description": "a\n\x1b[2J"}]))})
         _, row = invoke("invite", "list", agent=agent).out.decode().splitlines()
-        self.assertEqual(row.split(), ["0a", "client", "dc1", "0", "of", "1", "2030-01-02T03:04:05Z", r'"a\n\x1b[2J"'])
+        self.assertEqual(
+            row.split(), ["0a", "client", "dc1", "0", "of", "1", "2030-01-02T03:04:05Z", "off", r'"a\n\x1b[2J"']
+        )
 
     def test_deleteWithSecret(self):
         """A whole invitation instead of its ID is neither sent nor printed."""

@@ -112,6 +112,7 @@ _OURS = frozenset(
         "Operator.Members",
         "Operator.RemoveAgent",
         "Operator.ReplicationState",
+        "Operator.ReportPresence",
         "Operator.ReportProblems",
         "Operator.ReportTokenUse",
         "Operator.RotateAuthority",

@@ -62,6 +62,7 @@ NOT_SAMPLED = {
     "they change agents and their authority, with acl:write; see tests/agent/secure": (
         *("Operator.RemoveAgent", "Operator.RotateAuthority"),
     ),
+    "it needs the agent's own token; see tests/leader/secure/test_name_takeover": ("Operator.ReportPresence",),
     "they issue certificates, and only count serial numbers": (
         *("AutoEncrypt.Sign", "ConnectCA.Leaf", "ConnectCA.Sign", "ConnectCA.SignIntermediate"),
     ),

@@ -2,7 +2,8 @@
 
 from msgspec.structs import replace
 
-from tests.leader.secure.founded import NOW, FoundedTestCase, caller, founding, id_of, invitation, member, record
+from tests.leader.secure.founded import NOW, caller, founding, id_of, invitation, member, record
+from tests.leader.secure.setting_up import SetupTestCase
 from txconsul.connect import known_datacenters
 from txconsul.endpoints.secure.errors import (
     BadInvitationRequest,
@@ -12,44 +13,17 @@ from txconsul.endpoints.secure.errors import (
 )
 from txconsul.language.duration import SECOND
 from txconsul.leader.secure import invitations
-from txconsul.leader.secure.datacenters import DatacenterAdmission
 from txconsul.leader.secure.failure_limit import BURST
-from txconsul.leader.secure.invitations import KEPT_SECONDS, InvitationExpiry, Invitations, is_open
-from txconsul.leader.secure.redemption import Redemption
+from txconsul.leader.secure.invitations import KEPT_SECONDS, InvitationExpiry, is_open
 from txconsul.leader.secure.removal import removed_key
-from txconsul.leader.secure.renewal import CredentialsIssuer
 from txconsul.leader.secure.writer import NotYetFounded
-from txconsul.records.secure.cluster import CLIENT, DATACENTER, SERVER, KnownDatacenter, ServerAddresses, ServerCopy
+from txconsul.records.secure.cluster import DATACENTER, SERVER, KnownDatacenter, ServerCopy
 from txconsul.records.secure.invitation import InvitationRequest, parse_invitation
-from txconsul.records.secure.setup import SetupRefused, SetupRequest
+from txconsul.records.secure.setup import SetupRequest
 from txconsul.serf.messages import MemberStatus
 
 
-class _SetupTestCase(FoundedTestCase):
-    """
-    @ivar copy: what the server has in its file.
-    @ivar members: those of the LAN pool.
-    @ivar wan: the datacenter's servers in the WAN pool.
-    """
-
-    def setUp(self):
-        super().setUp()
-        self.copy, self.members, self.wan = None, [], [ServerAddresses(rpc="wan:8300"), ServerAddresses()]
-        servers = [ServerAddresses(rpc="lan:8300")]
-        self.datacenters = DatacenterAdmission(self.writer, lambda: self.wan)
-        self.invitations = Invitations(self.writer, lambda: servers, self.datacenters)
-        self.issuer = CredentialsIssuer(self.writer, lambda: self.copy, lambda: servers)
-        self.redemption = Redemption(self.writer, self.issuer, lambda: self.members, self.datacenters)
-
-    def redeem(self, name="new", **fields):
-        request = SetupRequest(node_name=name, node_id=id_of(name), role=CLIENT, secret="secret")
-        return self.result(self.redemption.redeem(replace(request, **fields), caller(name)))
-
-    def assertRefused(self, cause, function, *arguments, **fields):
-        return self.assertFails(SetupRefused, cause, function, *arguments, **fields)
-
-
-class InvitationTests(_SetupTestCase):
+class InvitationTests(SetupTestCase):
     """Creating, listing and ending invitations."""
 
     def create(self, **fields):
@@ -61,6 +35,10 @@ class InvitationTests(_SetupTestCase):
             ("Role must be", {"role": "root"}),
             ("Uses must be", {"uses": -1}),
             ("TTL must be", {"ttl": SECOND - 1}),
+            ("only for client agents", {"role": SERVER, "take_over_after": 60 * SECOND}),
+            ("only for client agents", {"new_datacenter": "dc2", "take_over_after": 60 * SECOND}),
+            ("TakeOverAfter must be", {"take_over_after": 59 * SECOND}),
+            ("TakeOverAfter must be", {"take_over_after": 8761 * 3600 * SECOND}),
             ("Description is longer", {"description": "x" * 257}),
             ("at most 16 addresses", {"addresses": ("a",) * 17}),
             ("is not HOST", {"addresses": ("a:0",)}),
@@ -117,7 +95,7 @@ class InvitationTests(_SetupTestCase):
             self.assertEqual(self.consensus.last_index, index + writes)
 
 
-class RedemptionTests(_SetupTestCase):
+class RedemptionTests(SetupTestCase):
     """The admission of agents."""
 
     def setUp(self):
@@ -193,7 +171,7 @@ class RedemptionTests(_SetupTestCase):
         self.assertRefused("too many failed", self.redemption.failures.check, "fd00::ffff")
 
 
-class DatacenterTests(_SetupTestCase):
+class DatacenterTests(SetupTestCase):
     """The admission of datacenters."""
 
     def setUp(self):
@@ -271,7 +249,7 @@ class DatacenterTests(_SetupTestCase):
         self.assertEqual(self.writer.cluster.datacenters, ())
 
 
-class RenewalTests(_SetupTestCase):
+class RenewalTests(SetupTestCase):
     """New certificates for recorded agents."""
 
     def renew(self, name="c1", **fields):

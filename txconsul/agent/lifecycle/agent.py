@@ -145,6 +145,7 @@ class Agent(ReportingMultiService):
             self.secured_parts = SecuredParts(
                 secured, basic, cluster, requests, self.reloading, self._certificate_users
             )
+            self.leaving.report = self.secured_parts.presence.leave
         elif configuration.tls.automatic:
             from txconsul.agent.lifecycle.parts.certificate import add_certificate
 

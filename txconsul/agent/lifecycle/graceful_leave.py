@@ -8,7 +8,7 @@ C{performance.leave_drain_time}.
 from __future__ import annotations
 
 import signal
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
@@ -30,7 +30,11 @@ LEAVE_SECONDS = 10.0
 
 
 class GracefulLeave:
-    """The graceful leave of one agent."""
+    """
+    The graceful leave of one agent.
+
+    @ivar report: tells the servers of a secured cluster about the leave, before gossip does.
+    """
 
     _log = Logger("txconsul.agent")
 
@@ -55,6 +59,7 @@ class GracefulLeave:
         self._ended = ended
         self._departing = departing
         self._started = started
+        self.report: Callable[[], Awaitable[None]] | None = None
         self._waiting: list[Deferred[None]] | None = None
 
     @property
@@ -98,6 +103,8 @@ class GracefulLeave:
         self._started()
         if departing is not None:
             await departing.hand_over()
+        if self.report is not None:
+            await self.report()
         await self._pools.leave()
         if departing is not None:
             # Not earlier: other agents turn away only once they see the leave, and until then they still send requests.

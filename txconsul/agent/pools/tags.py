@@ -20,6 +20,7 @@ from txconsul.serf.server_members import (
     CACHED_TOKENS,
     FOLLOWER_READS,
     LIMITS_AND_LOCALITY,
+    NAME_TAKEOVER,
     NEWER_ENTRIES,
     OIDC_LOGIN,
     PRIMARY_TAG,
@@ -53,6 +54,7 @@ FEATURES: tuple[str, ...] = (
     TOKEN_USE,
     OIDC_LOGIN,
     PROBLEM_REPORTS,
+    NAME_TAKEOVER,
 )
 #: The same for client agents.
 CLIENT_FEATURES: tuple[str, ...] = (LIMITS_AND_LOCALITY, TOKEN_USE, NEWER_ENTRIES, PROBLEM_REPORTS)

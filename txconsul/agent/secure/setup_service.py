@@ -21,6 +21,7 @@ from txconsul.leader.secure.datacenters import DatacenterAdmission
 from txconsul.leader.secure.founding import FoundingDuty
 from txconsul.leader.secure.gossip_keys import GossipKeys
 from txconsul.leader.secure.invitations import InvitationExpiry, Invitations
+from txconsul.leader.secure.name_takeover import NameTakeover
 from txconsul.leader.secure.redemption import Redemption
 from txconsul.leader.secure.renewal import CredentialsIssuer
 from txconsul.leader.secure.replication_token import ReplicationTokenDuty
@@ -122,7 +123,8 @@ class SetupService(Service):
         writer.datacenters = datacenters = DatacenterAdmission(writer, self.wan.own_servers)
         writer.invitations = Invitations(writer, self.addresses, datacenters)
         self.issuer = CredentialsIssuer(writer, lambda: own.server_copy, self.addresses)
-        self.redemption = Redemption(writer, self.issuer, self._members, datacenters)
+        writer.takeover = takeover = NameTakeover(writer)
+        self.redemption = Redemption(writer, self.issuer, self._members, datacenters, takeover)
         self.setup = SetupServer(
             port.port, lambda: own.setup_identity, self._is_of_other_datacenter, lambda: tls.settings.curves
         )
@@ -130,6 +132,7 @@ class SetupService(Service):
         self.handlers.update({REDEEM: self._redeem, RELAY: self._redeem_relayed, RENEW: self._renew})
         self.add_duty(FoundingDuty(writer, lambda: own.founding, own.founded))
         self.add_duty(InvitationExpiry(writer))
+        self.add_duty(takeover)
         writer.gossip_keys = gossip_keys = GossipKeys(writer, pools.lan, pools.wan)
         self.add_duty(gossip_keys)
         if not server.context.primary:

@@ -19,6 +19,7 @@ def _create_request(api: API, call: RouteCall, request: Request) -> InvitationRe
         role=body.role,
         new_datacenter=body.datacenter,
         replace=body.replace,
+        take_over_after=body.take_over_after,
         uses=body.uses,
         ttl=body.ttl,
         addresses=body.addresses,

@@ -26,6 +26,12 @@ _SECOND = 1_000_000_000
     Flag("uses", INT, "How many agents can use the invitation.", default=1),
     Flag("ttl", DURATION, "How long the invitation is valid, at least 1s.", default=3600 * _SECOND),
     Flag(
+        "take-over-after",
+        DURATION,
+        "Let a new client agent take over the node name of one that has left, or has been silent for this long, at "
+        "least 1m. The old agent must have joined by an invitation with this flag, and is removed. Off by default.",
+    ),
+    Flag(
         "address",
         LIST,
         "Where the new agent reaches a server, as `HOST[:PORT]`, instead of the servers' own addresses. "
@@ -53,11 +59,17 @@ def create(call: Call) -> None:
       For the client agents of an autoscaling group:
 
           $ txconsul invite create -uses=500 -ttl=720h -address=consul.example.com
+
+      Add -take-over-after=10m if its new machines get the names of earlier ones.
     """
     call.limit_arguments(0)
     as_json, body = call.wants_json(), _request_body(call)
     error_prefix = "Error creating the invitation" + (" in the primary datacenter" if "Datacenter" in body else "")
     created = call.client().call("PUT", _PATH, body=body, error_prefix=error_prefix).fields()
+    if "TakeOverAfter" in body and not created.get("TakeOverAfter"):
+        path = api_path(_PATH, str(created.get("ID")))
+        call.client().call("DELETE", path, error_prefix="Error deleting an invitation that lacks -take-over-after")
+        raise Failed("-take-over-after needs txconsul 0.6.0 or later at this agent and at all servers")
     if as_json:
         call.print(json.dumps(created, indent=4))
         return
@@ -72,6 +84,8 @@ def _request_body(call: Call) -> dict[str, object]:
         raise Failed("-uses must be at least 1")
     if flags["ttl"] < _SECOND:
         raise Failed("-ttl must be at least 1s")
+    if "take-over-after" in flags.given and flags["take-over-after"] < 60 * _SECOND:
+        raise Failed("-take-over-after must be at least 1m")
     if "new-datacenter" in flags.given and not flags["new-datacenter"]:
         raise Failed("-new-datacenter needs the name of the new datacenter")
     if flags["replace"] and not flags["new-datacenter"]:
@@ -82,6 +96,7 @@ def _request_body(call: Call) -> dict[str, object]:
         "Replace": flags["replace"],
         "Uses": flags["uses"],
         "TTL": format_duration(flags["ttl"]),
+        "TakeOverAfter": flags["take-over-after"] and format_duration(flags["take-over-after"]),
         "Addresses": flags["address"],
         "Description": flags["description"],
     }
@@ -96,9 +111,11 @@ def _next_step(invitation: Mapping[str, object]) -> str:
     else:
         kind, flags = ("server", " --server") if role == "server" else ("client agent", "")
         agents = f"one {kind}" if uses == 1 else f"{uses} {kind}s"
+    silence = invitation.get("TakeOverAfter")
+    takeover = f"A new agent takes over the name of such an agent that has left, or is silent for {silence}.\n"
     return (
         f"Invitation {invitation.get('ID')} is valid for {agents} of {datacenter}, until {_expiry(invitation)}.\n"
-        "Keep it secret. Copy it to a file on the new machine, and run there:\n"
+        f"{takeover if silence else ''}Keep it secret. Copy it to a file on the new machine, and run there:\n"
         f"    twist txconsul{flags} --invitation-file FILE"
     )
 
@@ -122,7 +139,7 @@ def list_(call: Call) -> None:
     if as_json:
         call.print(json.dumps(invitations, indent=4))
     elif invitations:
-        head = ("ID", "Role", "Datacenter", "Used", "Expires", "Description")
+        head = ("ID", "Role", "Datacenter", "Used", "Expires", "Takeover", "Description")
         call.print(table([head, *map(_row, sorted(invitations, key=_expiry))]))
     else:
         call.print("There are no invitations.")
@@ -134,6 +151,7 @@ def _row(invitation: Mapping[str, object]) -> tuple[str, ...]:
         *(str(invitation.get(name)) for name in ("ID", "Role", "Datacenter")),
         f"{invitation.get('Used') or 0} of {invitation.get('Uses')}",
         _expiry(invitation),
+        str(invitation.get("TakeOverAfter") or "off"),
         description if description.isprintable() else quote(description),
     )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import NoneType
 from typing import TYPE_CHECKING
 
 from txconsul.door.authorizer import Authorizer
@@ -12,6 +13,7 @@ from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.secure.operator import (
     AuthorityStatus,
     ListedAgent,
+    PresenceRequest,
     RemoveAgentRequest,
     RemovedAgent,
     RotateAuthorityRequest,
@@ -45,6 +47,16 @@ async def remove_agent(server: ServerContext, request: RemoveAgentRequest, autho
     # Creating an invitation needs the same. A token with acl:write can give itself every other permission.
     authorizer.require("write", "acl")
     return await require_secured(server.secure).removal.remove(request.name)
+
+
+@server("Operator.ReportPresence", PresenceRequest, Rule.WRITE, reply=NoneType)
+async def report_presence(server: ServerContext, request: PresenceRequest, authorizer: Authorizer) -> None:
+    """
+    Take a client agent's report that it runs or leaves, which decides whether a new agent may take over its name. The
+    caller needs that agent's own token.
+    """
+    authorizer.require("write", "node", request.node)
+    await require_secured(server.secure).takeover.report(request.node, authorizer.accessor, request.is_leaving)
 
 
 @server("Operator.AuthorityStatus", DCSpecificRequest, Rule.READ, reply=AuthorityStatus)

@@ -11,9 +11,11 @@ from txconsul.door.authorizer import Authorizer
 from txconsul.door.method_registry import Rows, Rule, server
 from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.secure.errors import require_secured
+from txconsul.errors import NotYetUpgraded
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.secure.cluster import DATACENTER
 from txconsul.records.secure.invitation import InvitationDeleteRequest, InvitationInfo, InvitationRequest
+from txconsul.serf.server_members import NAME_TAKEOVER
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -34,7 +36,14 @@ async def create(server: ServerContext, request: InvitationRequest, authorizer: 
     caller needs C{acl:write}, because invited agents get tokens.
     """
     authorizer.require("write", "acl")
-    return await require_secured(server.secure).invitations.create(request, authorizer.accessor)
+    secure, here = require_secured(server.secure), f".{server.status.datacenter}"
+    lacking = server.leader.servers_without(NAME_TAKEOVER) if request.take_over_after else ()
+    if older := [name for name in lacking if name.endswith(here)]:  # as the leader, they would drop the field
+        raise NotYetUpgraded(
+            "TakeOverAfter can be set when all servers of the datacenter support it. "
+            f"These run Consul, or an older release: {', '.join(older)}"
+        )
+    return await secure.invitations.create(request, authorizer.accessor)
 
 
 @server("Invitation.List", DCSpecificRequest, Rule.READ, reply=Rows("Invitations", InvitationInfo))

@@ -29,6 +29,8 @@ from txconsul.state.secure import INVITATIONS_WATCH, SecureState
 TTL_DEFAULT_SECONDS = 3600
 TTL_HOURS_MAX = 8760
 USES_MAX = 100_000
+#: With less, a restart or a short outage would cost an agent its name.
+TAKE_OVER_SECONDS_MIN = 60
 #: The most invitations that can still be used.
 OPEN_MAX = 1000
 #: The most rows, with the invitations that have expired or are used up.
@@ -70,6 +72,7 @@ def invitation_info(state: SecureState, row: StoredInvitation) -> InvitationInfo
         expiration_time=pack_time(int(row.expires * 1000) * (SECOND // 1000)),
         description=row.description,
         removed_agent=row.removed_agent,
+        take_over_after=round(row.take_over_after * SECOND),
     )
 
 
@@ -130,6 +133,7 @@ class Invitations:
             role=request.role,
             datacenter=request.new_datacenter or cluster.authority.datacenter,
             replace=request.replace,
+            take_over_after=request.take_over_after / SECOND,
             uses=request.uses,
             expires=writer.now() + request.ttl / SECOND,
             description=request.description,
@@ -197,6 +201,13 @@ def _validate(request: InvitationRequest, datacenter: str) -> None:
         raise invalid_request(f"Uses must be between 1 and {USES_MAX}")
     if not SECOND <= request.ttl <= TTL_HOURS_MAX * 3600 * SECOND:
         raise invalid_request(f"TTL must be between 1s and {TTL_HOURS_MAX}h")
+    if request.take_over_after and request.role != CLIENT:
+        raise invalid_request("TakeOverAfter is only for client agents")
+    if (
+        request.take_over_after
+        and not TAKE_OVER_SECONDS_MIN <= request.take_over_after / SECOND <= TTL_HOURS_MAX * 3600
+    ):
+        raise invalid_request(f"TakeOverAfter must be between {TAKE_OVER_SECONDS_MIN}s and {TTL_HOURS_MAX}h")
     if len(request.description) > DESCRIPTION_LENGTH_MAX:
         raise invalid_request(f"Description is longer than {DESCRIPTION_LENGTH_MAX} characters")
     if len(request.addresses or ()) > ADDRESSES_MAX:

@@ -9,14 +9,20 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 
 from msgspec.structs import replace
+from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
+from txconsul.leader.catalog.member_index import node_id_of
+from txconsul.leader.secure.admission import is_being_removed
 from txconsul.leader.secure.datacenters import DatacenterAdmission
 from txconsul.leader.secure.failure_limit import FailureLimit
 from txconsul.leader.secure.invitations import has_expired
+from txconsul.leader.secure.name_takeover import NameTakeover, takeover_problem
+from txconsul.leader.secure.removal import DEREGISTER_SECONDS
 from txconsul.leader.secure.renewal import CredentialsIssuer, refuse_removed
 from txconsul.leader.secure.tokens import new_id, write_agent_tokens
 from txconsul.leader.secure.writer import SecureWriter
@@ -31,6 +37,15 @@ from txconsul.serf.messages import MemberStatus
 _NODE_ID = re.compile(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 _ROLES = {CLIENT: "a client agent", SERVER: "a server", DATACENTER: "the first server of a new datacenter"}
 _NEW_ONE = 'create another with "txconsul invite create"'
+#: Seconds for which a request waits for the removal of the agent that has its name. After that, it must be repeated.
+REMOVAL_SECONDS = DEREGISTER_SECONDS + 0.3
+
+
+class _NameNotYetFree(SetupRefused):
+    """The agent that has a name is being removed."""
+
+    def __init__(self, holder: AgentRecord) -> None:
+        super().__init__(f"the earlier agent with the node name {holder.name} is still being removed", is_final=False)
 
 
 class Redemption:
@@ -48,6 +63,7 @@ class Redemption:
         issuer: CredentialsIssuer,
         members: Callable[[], Iterable[Member]],
         datacenters: DatacenterAdmission,
+        takeover: NameTakeover,
     ) -> None:
         """
         Keep the parts that admit agents and datacenters, and begin with no failed attempts.
@@ -58,6 +74,7 @@ class Redemption:
         self._issuer = issuer
         self._members = members
         self._datacenters = datacenters
+        self._takeover = takeover
         self.failures = FailureLimit(writer.server.clock.seconds)
 
     def check_rate(self, request: SetupRequest, caller: SetupCaller) -> None:
@@ -78,7 +95,11 @@ class Redemption:
 
         @raise SetupRefused: the invitation or the caller is refused; the text has the cause.
         """
-        return await self._writer.exclusively(partial(self._redeem, request, caller))
+        work = partial(self._redeem, request, caller)
+        with suppress(_NameNotYetFree):
+            return await self._writer.exclusively(work)
+        await deferLater(self._writer.server.clock, REMOVAL_SECONDS)
+        return await self._writer.exclusively(work)
 
     def _claim_of(self, request: SetupRequest, caller: SetupCaller) -> AgentRecord | None:
         """The record that the caller got with this invitation."""
@@ -107,6 +128,7 @@ class Redemption:
             raise SetupRefused(
                 f"this agent was already admitted with the node name {agent.name} and the node ID {agent.node_id}"
             )
+        self._takeover.hear(agent)
         if not agent.is_complete:
             await self._complete(agent, caller)
         return SetupResponse(credentials=self._issuer.issue(agent, caller))
@@ -145,8 +167,11 @@ class Redemption:
 
     async def _claim(self, invitation: StoredInvitation, request: SetupRequest, caller: SetupCaller) -> AgentRecord:
         writer = self._writer
-        if problem := node_name_problem(request.node_name) or self._node_problem(request.node_name, request.node_id):
+        if problem := node_name_problem(request.node_name):
             raise SetupRefused(problem)
+        if not _NODE_ID.fullmatch(request.node_id):
+            raise SetupRefused("the node ID is not a UUID")
+        await self._require_free(request.node_name.lower(), request.node_id.lower(), invitation)
         agent = AgentRecord(
             name=request.node_name,
             node_id=request.node_id.lower(),
@@ -157,39 +182,46 @@ class Redemption:
             invitation_id=invitation.id,
             invitation_hash=invitation.hash,
             use=writer.state.used(invitation) + 1,
+            take_over_after=invitation.take_over_after if request.reports_presence else 0.0,
             created=writer.now(),
             unseen_since=writer.now(),
         )
         await writer.put(agent)
         return agent
 
-    def _node_problem(self, name: str, node_id: str) -> str:
-        """Return why a new agent cannot have this name and ID; empty if it can."""
-        if not _NODE_ID.fullmatch(node_id):
-            return "the node ID is not a UUID"
+    async def _require_free(self, name: str, node_id: str, invitation: StoredInvitation) -> None:
+        """
+        Raise an error unless a new agent can have a name and an ID, both in lower case. If the invitation may take over
+        the name, and nothing else is in the way, begin to remove the agent that has it.
+        """
         state, tables = self._writer.state, self._writer.server.store.tables
-        name, node_id = name.lower(), node_id.lower()
-        if (agent := state.agent(name)) is not None:
-            return (
-                f"the node name {agent.name} is in use by another agent: choose another with -node, or free it with"
-                f' "txconsul operator remove-agent {agent.name}"'
-            )
-        if (agent := state.agent_with_id(node_id)) is not None:
-            return f"the node ID {node_id} is in use by the agent {agent.name}"
+        holder = state.agent(name)
+        if holder is not None and is_being_removed(state, holder):
+            raise _NameNotYetFree(holder)
+        if holder is not None and (problem := takeover_problem(holder, invitation)):
+            raise SetupRefused(problem)
+        if (agent := state.agent_with_id(node_id)) is not None and agent != holder:
+            raise SetupRefused(f"the node ID {node_id} is in use by the agent {agent.name}")
         nodes = [tables.nodes.rows.get(key) for key in (name, *tables.nodes_by_id.keys(node_id))]
-        others = [(node.node, node.id) for node in nodes if node is not None]
-        others += [
-            (member.name, member.tags.get("id", ""))
+        members = [
+            member
             for member in self._members()
-            if member.status is not MemberStatus.LEFT
-            and (member.name.lower() == name or member.tags.get("id", "").lower() == node_id)
+            if member.status is not MemberStatus.LEFT and (member.name.lower() == name or node_id_of(member) == node_id)
         ]
-        for other_name, other_id in others:
-            if not state.was_removed(other_name, other_id):
-                if other_name.lower() == name:
-                    return f"the node name {other_name} is in use by an existing node: choose another with -node"
-                return f"the node ID {node_id} is in use by an existing node"
-        return ""
+        others = [(node.node, node.id) for node in nodes if node is not None]
+        for other_name, other_id in others + [(member.name, node_id_of(member)) for member in members]:
+            has_name = other_name.lower() == name
+            is_holder = has_name and holder is not None and other_id.lower() == holder.node_id
+            if not is_holder and not state.was_removed(other_name, other_id):
+                raise SetupRefused(
+                    f"the node name {other_name} is in use by an existing node: choose another with -node"
+                    if has_name
+                    else f"the node ID {node_id} is in use by an existing node"
+                )
+        if holder is not None:
+            is_alive = any(member.status is MemberStatus.ALIVE for member in members)
+            await self._takeover.remove(holder, invitation, is_alive)
+            raise _NameNotYetFree(holder)
 
     async def _complete(self, agent: AgentRecord, caller: SetupCaller) -> None:
         writer = self._writer

@@ -188,7 +188,7 @@ class AgentRemoval(StoredPhases):
         if is_being_removed(writer.state, agent):
             return agent
         if agent.role != SERVER:
-            await self._shut_out(agent)
+            await self.shut_out(agent)
         elif cluster.leaving:
             raise RemovalRefused(f"{RemovalRefused.text}: another server is still being removed. Try again after that")
         elif problem := await self._quorum_problem(agent):
@@ -262,7 +262,7 @@ class AgentRemoval(StoredPhases):
         pause, now = CHECK_SECONDS, self._clock.seconds()
         for agent in agents_being_removed(state):
             if agent.key not in self._shut_out_at:
-                return partial(self._shut_out, agent)
+                return partial(self.shut_out, agent)
             if now >= (due := self._shut_out_at[agent.key] + DEREGISTER_SECONDS):
                 return partial(self._forget_agent, agent)
             pause = min(pause, due - now)
@@ -287,7 +287,7 @@ class AgentRemoval(StoredPhases):
                 await writer.put(replace(agent, gone_since=now))
             elif self._is_long_gone(agent):
                 self._log.info("Removing an agent that has been gone for a year: node={node}", node=agent.name)
-                await self._shut_out(agent)
+                await self.shut_out(agent)
         writes = self._waits.writes(await writer.server.slices.run(self._names_of_waits()))
         await self._store_waits(writes)
         self._search_at = self._clock.seconds() + (1.0 if found or writes else SEARCH_SECONDS)
@@ -330,8 +330,8 @@ class AgentRemoval(StoredPhases):
                 return partial(self._leave_raft, server.id)
         return None
 
-    async def _shut_out(self, agent: AgentRecord) -> None:
-        """Refuse the key, and delete the tokens. Both writes are proposed together, in this order."""
+    async def shut_out(self, agent: AgentRecord) -> None:
+        """Refuse an agent's key, and delete its tokens. Both writes are proposed together, in this order."""
         writer = self._writer
         row = removed_key(agent, writer.now())
         writes = [writer.put(row), writer.delete_tokens((agent.token_accessor, agent.dns_accessor))]

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from msgspec.structs import replace
+
 from txconsul.connect.agents_authority import credentials_for, sign_agent
 from txconsul.leader.secure.failure_limit import FailureLimit
 from txconsul.leader.secure.tokens import secret_of
@@ -120,4 +122,5 @@ class CredentialsIssuer:
             cluster, agent.role, agent.name, caller.public_key, [caller.host], writer.now(), writer.entropy
         )
         primary = writer.server.primary or cluster.authority.datacenter
-        return credentials_for(cluster, agent.role, certificate, primary, token, dns_token, self._servers())
+        credentials = credentials_for(cluster, agent.role, certificate, primary, token, dns_token, self._servers())
+        return replace(credentials, take_over_after=agent.take_over_after)

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
         RotationAccess,
         ServerContext,
         StoredGossipKeys,
+        TakeoverAccess,
     )
 
 T = TypeVar("T")
@@ -57,6 +58,7 @@ class SecureWriter:
     invitations: InvitationAccess
     datacenters: DatacenterAccess
     removal: RemovalAccess
+    takeover: TakeoverAccess
     rotation: RotationAccess
     gossip_keys: StoredGossipKeys
 

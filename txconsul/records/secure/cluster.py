@@ -152,8 +152,10 @@ class AgentRecord(Record, frozen=True):
 
     @ivar use: the agent's position among the agents that joined with the same invitation, counted from 1.
     @ivar gone_since: when a leader found that the catalog has no node for this client agent; 0 if it has returned.
+    @ivar has_left: whether the agent's last report over TLS was that it leaves.
     @ivar is_complete: whether its tokens were created. They are never created again.
     @ivar other_invitations: the IDs of further invitations that the agent has presented after its admission.
+    @ivar take_over_after: the seconds of silence after which a new agent may take over the name; 0 for never.
     @ivar unseen_since: since when the leader has not found the agent in the gossip pool; 0 if the agent has appeared
         there since.
     """
@@ -161,6 +163,7 @@ class AgentRecord(Record, frozen=True):
     created: float = 0.0
     dns_accessor: str = ""
     gone_since: float = 0.0
+    has_left: bool = False
     invitation_hash: str = ""
     invitation_id: str = ""
     is_complete: bool = False
@@ -169,6 +172,7 @@ class AgentRecord(Record, frozen=True):
     node_id: str = ""
     other_invitations: tuple[str, ...] = ()
     role: str = ""
+    take_over_after: float = 0.0
     token_accessor: str = ""
     unseen_since: float = 0.0
     use: int = 0
@@ -209,6 +213,7 @@ class StoredInvitation(Record, frozen=True):
     @ivar creator: the accessor ID of the token that created it.
     @ivar removed_agent: the name of the last agent that was removed while it knew this invitation and could still use
         it.
+    @ivar take_over_after: as in the L{AgentRecord}s that it makes. Only with this it takes over names itself.
     """
 
     creator: str = ""
@@ -221,6 +226,7 @@ class StoredInvitation(Record, frozen=True):
     removed_agent: str = ""
     replace: bool = False
     role: str = ""
+    take_over_after: float = 0.0
     used: int = 0
     uses: int = 0
 

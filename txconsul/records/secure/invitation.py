@@ -127,6 +127,7 @@ class InvitationBody(Record, frozen=True):
     description: str = ""
     replace: bool = False
     role: str = ""
+    take_over_after: DurationText = 0
     ttl: DurationText = 0
     uses: int = 0
 
@@ -138,6 +139,8 @@ class InvitationRequest(WriteRequest, frozen=True):
     @ivar new_datacenter: the name of the datacenter to create, for the role C{datacenter}.
     @ivar replace: whether the new datacenter's name may be in use already.
     @ivar addresses: the addresses to put into the invitation, instead of the servers' own addresses.
+    @ivar take_over_after: unless it is 0, a new client agent takes over the name of one that such an invitation has
+        admitted, if that one has left or has been silent for so long.
     @ivar ttl: how long the invitation is valid. For both C{ttl} and C{uses}, 0 means the default.
     """
 
@@ -146,6 +149,7 @@ class InvitationRequest(WriteRequest, frozen=True):
     new_datacenter: str = ""
     replace: bool = False
     role: str = ""
+    take_over_after: DurationText = 0
     ttl: DurationText = 0
     uses: int = 0
 
@@ -173,6 +177,7 @@ class InvitationInfo(Record, frozen=True):
     invitation: Annotated[str, OMIT_JSON] = ""
     removed_agent: Annotated[str, OMIT_JSON] = ""
     role: str = ""
+    take_over_after: Annotated[DurationText, OMIT_JSON] = 0
     used: int = 0
     uses: int = 0
 

@@ -47,6 +47,13 @@ class RemovedAgent(Record, frozen=True):
     open_invitations: tuple[InvitationInfo, ...] = ()
 
 
+class PresenceRequest(WriteRequest, frozen=True):
+    """A client agent's report that it runs, or that it leaves."""
+
+    node: str = ""
+    is_leaving: bool = False
+
+
 class RotateAuthorityRequest(WriteRequest, frozen=True):
     """
     A request to give the agents of a datacenter a new root certificate.

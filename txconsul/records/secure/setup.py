@@ -45,6 +45,7 @@ class SetupRequest(RecordWithSecrets, frozen=True):
         agent's IP address.
     @ivar authority: the certificate authority of a new datacenter.
     @ivar report: the caller's report of its datacenter, for C{EXCHANGE}.
+    @ivar reports_presence: whether the agent can report that it runs. Releases up to 0.5.0 cannot.
     """
 
     authority: PublicAuthority | None = None
@@ -54,6 +55,7 @@ class SetupRequest(RecordWithSecrets, frozen=True):
     node_name: str = ""
     public_key: str = ""
     report: DatacenterReport | None = None
+    reports_presence: bool = False
     role: str = ""
     secret: str = ""
     source: str = ""
@@ -67,6 +69,7 @@ class Credentials(RecordWithSecrets, frozen=True):
 
     @ivar certificate: the agent's own certificate, without a chain.
     @ivar agent_token: empty if the server has not loaded its Raft state yet. The agent then keeps its present tokens.
+    @ivar take_over_after: as in the agent's record. Unless it is 0, the agent must report its presence.
     """
 
     agent_token: str = ""
@@ -80,6 +83,7 @@ class Credentials(RecordWithSecrets, frozen=True):
     replication_token: str = ""
     role: str = ""
     servers: tuple[ServerAddresses, ...] = ()
+    take_over_after: float = 0.0
     wan_keys: tuple[str, ...] = ()
 
 

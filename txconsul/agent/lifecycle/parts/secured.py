@@ -14,6 +14,7 @@ from txconsul.agent.lifecycle.reloading import Reloading
 from txconsul.agent.listeners.https import serves_envoys
 from txconsul.agent.reloadable import Part
 from txconsul.agent.secure.open_connections import OpenConnections
+from txconsul.agent.secure.presence import PresenceSender
 from txconsul.agent.secure.renewal import VERSION_TAG, CredentialsRenewal
 from txconsul.agent.secure.secured_agent import SecuredAgent
 from txconsul.agent.secure.server_calls import SetupCalls
@@ -68,6 +69,8 @@ class SecuredParts:
         assert isinstance(cluster.tls, SecuredTLS)
         OpenConnections(secured, cluster.tls, basic.clock, self._is_recorded).setServiceParent(basic.parent)
         cluster.join_sources.append(self.renewal.gossip_addresses)
+        self.presence = PresenceSender(secured, cluster.routing, basic.clock, basic.environment.fork_random())
+        self.presence.setServiceParent(basic.parent)
         if basic.configuration.server:
             self._add_server_parts(requests)
 
