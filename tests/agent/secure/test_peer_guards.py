@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.secure.authorities import chain_of, cluster_of, credentials_of
 from tests.leader.secure.founded import NOW, FoundedTestCase, caller, id_of, member
 from txconsul.agent.secure import operator_parts
-from txconsul.agent.secure.exchange import DatacenterExchange
+from txconsul.agent.secure.exchange import RETRY, SILENT_SECONDS, DatacenterExchange
 from txconsul.agent.secure.open_connections import OpenConnections
 from txconsul.agent.secure.server_addresses import RETRY_SECONDS, ConfirmedAddresses
 from txconsul.agent.secure.trust import NotTrusted, Trust, VerifiedPeer
@@ -237,13 +237,29 @@ class ExchangeTests(FoundedTestCase):
             self.server.primary, self.server.changes_role = primary, lambda changes=changes: changes
             self.assertEqual(bool(self.serve(self.report()).replication_token), sends)
 
+    def fail_for(self, seconds, report=None):
+        """Let each call fail for a time, or get the report of a server that does not lead."""
+        for _ in range(int(seconds)):
+            while not self.calls[-1][1].called:
+                self.respond(report) if report else self.calls[-1][1].errback(Unavailable())
+            self.clock.advance(1)
+
     def test_restoredCopy(self):
-        """A cluster that was restored from a snapshot takes the place of the known one only when that fails."""
+        """A cluster that was restored from a snapshot takes the place of one that has been silent for a while."""
         self.start(self.exchange)
-        self.assertFails(SetupRefused, "still responds", self.serve, self.report(cluster_id="copy"))
-        self.calls[-1][1].errback(Unavailable())
-        self.serve(self.report(cluster_id="copy"))
+        self.fail_for(SILENT_SECONDS + RETRY.longest)
+        with capturedLogs() as events:
+            for _ in range(2):
+                self.serve(self.report(cluster_id="copy"))
         self.assertEqual(self.writer.cluster.datacenters[0].authority.cluster_id, "copy")
+        self.assertEqual(sum("taken the place" in event["log_format"] for event in events), 1)
+
+    def test_copyDuringOutage(self):
+        """A copy for a drill stays out during short outages of the datacenter, and while that has no leader."""
+        self.start(self.exchange)
+        for seconds, report in ((SILENT_SECONDS - 1, None), (4 * SILENT_SECONDS, self.report(is_leader=False))) * 2:
+            self.fail_for(seconds, report)
+            self.assertFails(SetupRefused, "still responds", self.serve, self.report(cluster_id="copy"))
 
     def test_responses(self):
         """A response needs the report of the datacenter that was called."""

@@ -113,9 +113,9 @@ class SetupServiceTests(_AgentTestCase):
         for _ in range(BURST):
             self.assertFails(SetupRefused, "is not known", self.request, REDEEM, secret="wrong")
         self.consensus.unverified = Deferred()
-        self.assertFails(SetupRefused, "too many failed", self.request, RELAY, "s2")
+        self.assertFails(SetupRefused, "too many failed", self.request, RELAY, "s2", "wrong")
         self.set_status(is_leader=False)
-        self.assertFails(SetupRefused, "too many failed", self.request, REDEEM)
+        self.assertFails(SetupRefused, "too many failed", self.request, REDEEM, secret="wrong")
 
     def test_follower(self):
         """A follower passes a limited number of requests to a leader that is another server."""
@@ -203,6 +203,13 @@ class WANTests(_AgentTestCase):
             self.members.append(server_member("a", dc="dc2", port=40))
         )
         self.result(self.join("10.0.0.1:41"))
+
+    def test_prune(self):
+        """A server leaves the pool only if it has failed, and its datacenter no longer names it."""
+        self.wan.prune("dc2", ["failed"])
+        self.pools.wan.force_leave.assert_not_called()
+        self.wan.prune("dc2", [])
+        self.pools.wan.force_leave.assert_called_once_with("failed.dc2", prune=True)
 
     def test_firstJoin(self):
         """Only the first server of a new datacenter joins the primary before it leads."""

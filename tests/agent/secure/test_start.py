@@ -119,6 +119,17 @@ class InvitedTests(InvitedTestCase):
         agent.invitation = self.cluster.invite(role, **body)
         return agent
 
+    def test_renamedHost(self) -> None:
+        """An agent whose host has another name starts with the flag that the refusal names."""
+        self.create().start()
+        client = self.invited()
+        client.start()
+        self.assert_works(client)
+        client.kill()
+        self.assertIn(f"Start with -node {client.name} ", self.refusal(client, node_name="renamed"))
+        client.start()
+        self.assert_works(client)
+
     def test_names(self) -> None:
         """The agent takes datacenter and domain from the servers. Later it needs no invitation, and ignores one."""
         self.create(datacenters=["east"])

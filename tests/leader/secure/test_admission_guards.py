@@ -55,7 +55,7 @@ class AdmissionTests(FoundedTestCase):
         for kind in (ChangeKind.ADD_NONVOTER, ChangeKind.ADD_VOTER):
             self.identities = {"consul": RemoteError("no such method"), "other": ServerIdentity(id=id_of("s1"))}
             for name in ("c1", "new", "gone", "going"):
-                self.assertIn("was not invited as a server", self.refusal(kind, name))
+                self.assertIn("is not admitted as a server", self.refusal(kind, name))
             self.assertIn("no server of this cluster responds", self.refusal(kind, "s2"))
             self.assertIn("another server responds", self.refusal(kind, "s2", "other"))
             self.assertEqual(self.refusal(kind, "s2", "consul"), "")
@@ -67,7 +67,7 @@ class AdmissionTests(FoundedTestCase):
         self.set_group("s1", others=("s2", "gone"))
         self.assertEqual(self.refusal(ChangeKind.ADD_VOTER, "s2"), "")
         self.assertIn("no server of this cluster responds", self.refusal(ChangeKind.ADD_VOTER, "s2", "s1"))
-        self.assertIn("was removed", self.refusal(ChangeKind.ADD_VOTER, "gone"))
+        self.assertIn("is not admitted", self.refusal(ChangeKind.ADD_VOTER, "gone"))
         self.assertEqual(self.refusal(ChangeKind.DEMOTE, "gone"), "")
 
     def test_removedWhileAsked(self):
@@ -76,7 +76,7 @@ class AdmissionTests(FoundedTestCase):
         asked = Deferred.fromCoroutine(self.admission.refusal(ServerChange(ChangeKind.ADD_VOTER, id_of("s2"), "s2")))
         self.put(removed_key(record("s2"), NOW))
         response.callback(ServerIdentity(id=id_of("s2")))
-        self.assertIn("was removed", self.successResultOf(asked))
+        self.assertIn("is not admitted", self.successResultOf(asked))
 
     def test_remove(self):
         """A recorded server of the group stays while it responds and says that it is not leaving."""

@@ -102,6 +102,18 @@ class RemovalTests(FoundedTestCase):
         self.identities.update(s4=ServerIdentity(id=id_of("s4")), s5=Deferred())
         self.remove("s2")
 
+    def test_silentFirst(self):
+        """As the refusal says, a server can be removed after the one that does not respond."""
+        self.admit("s2", SERVER)
+        self.admit("s3", SERVER)
+        self.set_group("s1", "s2", "s3")
+        self.identities = {"s2": ServerIdentity(id=id_of("s2"))}
+        self.assertFails(RemovalRefused, "s3. Start them again, or remove them first", self.remove, "s2")
+        self.remove("s3")
+        self.change_cluster(leaving="")
+        self.set_group("s1", "s2")
+        self.assertEqual(self.remove("s2").name, "s2")
+
     def test_restoredNodes(self):
         """A removed agent's node is deleted again, but not another node with its name or that of a new agent."""
         self.put(*(removed_key(record(name), NOW) for name in ("back", "other", "again", "absent")))

@@ -113,12 +113,12 @@ class RedemptionTests(SecuredClusterTestCase):
         for number in range(BURST):
             self.assertRefused("not known", guesser.redeem, servers[number % 3], secret=f"guess {number}")
         for server in servers:
-            self.assertRefused("too many failed attempts", guesser.redeem, server, is_final=False)
+            self.assertRefused("too many failed attempts", guesser.redeem, server, secret="guess", is_final=False)
             self.assertRefused("too many failed attempts", admitted.redeem, server, secret="guess", is_final=False)
             self.assertEqual(admitted.redeem(server).agent_token, admitted.renew(token, server).agent_token)
         other.redeem()
         self.cluster.advance(SECONDS_PER_FAILURE)
-        guesser.redeem()
+        self.assertRefused("not known", guesser.redeem, secret="guess")
 
     def test_relay(self):
         """Only a server may name another key or address."""

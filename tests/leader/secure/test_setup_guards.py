@@ -144,12 +144,20 @@ class RedemptionTests(SetupTestCase):
         """After many wrong secrets an address must wait, unless it repeats a request that has succeeded."""
         request = SetupRequest(secret="secret")
         self.redeem()
+        self.delete(invitation())
         self.redemption.check_rate(request, caller("other"))
         for _ in range(BURST):
-            self.assertRefused("is not known", self.redeem, "other", secret="wrong")
+            self.assertRefused("is not known", self.redeem, "other")
         self.assertRefused("too many failed", self.redeem, "other")
         self.assertRefused("too many failed", self.redemption.check_rate, request, caller("other"))
         self.redemption.check_rate(request, caller("new"))
+
+    def test_sharedAddress(self):
+        """A right secret does not wait for the wrong ones of another machine behind the same NAT."""
+        for _ in range(BURST):
+            self.assertRefused("is not known", self.redeem, "other", secret="wrong")
+        self.redemption.check_rate(SetupRequest(secret="secret"), caller("new"))
+        self.assertEqual(self.redeem().credentials.role, "client")
 
     def test_takenNames(self):
         """No record, node or member that has not left may have the name or the ID, unless that agent was removed."""

@@ -38,6 +38,9 @@ IDLE_SECONDS = 60.0
 #: The least seconds between two exchanges with one datacenter. Gossip can cause them, and is not trusted.
 SPACING_SECONDS = 0.5
 RETRY = Backoff(SPACING_SECONDS, 15.0)
+#: Seconds for which no server of a datacenter must respond before a restored one takes its place. An election, a
+#: restart or a lost connection must not let a copy for a drill in.
+SILENT_SECONDS = 30.0
 #: The failure in a row that is logged. An election there, or a new key of the WAN, causes fewer.
 _LOGGED_FAILURE = 5
 
@@ -125,6 +128,11 @@ class DatacenterExchange(StateWatcher):
         changed = with_report(writer.cluster, report, writer.server.primary)
         if changed != writer.cluster:
             await writer.put(changed)
+            after = known_datacenter(changed, name)
+            if known is not None and after is not None and known.authority.cluster_id != after.authority.cluster_id:
+                _log.warn(
+                    "Servers that were restored from a snapshot have taken the place of datacenter={name}", name=name
+                )
 
     # ---- calls of this leader ----
 
@@ -151,6 +159,7 @@ class DatacenterExchange(StateWatcher):
             raise InvalidRequest(unknown_datacenter(cluster, link.name))
         request = SetupRequest(kind=EXCHANGE, report=self._report())
         report = (await self._calls().first_response(addresses, request, _expected(cluster, known))).report
+        link.silent_since, link.silent_seconds = None, 0.0
         if report is None or report.authority.datacenter != link.name:
             raise InvalidRequest(f"a server of datacenter {link.name} has not sent the report of that datacenter")
         await self._writer.exclusively(partial(self._apply, report, known.generation))
@@ -175,11 +184,16 @@ class DatacenterExchange(StateWatcher):
         known = self._verify(report.authority.datacenter, caller)
         if writer.server.status.is_leader:
             link = self._links.get(known.name)
-            if report.authority.cluster_id != known.authority.cluster_id and not (link and link.failures):
+            is_gone = link is not None and link.silent_seconds >= SILENT_SECONDS
+            if report.authority.cluster_id != known.authority.cluster_id and not is_gone:
                 if link is not None:
                     link.wake()
                 # A snapshot that is restored for a test must not take the place of a running datacenter.
-                raise SetupRefused(f"another cluster with the name {known.name} still responds", is_final=False)
+                raise SetupRefused(
+                    f"another cluster with the name {known.name} still responds, or has until just now. This one takes"
+                    f" its place when all its servers have been stopped for {SILENT_SECONDS:g} s",
+                    is_final=False,
+                )
             await writer.exclusively(partial(self._apply, report, known.generation))
             if link is not None and known_datacenter(writer.cluster, known.name) != known:
                 link.wake()
@@ -215,6 +229,8 @@ class _Link:
 
     @ivar leader: the address at which its leader has last responded.
     @ivar failures: in a row.
+    @ivar silent_since: the time of the first failure after the last report from one of its servers. C{silent_seconds}
+        is the time from then to the last failure.
     """
 
     def __init__(
@@ -223,6 +239,8 @@ class _Link:
         self.name, self.generation = known.name, known.generation
         self.leader = ""
         self.failures = 0
+        self.silent_since: float | None = None
+        self.silent_seconds = 0.0
         self._clock = clock = writer.server.clock
         self.job = Job("datacenter_exchange", clock.seconds, known.name)
         self._exchange = exchange
@@ -270,6 +288,9 @@ class _Link:
 
     def _failed(self, error: BaseException) -> None:
         self.failures += 1
+        if self.silent_since is None:
+            self.silent_since = self._clock.seconds()
+        self.silent_seconds = self._clock.seconds() - self.silent_since
         self.job.failed(error)
         if self.failures == _LOGGED_FAILURE:
             text = " ".join(str(error).split())

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from twisted.internet.defer import Deferred, succeed
+from twisted.logger import Logger
 
 from txconsul.agent.checks.programs import program_starter
 from txconsul.agent.joining.retry_join_setup import resolve_entries
@@ -25,6 +26,8 @@ from txconsul.serf.server_members import ServerParts, server_of
 
 #: The longest time for which the first leader of a datacenter waits for the WAN pool.
 FIRST_JOIN_SECONDS = 3.0
+
+_log = Logger("txconsul.leader")
 
 
 class WANMembers:
@@ -163,6 +166,7 @@ class WANMembers:
         wan = self._pools.wan
         for server in self._members(datacenter):
             if wan is not None and server.status is MemberStatus.FAILED and server.short_name not in kept:
+                _log.info("Removing a failed server that its datacenter no longer has: {name}", name=server.name)
                 leaving = wan.force_leave(wan_name_of(server.short_name, datacenter), prune=True)
                 leaving.addErrback(lambda reason: reason.trap(TxconsulError))  # the other servers reap it later
 

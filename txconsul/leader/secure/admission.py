@@ -97,7 +97,9 @@ class SecuredAdmission:
         state = secure_state(self._server.store)
         agent = state.agent_with_id(change.id)
         if agent is None or agent.role != SERVER or is_being_removed(state, agent):
-            return f"the server at {change.address} was not invited as a server, or was removed"
+            return (
+                f'the server at {change.address} is not admitted as a server: it needs "txconsul invite create -server"'
+            )
         return ""
 
     async def _removal_problem(self, change: ServerChange) -> str:
@@ -110,4 +112,4 @@ class SecuredAdmission:
             return ""
         if found.id != change.id or found.is_leaving:
             return ""
-        return f"the server at {address} still responds, whatever gossip says"
+        return f'the server at {address} still responds, whatever gossip says. To remove it, run "txconsul leave" there'

@@ -79,12 +79,15 @@ class Redemption:
 
     def check_rate(self, request: SetupRequest, caller: SetupCaller) -> None:
         """
-        Raise an error if the caller's address has presented too many wrong invitations recently. An agent that was
-        already admitted with this invitation, and repeats its request, never has to wait.
+        Raise an error if the secret is wrong, and the caller's address has presented too many wrong ones recently.
+
+        A right secret never waits, since other machines may share the address. The limit only spares the leader work:
+        a secret is too long to be guessed.
 
         @raise SetupRefused: the caller's address must wait.
         """
-        if self._claim_of(request, caller) is None:
+        is_known = self._writer.state.invitation_with_hash(hash_secret(request.secret)) is not None
+        if not is_known and self._claim_of(request, caller) is None:
             self.failures.check(caller.host)
 
     async def redeem(self, request: SetupRequest, caller: SetupCaller) -> SetupResponse:
@@ -134,9 +137,9 @@ class Redemption:
         return SetupResponse(credentials=self._issuer.issue(agent, caller))
 
     def _find(self, request: SetupRequest, caller: SetupCaller) -> StoredInvitation:
-        self.failures.check(caller.host)
         invitation = self._writer.state.invitation_with_hash(hash_secret(request.secret))
         if invitation is None:
+            self.failures.check(caller.host)
             self.failures.add(caller.host)
             raise SetupRefused(f"the invitation is not known: it was deleted, or expired long ago; {_NEW_ONE}")
         return invitation
