@@ -99,7 +99,7 @@ def datacenters(churn: Churn) -> None:
 
 def invited_clients(churn: Churn) -> None:
     """Two client agents join with one invitation. One is removed, and the other one just fails."""
-    invitation = churn.ok("PUT", "invitation", {"Role": "client", "Uses": 3})
+    invitation = churn.ok("PUT", "invitation", {"Role": "client", "Uses": 3, "TakeOverAfter": "1m"})
     removed, failing = (_start(churn, kind, invitation["Invitation"]) for kind in ("removed", "failing"))
     for agent in (removed, failing):
         _wait_for_node(churn, agent)
