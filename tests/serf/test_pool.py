@@ -100,6 +100,15 @@ class MemberTests(SerfCase):
         pool.run(5.0)
         self.assertEqual(self.events(pool, "n0", "n1"), [EventKind.JOIN, EventKind.LEAVE])
 
+    def test_pauseIsNoLeave(self) -> None:
+        """A node that others have declared dead has failed, not left. It is alive again when it continues."""
+        pool = self.pool(3)
+        pool.stalled["n1"] = []
+        pool.run(20.0)
+        pool.resume("n1")
+        pool.run(40.0)
+        self.assertEqual(self.events(pool, "n0", "n1"), [EventKind.JOIN, EventKind.FAILED, EventKind.JOIN])
+
     def test_serverLeavesAmongDead(self) -> None:
         """A server hears that another one leaves, even if all gossip goes to members that have just died."""
         for seed in range(5):

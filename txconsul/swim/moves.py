@@ -5,17 +5,21 @@ memberlist accepts it only after the member has been dead for some time, which t
 incarnation cannot show which address is newer, since it starts again with the process. So if the delegate recognizes
 the same node, both addresses get pings: the member has moved if only the other one responds. If neither does,
 the link may be down, and the check is repeated: gossip would bring the claim again only with the next push/pull.
+
+Silence is no proof: the claim may come from a copy, while the original pauses. So if the former address is claimed
+again soon and responds, it gets the name back. With memberlist it would have kept the name.
 """
 
 from __future__ import annotations
 
+from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from txconsul.swim.members import Address, SwimMember
 from txconsul.swim.messages import MemberState
-from txconsul.swim.outputs import NameConflict
+from txconsul.swim.outputs import LogLine, NameConflict
 
 if TYPE_CHECKING:
     from txconsul.swim.node import SwimNode
@@ -28,6 +32,8 @@ PINGS = 3
 #: The pause before a check is repeated, and how often it is made: together longer than between two push/pulls.
 PAUSE_SECONDS = 5.0
 ROUNDS = 10
+#: For so long after a move, the former address can get the name back.
+RETURN_SECONDS = 120.0
 
 
 class _Check(msgspec.Struct):
@@ -50,6 +56,8 @@ class MoveChecks:
         self._node = node
         self._prober = prober
         self._checks: dict[tuple[str, Address], _Check] = {}
+        #: By name: the address before a recent move, and until when it can get the name back.
+        self._former: dict[str, tuple[Address, float]] = {}
 
     def start(self, known: SwimMember, other: SwimMember, now: float) -> bool:
         """A name is claimed for another address. Return whether that is checked; otherwise it is a conflict."""
@@ -81,7 +89,16 @@ class MoveChecks:
         del self._checks[other.name, other.address]
         if known is None or not is_current or other.address not in check.responded:
             return  # the claim is outdated
-        if known.address in check.responded or known.name == node.name:
+        self._former = {name: former for name, former in self._former.items() if now < former[1]}
+        is_back = known.name in self._former and self._former[known.name][0] == other.address
+        is_conflict = known.address in check.responded or known.name == node.name
+        if is_conflict:
             node.emit(NameConflict(known, other))
-        elif known.state is not MemberState.LEFT:
+        if (is_back or not is_conflict) and known.state is not MemberState.LEFT:
+            if is_back:
+                del self._former[known.name]
+            else:
+                self._former[known.name] = known.address, now + RETURN_SECONDS
+            old, new = ip_address(known.addr), ip_address(other.addr)
+            node.emit(LogLine(f"Member has another address node={known.name} from={old} to={new}", False))
             node.membership.alive(other.alive(), now, has_moved=True)

@@ -66,6 +66,26 @@ class CopyTests(OperatedTestCase):
         )
 
     @slow
+    def test_originalPauses(self):
+        """A copy that starts while a server pauses has its place only until that server continues."""
+        cluster = self.start_open(3, 2)
+        original = self.followers()[0]
+        others = [agent for agent in cluster.agents.values() if agent is not original]
+
+        def addresses():
+            members = [member for agent in others for member in self.get(agent, "/v1/agent/members")]
+            return {member["Addr"] for member in members if member["Name"] == original.name}
+
+        original.pause(6)
+        copy = self.copy(original)
+        cluster.advance(5)
+        self.assertEqual(addresses(), {copy.address})
+        for seconds in (5, 70):
+            cluster.advance(seconds)
+            self.assertEqual(addresses(), {original.address})
+        self.assertIn(f"{original.address}:8300", self.get(self.leader(), "/v1/status/peers"))
+
+    @slow
     def test_moved(self):
         """An agent that starts again at another address is no finding, whether its old machine responds or not."""
         cluster = self.start_open(3, 2)
