@@ -1,4 +1,4 @@
-"""A leader hands over if its disk is clearly slower than the others, and stays if all are slow."""
+"""A leader hands over if its disk is full or clearly slower than the others, and stays if all are alike."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from simulation.network import Network
 from tests.consensus.host import TIMING, Host
-from txconsul.errors import LeadershipLost
+from txconsul.errors import DiskFull, LeadershipLost, NoSpaceAtOthers
 from txconsul.raft import slow_disk
 from txconsul.raft.slow_disk import AFTER_SLOW_FOLLOWERS_SECONDS, PATIENCE_SECONDS
 from txconsul.testing.clock import SimulatedClock
@@ -215,3 +215,49 @@ class FiveEvenDisksTests(EvenDisksTests):
     """The same with five servers."""
 
     ids = "abcde"
+
+
+class FullDisksTests(_GroupTestCase):
+    """Disks refuse entries, for lack of space or of file descriptors."""
+
+    def warnings(self, seconds: float) -> list[str]:
+        """Let some time pass, and return the warnings that were logged."""
+        with capturedLogs() as events:
+            self.clock.advance(seconds)
+        return [formatEvent(event) for event in events if event["log_level"] is LogLevel.warn]
+
+    def fill_all(self) -> None:
+        """Leave no space on any disk, not even for an election's entries."""
+        for host in self.hosts:
+            host.disk.full, host.disk.reserve_bytes = True, 0
+
+    def test_leader(self) -> None:
+        """A leader hands over at once when the others have stored what its disk refuses."""
+        self.first.disk.full = True
+        written = self.first.consensus.propose(b"x")
+        warnings = self.warnings(TIMING.lease / 2)
+        self.assertEqual(warnings, [f"the disk is full, transferring leadership to {self.leader().id}"])
+        self.failureResultOf(written, LeadershipLost)
+        self.assertWrites(3)
+        self.assertEqual(self.elections(), 1)
+
+    def test_all(self) -> None:
+        """No other server has space either, so the leader stays and serves reads."""
+        self.fill_all()
+        self.first.consensus.propose(b"x").addErrback(lambda failure: failure.trap(DiskFull, NoSpaceAtOthers))
+        self.assertEqual(self.warnings(10 * TIMING.election), [])
+        self.assertTrue(self.first.consensus.lease_valid())
+
+    def test_readsBlocked(self) -> None:
+        """A new leader that can neither commit its last command nor serve reads without it steps down."""
+        successor, other = self.followers
+        self.network.cut([self.first.id], [other.id])
+        self.write(0.01).addErrback(lambda failure: failure.trap(LeadershipLost))
+        self.first.crash()
+        self.fill_all()
+        while not successor.consensus.is_leader and self.clock.now < 5.0:
+            self.clock.advance(0.02)
+        self.assertFalse(successor.consensus.lease_valid())
+        (warning,) = self.warnings(4.9 * TIMING.election)
+        self.assertIn("full disks keep this leader from serving reads", warning)
+        self.assertFalse(successor.consensus.is_leader)

@@ -240,6 +240,7 @@ class RaftRunner(ConsensusStatus):
                 raft.ReadFailed: self._reads.failed,
                 raft.TransferFailed: self._transfer.failed,
                 raft.DiskStalled: self._on_disk_stalled,
+                raft.ReadsBlocked: self._on_reads_blocked,
                 raft.SendSnapshot: traffic.send,
                 raft.ReceiveSnapshot: traffic.expect,
             },
@@ -414,3 +415,8 @@ class RaftRunner(ConsensusStatus):
     def _on_disk_stalled(self, output: raft.DiskStalled) -> None:
         state = "is full" if self._durability.full else "has stalled"
         self.log.warn("the disk {state}, transferring leadership to {to}", state=state, to=output.to)
+
+    def _on_reads_blocked(self, _: raft.ReadsBlocked) -> None:
+        self.log.warn(
+            "stepping down: full disks keep this leader from serving reads, and another server may be able to"
+        )

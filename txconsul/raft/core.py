@@ -30,6 +30,7 @@ from txconsul.raft.messages import (
     Output,
     PreVoteReply,
     ReadReady,
+    ReadsBlocked,
     RequestPreVote,
     RequestVote,
     Role,
@@ -96,7 +97,9 @@ class RaftCore(Elections, Follower):
         self._now = now
         leadership = self._leadership
         if leadership is not None:
-            if now >= leadership.lost_at or self._blocks_reads(leadership, now):
+            if blocks_reads := self._blocks_reads(leadership, now):
+                self._emit(ReadsBlocked())
+            if blocks_reads or now >= leadership.lost_at:
                 self._stop_leading(now)
                 return
             if leadership.transfer is not None and now >= leadership.transfer.deadline:

@@ -325,6 +325,10 @@ class DiskStalled(msgspec.Struct, frozen=True):
     to: str
 
 
+class ReadsBlocked(msgspec.Struct, frozen=True):
+    """This leader steps down, because full disks have kept it from serving reads (L{txconsul.raft.disk_space})."""
+
+
 class SendSnapshot(msgspec.Struct, frozen=True):
     """
     The server C{to} needs entries that are no longer kept: send it the newest snapshot, with an L{InstallSnapshot} of
@@ -378,6 +382,7 @@ Output = (
     | ReadFailed
     | TransferFailed
     | DiskStalled
+    | ReadsBlocked
     | SendSnapshot
     | ReceiveSnapshot
     | ResetLog

@@ -6,9 +6,10 @@ from typing import Any
 
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
+from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
-from txconsul.agent.server.server_leave import REMOVAL_SECONDS, ServerLeave
+from txconsul.agent.server.server_leave import REMOVAL_SECONDS, TRANSFER_SECONDS, ServerLeave
 from txconsul.errors import Unavailable
 from txconsul.records.raft.log import Configuration, Server, Suffrage
 
@@ -70,6 +71,19 @@ class DepartingTests(SynchronousTestCase):
             self.hand_over(departing)
             self.assertEqual(group.asked, ["transfer", "remove a"])
             self.successResultOf(Deferred.fromCoroutine(departing.wait_for_removal()))
+
+    def test_allStop(self) -> None:
+        """If the other servers stop too, and none takes over, a leader stops after a short time, and stays a member."""
+        group = Group("a", "b", leads=True)
+        self.patch(group, "transfer_leadership", Deferred)
+        departing, clock = self.departing(group)
+        with capturedLogs() as events:
+            stopping = Deferred.fromCoroutine(departing.before_stop())
+            self.assertNoResult(stopping)
+            clock.advance(TRANSFER_SECONDS)
+        self.successResultOf(stopping)
+        self.assertEqual(group.asked, [])
+        self.assertEqual([*map(formatEvent, events)], ["Transferring leadership before this server stops"])
 
     def test_alone(self) -> None:
         """The only voter neither transfers the leadership nor removes itself."""

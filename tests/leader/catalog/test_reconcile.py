@@ -7,6 +7,7 @@ from uuid import NAMESPACE_DNS, uuid5
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, succeed
+from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.endpoints.serving import Served
@@ -195,6 +196,28 @@ class ReconcileTests(SynchronousTestCase):
         self.hear(client("c", MemberStatus.LEFT))
         self.hear(client("d", MemberStatus.FAILED), reaped=True)
         self.assertEqual([one.node for one in self.served.store.catalog.nodes()[1]], ["a"])
+
+    def test_rebuilt(self) -> None:
+        """A name that is alive with another ID replaces its node, which is logged once. Other changes do not."""
+        self.lead(client("web"))
+        with capturedLogs() as events:
+            self.assertEqual(self.changes(lambda: self.hear(replace(client("web"), addr=bytes([10, 0, 0, 7])))), 1)
+            self.assertEqual(self.changes(lambda: self.hear(client("web", id=node_id("web").upper()))), 1)
+            self.assertEqual(self.changes(lambda: self.hear(client("web", id=node_id("new")))), 2)
+            self.served.clock.advance(INTERVAL_SECONDS)
+        replacing = [line for line in map(formatEvent, events) if line.startswith("Replacing")]
+        self.assertEqual(replacing, ["Replacing node=web and ending its sessions, it has another node ID"])
+
+    def test_renamed(self) -> None:
+        """A node stays while a copy with its ID and another name runs beside it. It goes when its own name fails."""
+        self.lead(client("web"))
+        self.hear(client("copy", id=node_id("web")))
+        self.served.clock.advance(INTERVAL_SECONDS)
+        self.assertEqual((self.health("web"), self.health("copy")), ("passing", ""))
+        with capturedLogs() as events:
+            self.hear(client("web", MemberStatus.FAILED))
+        self.assertEqual((self.health("web"), self.health("copy")), ("", "passing"))
+        self.assertEqual(formatEvent(events[0]), "Deregistering node=web, its node ID is alive with another name")
 
     def test_forgottenWhileAway(self) -> None:
         """A node that was in gossip once, but is not any more, is removed; others stay."""

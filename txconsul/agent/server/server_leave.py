@@ -49,6 +49,7 @@ class ServerLeave:
         never fails.
         """
         if self._consensus.is_leader and self._has_other_voters():
+            self._log.info("Transferring leadership before this server stops")
             with suppress(TxconsulError, TimeoutError):  # the others will elect a leader without its help
                 await self._consensus.transfer_leadership().addTimeout(TRANSFER_SECONDS, self._clock)
 

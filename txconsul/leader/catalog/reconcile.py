@@ -238,7 +238,8 @@ class Reconcile(Service):
         if member is None or not self._is_ours(member, server_of(member)):
             return None
         if member.status is MemberStatus.FAILED:
-            return self._write(member_registration.writes_for_failed(store, self._members, datacenter, name))
+            writes = member_registration.writes_for_failed(store, self._members, datacenter, name)
+            return self._write(writes, "its node ID is alive with another name")
         if member.status is MemberStatus.LEFT and not self._is_own(member):  # the next leader deregisters this server
             is_reaped = self._members.get(member.name) is None
             if not is_reaped and member_registration.has_returned(store, member):
@@ -248,8 +249,13 @@ class Reconcile(Service):
             return None
         if self._is_own(member) and not self._acls_enabled:
             return self._reconcile_own()
-        registration = member_registration.gossiped_registration(store, datacenter, member)
-        return self._write(member_registration.writes_for_alive(store, self._members, registration))
+        return self._register(member_registration.gossiped_registration(store, datacenter, member))
+
+    def _register(self, request: RegisterRequest) -> Deferred[None] | None:
+        writes = member_registration.writes_for_alive(self._store, self._members, request)
+        if len(writes) > 1:
+            self._log.info("Replacing node={node} and ending its sessions, it has another node ID", node=request.node)
+        return self._write(writes)
 
     def _is_own(self, member: Member) -> bool:
         return member.name == self._own.node
@@ -258,8 +264,7 @@ class Reconcile(Service):
         return self._is_own(member) or self._admission.is_admitted(member)
 
     def _reconcile_own(self) -> Deferred[None] | None:
-        own = member_registration.gossiped_part(self._own) if self._acls_enabled else self._own
-        return self._write(member_registration.writes_for_alive(self._store, self._members, own))
+        return self._register(member_registration.gossiped_part(self._own) if self._acls_enabled else self._own)
 
     def _forget(self, name: str) -> Deferred[None] | None:
         return self._after(self._unseen.keep(name), lambda: self._deregister_forgotten(name))
@@ -341,13 +346,14 @@ class Reconcile(Service):
         """Write when an earlier change is done."""
         return write() if before is None else before.addCallback(lambda _: write())
 
-    def _write(self, requests: list[Write]) -> Deferred[None] | None:
-        return Deferred.fromCoroutine(self._write_in_order(requests)) if requests else None
+    def _write(self, requests: list[Write], reason: str = "it left the gossip pool") -> Deferred[None] | None:
+        """Carry out requests, one after the other. C{reason} is logged with a deregistration."""
+        return Deferred.fromCoroutine(self._write_in_order(requests, reason)) if requests else None
 
-    async def _write_in_order(self, requests: list[Write]) -> None:
+    async def _write_in_order(self, requests: list[Write], reason: str) -> None:
         for request in requests:
             if isinstance(request, DeregisterRequest):
-                self._log.info("Deregistering node={node}, it left the gossip pool", node=request.node)
+                self._log.info("Deregistering node={node}, {reason}", node=request.node, reason=reason)
                 await call_method(self._door.call, registration.deregister, request, ITSELF)
                 continue
             if request.node != self._own.node and request.check is not None:
