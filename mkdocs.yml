@@ -132,6 +132,7 @@ nav:
           - docs/internals/agent.md
           - docs/internals/caching.md
           - docs/internals/overload.md
+          - docs/internals/protections.md
           - docs/internals/acl.md
           - docs/internals/secure.md
           - docs/internals/secured-agents.md

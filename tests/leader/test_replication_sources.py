@@ -12,6 +12,7 @@ from tests import slow
 from tests.agent.cluster.job_statuses import statuses
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
 from tests.cli.invoking import FakeAgent, answer, invoke
+from txconsul.agent.server import leader_duties
 from txconsul.leader.cluster_identity import ClusterIdentity, SeenIdentity, UnknownIdentity, is_same_cluster
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.testing import MemoryCluster
@@ -27,6 +28,7 @@ class IdentityTests(SynchronousTestCase):
         """The most reliable fact that both identities have decides."""
         mesh = ClusterIdentity(trust_domain="t", roots=("r",), servers=("a", "b"))
         secured = mesh.updated(ClusterIdentity(acls="1"))
+        founded, assigned = (ClusterIdentity(servers=("a",), origin=origin) for origin in ("1", "assigned-1"))
         for known, seen, expected in (
             (ClusterIdentity(), secured, True),
             (secured, ClusterIdentity("1", "u", ("s",), ("c",)), True),
@@ -38,6 +40,13 @@ class IdentityTests(SynchronousTestCase):
             (mesh, ClusterIdentity("", "t", ("s",), ("b", "c")), True),
             (mesh, ClusterIdentity("", "t", ("s",), ("c",)), None),
             (ClusterIdentity(servers=("a",)), ClusterIdentity(servers=("c",)), None),
+            (founded, ClusterIdentity(servers=("c",), origin="1"), True),
+            (founded, ClusterIdentity(servers=("a",), origin="2"), False),
+            (founded.updated(mesh), mesh.updated(ClusterIdentity(origin="2")), False),
+            (founded, ClusterIdentity(servers=("c",)), None),
+            (assigned, ClusterIdentity(servers=("c",), origin="assigned-1"), True),
+            (assigned, ClusterIdentity(servers=("a",), origin="assigned-2"), True),
+            (assigned, ClusterIdentity(servers=("c",), origin="assigned-2"), None),
         ):
             self.assertIs(is_same_cluster(known, SeenIdentity(seen, {})), expected, (known, seen))
 
@@ -99,6 +108,10 @@ class SourceTestCase(LoggingTestCase):
         agent.start()
         self.cluster.until(lambda: agent.leads)
 
+    def without_origin(self):
+        """Let leaders write no origin, until the result's C{restore} is called."""
+        return self.patch(leader_duties, "origin", lambda *arguments: ())
+
     def paused(self):
         """The sources that are paused."""
         leader = self.cluster.leader("dc2")
@@ -114,7 +127,7 @@ class PauseTests(SourceTestCase):
         """With and without ACLs and a mesh, nothing changes until the primary is restored."""
         secured = {"acl": acl(enable_token_replication=True)}
         fixed = {"connect": {"ca_config": {"cluster_id": ROOT}}}
-        for configuration, same_id in (({}, True), ({**secured, **NO_MESH}, True), (NO_MESH, False), (fixed, False)):
+        for configuration, same_id in (({}, True), ({**secured, **NO_MESH}, True), (NO_MESH, True), (fixed, False)):
             self.federate(**configuration)
             snapshot, copies = ask(self.primary, "GET", "snapshot").body, self.copies()
             self.wipe(self.primary, same_id)
@@ -127,6 +140,28 @@ class PauseTests(SourceTestCase):
             self.cluster.until(lambda: self.has("kv/g/c"), 10)
             self.assertEqual((self.paused(), self.has("config/service-defaults/web")), ([], True), configuration)
             self.cluster.stop()
+
+    def test_restoredWithoutOrigin(self):
+        """The same with a primary of Consul or 0.5.0. Its snapshot also counts when this release restores it."""
+        for upgraded in (False, True):
+            older = self.without_origin()
+            self.federate(**NO_MESH)
+            snapshot = ask(self.primary, "GET", "snapshot").body
+            if upgraded:
+                older.restore()
+                self.primary.kill()
+                self.primary.start()
+                self.cluster.advance(10)
+                self.put(self.primary, "kv/g/a", "2")
+                self.cluster.advance(5)
+            self.wipe(self.primary)
+            self.cluster.until(lambda: self.paused() == ["dc1"], 60)
+            self.assertTrue(self.has("kv/g/a"))
+            self.put(self.primary, "snapshot", snapshot)
+            self.put(self.primary, "kv/g/c", "3")
+            self.cluster.until(lambda: self.has("kv/g/c"), 10)
+            self.cluster.stop()
+            older.restore()
 
     def test_confirmed(self):
         """The pause outlasts a leader, is reported, and ends with an operator's confirmation through a client agent."""
@@ -265,6 +300,23 @@ class RestoreTests(SourceTestCase):
             warnings.append(self.command("snapshot", "restore", str(file)).err.partition(". It")[0])
         self.assertEqual(warnings, ["", 'Warning: this snapshot is from datacenter "dc1", not from "dc2"'])
         self.assertEqual(len(self.lines("snapshot_datacenter='dc1' datacenter=dc2")), 1)
+
+    @slow
+    def test_serversReplaced(self):
+        """All keys change after the source has moved to a new server, also if it has no origin."""
+        for has_origin in (True, False):
+            if not has_origin:
+                self.without_origin()
+            self.federate(**NO_MESH)
+            new = self.cluster.add()
+            new.start()
+            self.cluster.advance(25)
+            self.primary.request("PUT", "/v1/agent/leave")
+            self.cluster.advance(15)
+            steps = [{"Verb": "delete", "Key": "g/a"}, {"Verb": "set", "Key": "g/b"}]
+            self.put(new, "txn", [{"KV": step} for step in steps])
+            self.cluster.until(lambda: self.has("kv/g/b") and not self.has("kv/g/a"), 20)
+            self.cluster.stop()
 
     def test_lastSuccess(self):
         """The time of the last success is known after a restart without the primary."""

@@ -17,6 +17,7 @@ class ProtectionRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     @ivar authorities: the fingerprints of the trusted CAs, by their section of the configuration.
     @ivar initial_management: a hash of the last value of that token.
     @ivar raft: empty if there never was Raft data.
+    @ivar voters: how many its group had. Releases up to 0.5.0 do not record this.
     @ivar founded_anew: the server has lost its Raft data, and has then founded a cluster.
     @ivar copied_from_group: C{migrate copy} has made the directory from that of one of several servers.
     """
@@ -26,6 +27,7 @@ class ProtectionRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     authorities: dict[str, tuple[str, ...]] = {}
     initial_management: str = ""
     raft: str = ""
+    voters: int = 0
     founded_anew: bool = False
     copied_from_group: bool = False
 

@@ -19,6 +19,9 @@ class Observer:
     def leader_changed(self, leader: str, address: str) -> None:
         """There is another leader; both arguments are empty if there is none."""
 
+    def configuration_changed(self) -> None:
+        """A change of the group is committed."""
+
     def caught_up(self) -> None:
         """
         The state has all entries that were committed at the leader's first message after the start of this server.

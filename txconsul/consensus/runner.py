@@ -313,6 +313,10 @@ class RaftRunner(ConsensusStatus):
         self._snapshot_transfer.offer(None)
         return self._snapshot_transfer.receiver(message)
 
+    def note_refused(self, sender: str, address: str) -> None:
+        """Record that the transport has refused a request of another cluster, for L{refused_leader}."""
+        self.core.refused_leader, self.core.refused_at = (sender, address), self._seconds()
+
     def unreachable(self, server: str) -> None:
         """The transport lost its connection to a server, or could not connect."""
         if self._driver is not None and not self._stopped:
@@ -408,6 +412,7 @@ class RaftRunner(ConsensusStatus):
                 for server in output.configuration.servers
             )
             self.log.info("the Raft servers are {servers}", servers=servers or "empty")
+            self._observers.notify(lambda observer: observer.configuration_changed())
 
     def _on_dropped(self, output: raft.Dropped) -> None:
         self._applier.give_up(output.after, DiskFull if self._durability.full else LeadershipLost)

@@ -32,8 +32,10 @@ class ConsensusStatus:
     @ivar core: the L{RaftCore}, once the server takes part.
     @ivar is_leader: whether this server leads, as far as it knows.
     @ivar has_bootstrapped: whether this server has created its group since its start.
+    @ivar group_id: the ID of its Raft group; empty until it has one. The owner sets it.
     """
 
+    group_id = ""
     core: RaftCore
     is_leader: bool
     has_bootstrapped: bool

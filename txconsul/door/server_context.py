@@ -56,6 +56,8 @@ if TYPE_CHECKING:
 class RaftAccess(Protocol):
     """What endpoints use of Raft; L{txconsul.consensus.Consensus} implements it."""
 
+    group_id: str
+
     @property
     def leader_id(self) -> str:
         """The leader's ID, or empty."""

@@ -1,8 +1,8 @@
 """
 Tells whether a datacenter is still the same cluster, or a new one with the same name.
 
-Consul has no ID for a cluster. So the identity consists of facts that Consul and all releases show, as far as their
-features are enabled and the token may read them.
+What counts is the origin of its data, which survives a restore on new servers. Consul and releases up to 0.5.0 have
+none. So the identity also has facts that they show, as far as their features are enabled and the token may read them.
 """
 
 from __future__ import annotations
@@ -19,12 +19,14 @@ from txconsul.door.method_registry import call_method
 from txconsul.endpoints.acl import tokens
 from txconsul.endpoints.mesh import ca
 from txconsul.endpoints.operator import cluster
-from txconsul.errors import ACLDisabled, PermissionDenied, TxconsulError
+from txconsul.errors import ACLDisabled, PermissionDenied, TxconsulError, Unavailable
 from txconsul.language.go.time import unpack_time
 from txconsul.records.acl.builtin_policies import ANONYMOUS
 from txconsul.records.acl.requests import BY_ACCESSOR, ACLTokenGetRequest
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.query import Context
+from txconsul.records.raft.status import NO_ORIGIN_YET
+from txconsul.state.origin import ASSIGNED
 
 
 class ClusterIdentity(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -35,12 +37,14 @@ class ClusterIdentity(msgspec.Struct, frozen=True, omit_defaults=True):
     @ivar trust_domain: of its mesh. The configuration may give a new cluster the same one.
     @ivar roots: the IDs of its root certificates.
     @ivar servers: the IDs in its Raft configuration.
+    @ivar origin: see L{txconsul.state.origin}.
     """
 
     acls: str = ""
     trust_domain: str = ""
     roots: tuple[str, ...] = ()
     servers: tuple[str, ...] = ()
+    origin: str = ""
 
     def updated(self, seen: ClusterIdentity) -> ClusterIdentity:
         """This identity with newer facts of the same cluster."""
@@ -62,14 +66,17 @@ async def read_identity(ask: Ask, datacenter: str, token: str, *, is_primary: bo
     """
     Read the identity of a datacenter from its leader.
 
-    @param is_primary: otherwise only the servers count, since its tokens and roots are copies of the primary's.
+    @param is_primary: otherwise only servers and origin count, since its tokens and roots are copies of the primary's.
     @raise TxconsulError: the datacenter does not respond.
     """
     request, context = DCSpecificRequest(datacenter=datacenter), Context(token=token)
 
     async def servers() -> dict[str, object]:
         configuration = await call_method(ask, cluster.raft_configuration, request, context)
-        return {"servers": tuple(sorted([server.id for server in configuration.servers or ()]))}
+        if configuration.origin == NO_ORIGIN_YET:
+            raise Unavailable(f"the first leader of datacenter {datacenter} has not written anything yet")
+        ids = sorted([server.id for server in configuration.servers or ()])
+        return {"servers": tuple(ids), "origin": configuration.origin}
 
     async def acls() -> dict[str, object]:
         anonymous = ACLTokenGetRequest(datacenter=datacenter, token_id=ANONYMOUS, token_id_type=BY_ACCESSOR)
@@ -108,6 +115,8 @@ def is_same_cluster(known: ClusterIdentity, seen: SeenIdentity) -> bool | None:
     @raise UnknownIdentity: a fact that is needed cannot be read now.
     """
     now = seen.identity
+    if known.origin and now.origin not in ("", known.origin) and not now.origin.startswith(ASSIGNED):
+        return False
     if known.acls and now.acls:
         return known.acls == now.acls
     if known.trust_domain and now.trust_domain and known.trust_domain != now.trust_domain:
@@ -117,6 +126,8 @@ def is_same_cluster(known: ClusterIdentity, seen: SeenIdentity) -> bool | None:
     for name, error in seen.errors.items():
         if getattr(known, name):
             raise UnknownIdentity(error)
+    if known.origin and known.origin == now.origin:
+        return True
     if not known.servers or not set(known.servers).isdisjoint(now.servers):
         return True
     if known.acls or (known.trust_domain and not now.trust_domain):

@@ -36,6 +36,7 @@ from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import VIRTUAL_IPV6, server_of
 from txconsul.state.catalog.virtual_ips import IPV6_SWITCH
 from txconsul.state.mesh.intentions import FORMAT, FORMAT_OF_ENTRIES
+from txconsul.state.origin import ASSIGNED, ORIGIN_KEY, is_new_state, stored_origin
 from txconsul.state.store import Store
 
 #: The features of this release. C{virtual-ips}: services of the mesh get virtual addresses, and with
@@ -103,6 +104,12 @@ class FirstWrites(Service, Generic[Request]):
         self._has_failed = True
         self._job.failed(f"{write.problem}: {reason.getErrorMessage()}", lasting=True)
         _log.emit(write.level, "{problem}: {error}", problem=write.problem, error=reason.getErrorMessage())
+
+
+def origin(store: Store, datacenter: str, new_id: Callable[[], str]) -> Iterator[FirstWrite[SystemMetadataRequest]]:
+    """Yield the write of the data's origin, if the state has none. It must come before the other writes."""
+    if not stored_origin(store):
+        yield _metadata_write(datacenter, ORIGIN_KEY, ("" if is_new_state(store) else ASSIGNED) + new_id())
 
 
 def autopilot_settings(

@@ -7,12 +7,13 @@ stored: each attempt compares again, and so notices that the source was restored
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 import msgspec
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, DeferredLock
 from twisted.logger import Logger
+from twisted.python.failure import Failure
 
 from txconsul.door.server_context import ServerContext
 from txconsul.driver import Alarm
@@ -26,6 +27,7 @@ from txconsul.leader.cluster_identity import (
     read_identity,
 )
 from txconsul.leader.replication import Replication, ReplicationPaused, ReplicationSource
+from txconsul.leader.takeover import Servers
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Gauge
 from txconsul.records.command import Command
@@ -40,8 +42,8 @@ IDENTITY_KEYS = "txconsul-source/"
 SUCCESS_KEYS = "txconsul-replicated/"
 #: While a replication works, the time of its last success is stored after so many seconds.
 STORE_SUCCESS_SECONDS = 600
-#: Seconds between two checks whether a former source can be forgotten.
-FORGET_SECONDS = 2.0
+#: Seconds between two looks at the servers in gossip.
+CHECK_SECONDS = 2.0
 
 
 def _write(server: ServerContext, key: str, value: str | None) -> Deferred[object]:
@@ -71,8 +73,9 @@ class VerifiedSource(ReplicationSource):
         self.token = ""
         self.job = Job("replication_source", server.clock.seconds, datacenter)
         self._writing = DeferredLock()
-        self._servers: tuple[str, ...] = ()
-        #: How often all servers were others than at the check before.
+        self._is_following = False
+        self._last_seen = ClusterIdentity()
+        #: How often the origin or all servers were others than at the check before.
         self._replacements = 0
         #: How often a pause has ended. A check that began before must not start it again.
         self._resumptions = 0
@@ -89,7 +92,7 @@ class VerifiedSource(ReplicationSource):
     async def before_applying(self, version: int) -> None:
         await self._verify()
         if version != self._replacements:  # it may have responded while it was empty, and was restored since
-            raise Unavailable(f"datacenter {self.datacenter} has got new servers during the query")
+            raise Unavailable(f"datacenter {self.datacenter} has got new servers or data during the query")
 
     def _known(self) -> ClusterIdentity:
         entry = self._server.store.tables.metadata.rows.get(self.key)
@@ -98,16 +101,18 @@ class VerifiedSource(ReplicationSource):
     async def _read(self) -> SeenIdentity:
         token = self._server.acl.replication_token() or self.token
         seen = await read_identity(self._server.ask, self.datacenter, token, is_primary=self._is_primary)
-        if servers := seen.identity.servers:
-            self._replacements += bool(self._servers) and set(servers).isdisjoint(self._servers)
-            self._servers = servers
+        last, now = self._last_seen, seen.identity
+        if last.servers and now.servers:
+            self._replacements += last.origin != now.origin or set(now.servers).isdisjoint(last.servers)
+        if now.servers:
+            self._last_seen = now
         return seen
 
     async def _is_known(self, seen: SeenIdentity) -> bool:
         is_same = is_same_cluster(self._known(), seen)
         if is_same is not None:
             return is_same
-        # Without ACLs and a mesh, only the data show whether new servers have the old state.
+        # Without an origin, ACLs and a mesh, only the data show whether new servers have the old state.
         for replication in self.replications:
             pending = await replication.pending_deletions()
             if pending.deleted and 2 * pending.deleted >= pending.stored:
@@ -131,6 +136,23 @@ class VerifiedSource(ReplicationSource):
             raise ReplicationPaused(self.problem)
         await self._writing.run(lambda: self._remember(self._known().updated(seen.identity)))
         self._resume()
+
+    def follow_servers(self, alive: Collection[str]) -> None:
+        """
+        Read the identity again if it has only servers, and lacks one that is alive. No query notices a new server, so
+        one after the other could be replaced until the source looks like another cluster.
+        """
+        known = self._known()
+        if known.origin or known.acls or known.roots or self.problem or self._is_following:
+            return
+        if known.servers and not set(known.servers).issuperset(alive):
+            self._is_following = True
+            Deferred.fromCoroutine(self._verify()).addBoth(self._on_followed)
+
+    def _on_followed(self, reason: Failure | None) -> None:
+        self._is_following = False
+        if reason is not None:
+            reason.trap(TxconsulError)  # the replications report the same error
 
     async def _remember(self, identity: ClusterIdentity) -> None:
         if identity != self._known():
@@ -218,12 +240,13 @@ class ReplicationSources(Service):
 
     name = "sources of replication"
 
-    def __init__(self, server: ServerContext, members: Callable[[], Iterable[Member]]) -> None:
-        """@param members: returns those of this datacenter's gossip pool."""
+    def __init__(self, server: ServerContext, members: Callable[[], Iterable[Member]], wan: Servers) -> None:
+        """@param members: returns those of this datacenter's gossip pool, and C{wan} the servers of all datacenters."""
         self._server = server
         self._members = members
+        self._wan = wan
         self._sources: dict[str, VerifiedSource] = {}
-        self._alarm = Alarm(server.clock, self._forget_former_sources)
+        self._alarm = Alarm(server.clock, self._check)
         server.metrics.gauges(self._gauges)
 
     @property
@@ -256,7 +279,7 @@ class ReplicationSources(Service):
     def startService(self) -> None:
         """Leadership was gained."""
         super().startService()
-        self._forget_former_sources()
+        self._check()
 
     def stopService(self) -> None:
         """Leadership was lost."""
@@ -269,18 +292,27 @@ class ReplicationSources(Service):
         for name, source in self._sources.items() if self.running else ():
             yield Gauge("leader.replication.paused", int(bool(source.problem)), (("source", name),))
 
-    def _forget_former_sources(self) -> None:
+    def _check(self) -> None:
+        for name, source in self._sources.items():
+            alive = [one.id for one in self._wan() if one.datacenter == name and one.status is MemberStatus.ALIVE]
+            source.follow_servers(alive)
+        if self._forget_former_sources() or self._sources:
+            self._alarm.set(self._server.clock.seconds() + CHECK_SECONDS)
+
+    def _forget_former_sources(self) -> bool:
         """
         Delete their identities, so that any cluster is accepted when one is configured again. This waits until all
         servers have the same primary, since a leader with the former setting still needs that identity.
+
+        @return: whether there were any.
         """
         server, present = self._server, {source.key for source in self._sources.values()}
         former = [key for key in server.store.tables.metadata.rows if key.startswith(IDENTITY_KEYS)]
         former = [key for key in former if key not in present]
         if not former:
-            return
+            return False
         peers = [peer for peer in map(server_of, self._members()) if peer and peer.status != MemberStatus.LEFT]
         if all(peer.primary_datacenter in ("", server.primary or server.status.datacenter) for peer in peers):
             for key in former:
                 _write(server, key, None).addErrback(lambda reason: reason.trap(TxconsulError))  # it is repeated
-        self._alarm.set(server.clock.seconds() + FORGET_SECONDS)
+        return True

@@ -85,6 +85,7 @@ class MemoryDisk:
         self.log = _Log()
         self.unsynced: list[_Change] = []
         self.snapshots: list[tuple[SnapshotMeta, bytes]] = []
+        self.raft_files: dict[str, bytes] = {}
         self.generation = 0
 
     def crash(self, rng: Random | None = None) -> None:

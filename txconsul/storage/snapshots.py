@@ -7,7 +7,7 @@ C{ID.tmp} and renamed when all of it is durable, and renamed back before it is d
 name is complete unless the disk is damaged.
 
 If the log had the snapshot's last entry, C{ID/last-entry} has a checksum of it. It shows which log the snapshot belongs
-to. A snapshot is complete without this file.
+to. C{ID/group-id} has the ID of the Raft group. A snapshot is complete without these files.
 
 Source: docs/internals/wire/raft.md, section 3.2. Directories written by Consul can be read, and Consul can read those
 written here.
@@ -38,6 +38,7 @@ from txconsul.records.raft.log import Configuration, Suffrage
 from txconsul.storage.crc64 import CheckedReader, crc64
 from txconsul.storage.disk_thread import Worker
 from txconsul.storage.file_system import DiskErrors, Files, disk_error, write_all, write_file
+from txconsul.storage.group_id import GROUP_ID_NAME, encode_group_id
 from txconsul.storage.repairs import Repair, repair_now
 
 #: As in Consul: the newest, and the previous one as a reserve.
@@ -155,6 +156,8 @@ class SnapshotSink:
         if self._last_entry:
             contents[LAST_ENTRY_NAME] = f"{self._last_entry} {meta.id}\n".encode()
         final = os.path.join(store.directory, meta.id)
+        if group_id := store.own_group_id():
+            contents[GROUP_ID_NAME] = encode_group_id(group_id)
         try:
             assert self._descriptor is not None
             files.sync(self._descriptor)
@@ -196,6 +199,7 @@ class SnapshotStore:
         files: Files | None = None,
         wall: Callable[[], float] = time.time,
         entry_checksum: Callable[[int, int], str] = lambda index, term: "",
+        own_group_id: Callable[[], str] = str,
         repair: Repair = repair_now,
     ) -> None:
         """
@@ -206,6 +210,7 @@ class SnapshotStore:
         @param kept: how many snapshots are kept.
         @param wall: the wall clock in Unix seconds, for the third part of an id.
         @param entry_checksum: returns 8 hex digits for the log's entry with an index and a term; empty if it has none.
+        @param own_group_id: returns the ID of the Raft group, or an empty string. It is called in the thread.
         @param repair: gets that removal, and the renaming of L{set_aside_damaged}.
         @raise DiskFailed: the directory cannot be read.
         """
@@ -220,6 +225,7 @@ class SnapshotStore:
         #: Ids of the damaged snapshots that wait to be renamed.
         self._unused: set[str] = set()
         self._entry_checksum = entry_checksum
+        self.own_group_id = own_group_id
         self._repair = repair
         repair(self._remove_unfinished)
 

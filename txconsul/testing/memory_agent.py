@@ -148,6 +148,7 @@ class MemoryAgent:
             kv_events=MemoryLogStore(self.events_disk) if configuration.kv_events.enabled else None,
             cache=None if self.cache_disk is None else self.cache_disk.mount(clock),
             named_files=FilesInMemory(self.files),
+            raft_files=FilesInMemory(disk.raft_files),
         )
         environment = Environment(
             random=Random(f"{self._cluster.seed} {self.name} {self.runs}"),

@@ -5,27 +5,13 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from tests import slow
-from tests.agent.cluster.secured import LoggingTestCase
+from tests.agent.cluster.forming import FormingTestCase
 from txconsul.endpoints.operator import status
 from txconsul.endpoints.operator.doctor.separate_clusters import check_separate_clusters
 from txconsul.records.operator.doctor import AgentReport, Examination, GroupMember
 from txconsul.records.raft.status import RaftStats
-from txconsul.testing import MemoryCluster
 
 NEW_ID = "0b6d3a52-6f0e-4b7a-9d55-3c1f2e8a7b10"
-
-
-class FormingTestCase(LoggingTestCase):
-    """Each test configures its servers."""
-
-    def make(self, *configurations):
-        """Start servers that have only these settings for joining and bootstrapping."""
-        self.cluster = cluster = MemoryCluster(len(configurations))
-        self.addCleanup(cluster.stop)
-        for server, keys in zip(cluster.servers, configurations, strict=True):
-            server.configuration |= {"bootstrap_expect": 0, "retry_join": [], **keys}
-            server.start()
-        return cluster.servers
 
 
 class NoClusterTests(FormingTestCase):

@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests import slow
 from tests.agent.cluster.replicas import FAST, ReplicaTestCase, counter
 from txconsul.agent.pools import tags
+from txconsul.agent.server.raft_data import group_id
 from txconsul.configuration import ConfigurationError
 from txconsul.leader import raft_membership
 from txconsul.raft import autopilot
@@ -122,7 +123,32 @@ class LostVotersTests(ReplicaTestCase):
     """A replica outlives the voters that it knows."""
 
     def test_newCluster(self) -> None:
-        """It refuses voters that start from nothing, instead of serving a mix of old and new data."""
+        """Voters that start from nothing do not add it, since it would serve a mix of old and new data."""
+        self.replace_voters(None, "separate clusters")
+
+    def test_newClusterWithoutID(self) -> None:
+        """If they have no group ID, they add it, and it refuses them."""
+        self.patch(group_id, "SINCE", (99, 0, 0))
+        self.replace_voters(False, "another, empty data directory")
+
+    @slow
+    def test_votersReplacedMeanwhile(self) -> None:
+        """It follows its own cluster, although it knows none of the servers."""
+        replica, old = self.add_replica(), self.cluster.servers[:3]
+        replica.kill()
+        new = self.cluster.add()
+        new.start()
+        self.cluster.advance(AUTOPILOT_SECONDS)
+        for voter in old:
+            voter.request("PUT", "/v1/agent/leave")
+            self.cluster.until(lambda voter=voter: not voter.is_up, 60)
+        self.assertEqual(new.ask("PUT", "/v1/kv/a", "1").status, 200)
+        replica.configuration["retry_join"] = [new.name]
+        replica.start()
+        self.cluster.advance(15.0)
+        self.assertEqual(replica.ask("GET", "/v1/kv/a?raw&stale").text, "1")
+
+    def replace_voters(self, has_vote: bool | None, advice: str) -> None:
         replica, voters = self.add_replica(), self.cluster.servers[:3]
         self.leader.ask("PUT", "/v1/kv/old", "1")
         self.cluster.advance(1.0)
@@ -135,9 +161,9 @@ class LostVotersTests(ReplicaTestCase):
             for number in range(40):
                 self.leader.ask("PUT", f"/v1/kv/new{number}", "1")
             self.cluster.advance(2 * AUTOPILOT_SECONDS)
-        self.assertIs(self.has_vote(replica), False)
+        self.assertIs(self.has_vote(replica), has_vote)
         self.assertEqual(replica.ask("GET", "/v1/kv/old?consistent").status, 500)
-        self.assertIn("start it with an empty data directory", "".join(map(formatEvent, events)))
+        self.assertIn(advice, "".join(map(formatEvent, events)))
         replica.kill()
         replica.rebuild(str(UUID(int=4)))
         replica.start()

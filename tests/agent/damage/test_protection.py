@@ -152,6 +152,23 @@ class GroupTests(DeploymentTestCase):
         self.cluster.until(lambda: not self.server.warnings, 60)
         self.assertIn("late", self.server.do("GET", "kv/?keys&stale", token=self.root))
 
+    def test_allDeletedForRestore(self):
+        """The server with C{bootstrap} founds the new cluster when all others are there, and have no data either."""
+        for server in self.cluster.servers:
+            self.edit(server, "agent", "bootstrap_expect = 3", "bootstrap = true" if server is self.server else "")
+            shutil.rmtree(server.data / "raft")
+        self.deployment.start()
+        self.client.do("PUT", "kv/a", token=self.root)
+        self.assertEqual(len(self.client.do("GET", "status/peers")), 3)
+
+    def test_othersGoneForGood(self):
+        """It founds a cluster after the step that its warning names."""
+        self.edit(self.server, "agent", "bootstrap_expect = 3", "bootstrap = true")
+        shutil.rmtree(self.server.data / "raft")
+        (self.server.data / "protection").unlink()
+        self.restart(self.server)
+        self.cluster.until(lambda: self.server.leads, 15)
+
     def test_allLost(self):
         """If all servers have lost their data, the doctor says that their cluster is new."""
         for server in self.cluster.servers:

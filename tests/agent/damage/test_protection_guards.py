@@ -23,7 +23,9 @@ from txconsul.configuration.protection_file import ALONE, IN_GROUP, ProtectionRe
 from txconsul.configuration.secured import is_set_up
 from txconsul.errors import ConfigurationError
 from txconsul.records.operator.client_problems import NEW_AUTHORITY, WEAKER_ACLS, WEAKER_GOSSIP
+from txconsul.records.raft.log import Configuration, Server
 from txconsul.records.secure.cluster import encode
+from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import EventKind, MemberEvent
 from txconsul.storage.disk_thread import Inline
 from txconsul.storage.named_files import FilesInMemory
@@ -94,18 +96,22 @@ class ProtectionTests(ConfigurationTestCase):
         self.assertTrue(EarlierStarts(server, self.stores, None).has_lost_raft_data)
 
     def test_group(self):
-        """A server counts as one of a group once another server has joined its LAN pool."""
-        file, lan = EarlierStarts(self.load(), self.stores, None).file, SimpleNamespace(name="s1")
-        consensus = Mock(configuration=SimpleNamespace(servers=["s1"]))
+        """A server counts as one of a group while another server is in its LAN pool, and has not left."""
+        file, lan, members = EarlierStarts(self.load(), self.stores, None).file, Mock(), [server_member("s1")]
+        lan.name, lan.node.members.servers = "s1", lambda: members
+        consensus = Mock(configuration=Configuration(servers=(Server(id="s1"),)))
         recorder = RaftDataRecorder(file, AgentWarnings(), consensus, lan, is_lost=False)
         joined = MemberEvent(EventKind.JOIN, server_member("s2"))
         recorder.update()
+        members.append(joined.member)
         recorder.on_event(SimpleNamespace(name="s1.dc1"), joined)
         for event in (object(), joined._replace(member=member("c1"))):
             recorder.on_event(lan, event)
         self.assertEqual((file.record.raft, file.is_deleted()), (ALONE, False))
-        recorder.on_event(lan, joined)
-        self.assertEqual(file.record.raft, IN_GROUP)
+        for status, raft in (MemberStatus.ALIVE, IN_GROUP), (MemberStatus.FAILED, IN_GROUP), (MemberStatus.LEFT, ALONE):
+            members[1] = server_member("s2", status=status)
+            recorder.on_event(lan, joined)
+            self.assertEqual(file.record.raft, raft)
         self.files.clear()
         self.assertTrue(file.is_deleted())
 

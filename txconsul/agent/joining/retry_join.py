@@ -3,9 +3,9 @@ Repeat joining until it succeeds: C{retry_join} and C{retry_join_wan}.
 
 Source: Consul's documentation of these keys.
 Departure: Consul's agents join once. If all servers leave, or are replaced while an agent is disconnected, that agent
-stays alone until it is restarted. Here it joins again, also if the servers that it knows have no leader: the others may
-have formed a group without them. In the WAN pool, Consul stops at the first server that responds, also one of its own
-datacenter. Here joining goes on until the other datacenters are found.
+stays alone until it is restarted. Here a client agent joins again, and so does a server until it has had a leader: the
+others may have formed a group without it. In the WAN pool, Consul stops at the first server that responds, also one of
+its own datacenter. Here joining goes on until the other datacenters are found.
 """
 
 from __future__ import annotations

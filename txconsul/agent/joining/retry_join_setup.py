@@ -46,6 +46,7 @@ def configured_joins(
     start: Start,
     *,
     has_leader: Callable[[], bool],
+    has_cluster: Callable[[], bool],
     exhausted: Callable[[Failure], object],
     contact: ServerContact,
     more_sources: Iterable[AddressSource],
@@ -56,6 +57,7 @@ def configured_joins(
 
     @param start: starts programs; see L{Discovery}.
     @param has_leader: whether this agent knows a leader, or cannot know.
+    @param has_cluster: whether this agent must stay away from new addresses; see L{ServerSearch}.
     @param exhausted: called when a pool could not be joined after the maximum number of attempts; see L{RetryJoin}.
     @param more_sources: for the L{ServerSearch}, in addition to C{retry_join}.
     """
@@ -83,7 +85,10 @@ def configured_joins(
             addresses = list(dict.fromkeys([*known, *addresses]))
         return pools.join(addresses)
 
-    lan_join = RetryJoin(settings, find, join_lan, is_lost, clock, exhausted, is_found=is_found)
+    def joins_again() -> bool:
+        return is_lost() and not has_cluster()
+
+    lan_join = RetryJoin(settings, find, join_lan, joins_again, clock, exhausted, is_found=is_found)
     lan_join.setServiceParent(joins)
     pools.listen(lambda pool, event: lan_join.pool_changed() if pool is pools.lan else None)
     entries = configuration.retry_join if configuration.retry_interval <= SEARCH_INTERVAL_MAX else ()
@@ -91,7 +96,9 @@ def configured_joins(
         *(entry_source(entry, configuration.serf_lan_bind.port, network, find) for entry in entries),
         *more_sources,
     ]
-    search = ServerSearch(pools, sources, lambda: contact.is_lost or not has_leader(), rng, lan_join.retry_now)
+    search = ServerSearch(
+        pools, sources, lambda: contact.is_lost or not has_leader(), has_cluster, rng, lan_join.retry_now
+    )
     search.setServiceParent(joins)
     if configuration.server:
         settings = JoinSettings(

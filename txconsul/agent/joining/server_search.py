@@ -59,17 +59,21 @@ class ServerSearch(Service):
         pools: Pools,
         sources: Sequence[AddressSource],
         has_no_leader: Callable[[], bool],
+        has_cluster: Callable[[], bool],
         rng: Random,
         joined: Callable[[], object],
     ) -> None:
         """
-        @param sources: the configured addresses. They are used only while the pool has no server.
+        @param sources: the configured addresses. They are used while the pool has no server.
         @param has_no_leader: whether to try the stored addresses although the pool has a server.
+        @param has_cluster: whether this is a server that has had a leader. The configured addresses may lead to another
+            cluster by now, so it tries only those at which it knows a server, and only while it has no leader.
         @param joined: called when a configured address was joined.
         """
         self._pools = pools
         self._sources = sources
         self._has_no_leader = has_no_leader
+        self._has_cluster = has_cluster
         self._rng = rng
         self._joined = joined
         self._alarm = Alarm(pools.lan.clock, self._search)
@@ -109,14 +113,15 @@ class ServerSearch(Service):
         self._is_scheduled = False
         if lan.core.is_leaving:
             return
-        if is_lost or failed:
+        has_left = self._has_cluster() and any(one.status is MemberStatus.LEFT for one in lan.core.members.servers())
+        if is_lost or failed or has_left:  # the leader may be lost only after its event
             self._schedule()
         if not is_lost:
             lan.forget_missing_members()
         else:
             self._join(failed)
             self._join([(host_of(addr), port) for addr, port in lan.missing_members().values()])
-        for source in self._sources if is_alone else ():
+        for source in self._sources if (self._has_no_leader() if self._has_cluster() else is_alone) else ():
             if source not in self._asking:
                 asking = self._asking[source] = in_background(self._ask(source), _log, "A search for servers failed")
                 asking.addCallback(self._on_asked, source)
@@ -127,6 +132,9 @@ class ServerSearch(Service):
     async def _ask(self, source: AddressSource) -> None:
         with suppress(TxconsulError):
             addresses = await source()
+            if self._has_cluster():
+                known = {member.address for member in self._pools.lan.core.members.servers()}
+                addresses = [(host, port) for host, port in addresses if (addr_of(host), port) in known]
             if self.running:
                 self._join(addresses, is_configured=True)
 

@@ -340,6 +340,8 @@ class Agent(ReportingMultiService):
                 has_leader=lambda: (
                     not configuration.server or self.pools.waits_as_replica or self.server.context.status.leader_known
                 ),
+                # The keys of a secured cluster keep other clusters away.
+                has_cluster=lambda: configuration.server and not configuration.is_secured and self.server.ready.called,
                 exhausted=self._basic.failed,
                 contact=self._requests.contact,
                 more_sources=self._cluster.join_sources,

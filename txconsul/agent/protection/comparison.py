@@ -42,20 +42,23 @@ class EarlierStarts:
 
     def restrict(self, configuration: AgentConfiguration) -> AgentConfiguration:
         """Return the configuration without C{bootstrap}, if the server would found a second cluster with it."""
-        record = self.file.record
+        record, path = self.file.record, os.path.join(configuration.data_dir, PROTECTION_FILE)
         if not (configuration.bootstrap and self._is_empty_server):
             return configuration
         if record.raft == IN_GROUP:
             _log.warn(
-                "bootstrap has no effect: this server has lost its Raft data, and waits for the other servers."
-                " To found a new cluster, start it with an empty data directory"
+                "bootstrap has no effect: this server has lost its Raft data, and waits for the other servers. If they"
+                " are gone for good, stop this one and delete {path}. It then founds a new cluster",
+                path=path,
             )
+            if record.voters > 1:  # if all return without data, there is no cluster that could get a rival
+                return replace(configuration, bootstrap=False, bootstrap_expect=record.voters)
         elif record.copied_from_group:
             _log.warn(
                 "bootstrap has no effect: the data directory was copied from one of several servers, so this server"
                 " waits for the others. To found a new cluster for a snapshot, stop all old servers. Then set"
                 " bootstrap_expect to the number of new servers; or stop this one, and delete {path}",
-                path=os.path.join(configuration.data_dir, PROTECTION_FILE),
+                path=path,
             )
         else:
             return configuration

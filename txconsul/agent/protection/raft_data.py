@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from txconsul.agent.doctor.warnings import AgentWarnings
 from txconsul.agent.protection.record import ProtectionFile
+from txconsul.agent.server.datacenter_members import servers_in
 from txconsul.configuration.protection_file import ALONE, IN_GROUP
 from txconsul.consensus import Consensus, Observer
 from txconsul.gossip.pool import GossipPool
 from txconsul.records.operator.client_problems import LOST_RAFT_DATA
-from txconsul.serf.outputs import Event, EventKind, MemberEvent
+from txconsul.records.raft.log import Suffrage
+from txconsul.serf.messages import MemberStatus
+from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import server_of
 
 _LOST = (
@@ -37,10 +40,12 @@ class RaftDataRecorder(Observer):
         self._consensus = consensus
         self._lan = lan
         self._is_lost = is_lost
-        self._has_met_server = False
         consensus.observe(self)
 
     def leader_changed(self, leader: str, address: str) -> None:
+        self.update()
+
+    def configuration_changed(self) -> None:
         self.update()
 
     def caught_up(self) -> None:
@@ -48,11 +53,8 @@ class RaftDataRecorder(Observer):
         self.forget_loss()
 
     def on_event(self, pool: GossipPool, event: Event) -> None:
-        """Notice another server in the LAN pool, which a leader is about to add to the group."""
-        if self._has_met_server or pool is not self._lan or not isinstance(event, MemberEvent):
-            return
-        if event.kind is EventKind.JOIN and event.member.name != pool.name and server_of(event.member) is not None:
-            self._has_met_server = True
+        """Notice that another server has joined or left the LAN pool. A leader is about to change the group."""
+        if pool is self._lan and isinstance(event, MemberEvent) and server_of(event.member) is not None:
             self.update()
 
     def forget_loss(self) -> None:
@@ -64,8 +66,11 @@ class RaftDataRecorder(Observer):
         """Record the present group, and start or end the warning."""
         file, servers = self._file, self._consensus.configuration.servers
         if servers:
+            others = [one for one in servers_in(self._lan) if one.status is not MemberStatus.LEFT]
+            has_others = len(servers) > 1 or any(one.name != self._lan.name for one in others)
             file.change(
-                raft=IN_GROUP if len(servers) > 1 or self._has_met_server else ALONE,
+                raft=IN_GROUP if has_others else ALONE,
+                voters=sum(server.suffrage == Suffrage.VOTER for server in servers),
                 founded_anew=file.record.founded_anew or (self._is_lost and self._consensus.has_bootstrapped),
             )
         if file.record.founded_anew:

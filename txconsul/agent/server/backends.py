@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -19,13 +19,16 @@ from txconsul.agent.server.raft_data.progress import ProgressFile, entry_checksu
 from txconsul.agent.server.raft_data.set_aside import set_aside
 from txconsul.configuration import AgentConfiguration
 from txconsul.configuration.sections.transports import hide_secrets
-from txconsul.errors import TxconsulError
+from txconsul.errors import DiskFull, TxconsulError
 from txconsul.interfaces import ILogStore, IMetricSink, IRaftStoreProvider, ISnapshotStore, IStableStore
 from txconsul.plugins import RAFT_BACKENDS, PluginError
 from txconsul.storage.backend import RaftStores, StoreContext
 from txconsul.storage.backend_marker import BUILT_IN, MarkerFile, MarkingLog, MarkingStableStore, refuse_other_backend
 from txconsul.storage.directory import DataDirectory, DirectoryRefused
 from txconsul.storage.disk_thread import Worker
+from txconsul.storage.file_system import DiskErrors
+from txconsul.storage.group_id import GROUP_ID_NAME, encode_group_id, read_group_id
+from txconsul.storage.named_files import FilesInDirectory
 from txconsul.storage.repairs import PostponedRepairs
 from txconsul.storage.segment_backend import BUILT_IN_NAMES, SegmentBackend
 from txconsul.storage.segments import TAIL_BYTES_MAX
@@ -165,14 +168,19 @@ class OpenBackend:
 
     def _check(self, node_id: str, stored_id: str | None) -> None:
         data = RaftData(self._directory, self.log, self.stable, self.snapshots, self._last_entry)
-        file = ProgressFile(self._directory.path)
+        file, raft = ProgressFile(self._directory.path), self._directory.raft
         if data.is_empty:
             file.delete()
+            with DiskErrors(str(raft)):
+                (raft / GROUP_ID_NAME).unlink(missing_ok=True)
             return
         progress = file.read()
         data.check(node_id, stored_id, progress)
         if data.erases_log:
-            set_aside(self._directory.raft, data.snapshot.id)
+            set_aside(raft, data.snapshot.id)
+        if data.group_id != read_group_id(raft):
+            with suppress(DiskFull):  # the leader tells it again
+                FilesInDirectory(str(raft)).write(GROUP_ID_NAME, encode_group_id(data.group_id))
         if progress.node_id not in ("", node_id):
             file.write(replace(progress, node_id=node_id))
 
@@ -205,6 +213,7 @@ class OpenBackend:
                 str(directory.snapshots),
                 self._new_worker("snapshots"),
                 entry_checksum=partial(entry_checksum, stores.log),
+                own_group_id=partial(read_group_id, directory.raft),
                 repair=self._repairs.add,
             )
             snapshots.set_aside_damaged(stores.log)

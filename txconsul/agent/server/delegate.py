@@ -26,6 +26,7 @@ from txconsul.agent.server.datacenter_members import ServersOfPool, servers_in, 
 from txconsul.agent.server.endpoint_modules import load_endpoint_modules
 from txconsul.agent.server.gauges import authority_gauges, log_age_gauge, server_gauges, state_gauges
 from txconsul.agent.server.port import OwnPort
+from txconsul.agent.server.raft_data.group_id import GroupID
 from txconsul.agent.server.read_replica import ReadReplica, RoutedLeaders
 from txconsul.agent.server.separate_clusters import SeparateClusters
 from txconsul.agent.server.server import ServerService
@@ -55,6 +56,7 @@ from txconsul.records.acl.requests import ACLReplicationStatus
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.raft.status import ServerIdentity
 from txconsul.rpc.dialer import Dialer
+from txconsul.rpc.raft.decoding import RaftHeader
 from txconsul.rpc.router import RoutableServer, Router
 from txconsul.serf.outputs import Event, EventKind, MemberEvent
 from txconsul.sized_cache import Budget
@@ -115,7 +117,7 @@ class ServerDelegate(ReportingMultiService):
             dialer,
             tls,
             check_address=lambda id, gossiped: self.server.guards.address_for_raft(id, gossiped),
-            accepts=lambda leader: not configuration.read_replica or self._replica.accepts(leader),
+            accepts=self._accepts,
             failed=failed,
             metrics=metrics,
         )
@@ -163,6 +165,17 @@ class ServerDelegate(ReportingMultiService):
                 tls.peering_curves,
             ),
         )
+        self._group_id = GroupID(
+            stores.raft_files,
+            stores.worker,
+            self.port.raft,
+            self.server.consensus,
+            self.server.store,
+            group.parts,
+            routing.forwarder,
+            network.clock,
+        )
+        self._group_id.setServiceParent(self.server.duties)
         if configuration.acl.enabled:
             usage = self.server.context.acl.usage = TokenUsage(self.server.context, routing, environment.wall_ns)
             pools.listen(usage.on_event)
@@ -224,6 +237,13 @@ class ServerDelegate(ReportingMultiService):
         self.server.setServiceParent(self)
         self.door, self.ready = self.server.door, self.server.ready
         self.context = self.door.context
+
+    def _accepts(self, sender: RaftHeader) -> bool:
+        """Return whether Raft gets a request. Unless both sides have an ID, a read replica checks its leader."""
+        if not self._group_id.accepts(sender):
+            return False
+        has_both_ids = bool(sender.group and self.server.consensus.group_id)
+        return has_both_ids or not self._configuration.read_replica or self._replica.accepts(sender.id)
 
     def _schedule_snapshots(
         self, stores: Stores, network: INetwork, environment: Environment, metrics: Metrics

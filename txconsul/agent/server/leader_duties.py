@@ -34,6 +34,7 @@ from txconsul.leader.cluster_initialization import (
     config_entries,
     feature_gates,
     features,
+    origin,
 )
 from txconsul.leader.guards import Admission
 from txconsul.leader.kv.replication import KeyReplicator
@@ -87,7 +88,7 @@ class LeaderDuties(ReportingMultiService):
         self._server = server
         store, clock, datacenter = server.store, server.clock, settings.datacenter
         self.timers = timers
-        self.sources = sources = ReplicationSources(server, group.members)
+        self.sources = sources = ReplicationSources(server, group.members, agreement.wan)
         self._acl_replication: ACLReplication | None = None
         self._replicators: list[Replicator[Any]] = []
         has_intentions = None
@@ -136,6 +137,7 @@ class LeaderDuties(ReportingMultiService):
             self.timers,
             *writers,
             Tombstones(store, door, datacenter, clock),
+            self._first_writes("origin", lambda: origin(store, datacenter, environment.new_id)),
             self._first_writes("Autopilot", lambda: autopilot_settings(store, datacenter, settings.autopilot)),
             *(
                 [self._first_writes("feature gates", lambda: feature_gates(store, settings.feature_gates))]

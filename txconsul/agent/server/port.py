@@ -36,6 +36,7 @@ from txconsul.rpc.call import INSECURE_REQUEST_BYTES_MAX, Body
 from txconsul.rpc.call_server import CallServer
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.frame_server import serve_frames
+from txconsul.rpc.raft.decoding import RaftHeader
 from txconsul.rpc.raft.transport import RaftTransport
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
 from txconsul.rpc.snapshot.server import SnapshotServer
@@ -76,7 +77,7 @@ class OwnPort(Service):
         tls: InternalTLS,
         *,
         check_address: Callable[[str, str], str],
-        accepts: Callable[[str], bool],
+        accepts: Callable[[RaftHeader], bool],
         failed: Callable[[Failure], object],
         metrics: Metrics,
     ) -> None:
@@ -86,7 +87,7 @@ class OwnPort(Service):
         @param tls: the TLS settings of this port.
         @param check_address: C{(server ID, its address in gossip) -> the address for Raft}; empty for the configured
             one.
-        @param accepts: whether Raft gets the requests of a server, by its ID.
+        @param accepts: whether Raft gets the requests of a server, by their header.
         @param failed: called if the port cannot be opened.
         """
         self._configuration = configuration

@@ -6,7 +6,8 @@ healthy. So a new replica has the tags of a client agent until all servers annou
 later, the replica stays, but does not report that it is healthy: see C{Status.RaftStats}.
 
 A replica can outlive all voters. New ones then start another log with the same indexes and terms, which Raft cannot
-tell from the old one. The replica would add that log to its old state, so it refuses their leader.
+tell from the old one. The replica would add that log to its old state. The group's ID prevents that. Without it, the
+replica refuses a leader when none of its known servers is left.
 """
 
 from __future__ import annotations
@@ -106,8 +107,8 @@ class ReadReplica(Service):
                 if leader in alive:  # otherwise gossip has only just started
                     self._warnings.warn(
                         "another cluster",
-                        "This read replica refuses the leader {leader}: no server of the replica's cluster is left."
-                        " To join the new servers, start it with an empty data directory",
+                        "This read replica refuses the leader {leader}: none of the servers that it knows is left. It"
+                        " joins if it starts with another, empty data directory. Keep the present one",
                         leader=leader,
                     )
                 return False

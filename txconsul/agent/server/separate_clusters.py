@@ -33,6 +33,8 @@ from txconsul.serf.server_members import ServerParts, server_of
 
 #: The pauses while a server does not respond, or is still reading its data.
 RETRY = Backoff(0.1, 5.0)
+#: Seconds in which the only server of a group elects itself, also with the largest C{raft_multiplier}.
+ELECTION_SECONDS = 25.0
 
 
 class SeparateClusters(Service):
@@ -81,22 +83,22 @@ class SeparateClusters(Service):
         del self._asking[name]
 
     async def _ask(self, name: str) -> None:
-        failures = 0
+        failures, began = 0, self._clock.seconds()
         while self.running and self._consensus.is_leader:
             member = self._pool.core.members.get(name)
             server = None if member is None else server_of(member)
             if member is None or server is None or server.status is not MemberStatus.ALIVE:
                 return
             try:
-                is_separate = await self._is_separate(server)
+                is_separate = await self._is_separate(server, self._clock.seconds() - began)
             except TxconsulError as error:
                 is_separate = None
                 self._log.warn(name, "Cannot add server {name} yet: {error}", name=name, error=error)
             if is_separate:
                 self._log.error(
                     name,
-                    "This server, {own}, and {name} ({address}) belong to separate clusters: each has elected a leader"
-                    " of its own, and their data cannot be merged. {way_out}",
+                    "This server, {own}, and {name} ({address}) belong to separate clusters, whose data cannot be"
+                    " merged. {way_out}",
                     own=self._pool.name,
                     name=name,
                     address=server.address,
@@ -112,18 +114,23 @@ class SeparateClusters(Service):
                 failures += 1
                 await deferLater(self._clock, RETRY.pause(failures))
 
-    async def _is_separate(self, server: ServerParts) -> bool | None:
+    async def _is_separate(self, server: ServerParts, waited: float) -> bool | None:
         """
-        Return whether a server follows a leader outside this group, or has a group that cannot have been this one. A
-        server that was removed from this group does neither.
+        Return whether a server has another group ID, follows a leader outside this group, or has a group that cannot
+        have been this one. None of this is true of a server that was removed from this group.
 
-        @return: None while it is reading its data.
+        @param waited: seconds since it was first asked.
+        @return: None if that is not known yet.
         @raise TxconsulError: it does not respond, or its leader is not certain.
         """
         ask, request = self._routing.forwarder.ask, DCSpecificRequest(datacenter=server.datacenter)
-        stats = await ask(server, status.raft_stats.name, request)
+        stats, own_id = await ask(server, status.raft_stats.name, request), self._consensus.group_id
         if stats.is_starting:
             return None
+        if own_id and stats.group_id not in ("", own_id):
+            return True
+        if stats.group_id and not own_id and waited < ELECTION_SECONDS:
+            return None  # this leader may be about to choose its ID
         if not stats.last_index:
             return False
         if leader := stats.leader_id or await ask(server, status.leader.name, request):
@@ -131,7 +138,9 @@ class SeparateClusters(Service):
         peers = {*await self._routing.peers(server)}
         if self._consensus.is_lone_founder and peers - {server.address, self._consensus.leader_address}:
             return True
-        return peers == {server.address}
+        # Older servers tell only addresses, and this one may have been another server's.
+        is_alone = stats.servers == (server.id,) if stats.servers else peers == {server.address}
+        return None if is_alone and waited < ELECTION_SECONDS else False
 
     async def _leads_other_group(self, leader: str) -> bool:
         """

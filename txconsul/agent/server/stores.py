@@ -41,6 +41,8 @@ ARCHIVES_SECONDS = 2.0
 #: Seconds that an agent waits for the end of another one in its data directory, which may have been stopped just now.
 LOCK_SECONDS = 2.0
 
+_NO_FILES = FilesInMemory(MappingProxyType({}))  # type: ignore[arg-type]  # it cannot be written
+
 _log = Logger("txconsul.storage")
 
 
@@ -62,6 +64,7 @@ class Stores(NamedTuple):
     @ivar plugins: runs what blocks for the plugin of the certificate authority, which may hang.
     @ivar cache: where a client agent stores what its services need without servers; None for nowhere.
     @ivar named_files: those of a secured agent. C{files} reads and writes them.
+    @ivar raft_files: those in C{raft/}, which belong to the log. C{worker} writes them.
     @ivar data_directory: None if Raft's data is in memory.
     """
 
@@ -84,8 +87,9 @@ class Stores(NamedTuple):
     votes: Worker = Inline()
     plugins: Worker = Inline()
     cache: CacheDirectory | None = None
-    named_files: NamedFiles = FilesInMemory(MappingProxyType({}))  # type: ignore[arg-type]  # it cannot be written
+    named_files: NamedFiles = _NO_FILES
     data_directory: Path | None = None
+    raft_files: NamedFiles = _NO_FILES
 
 
 class _Threads:
@@ -139,6 +143,7 @@ def volatile(reactor: IReactor, node_id: str, *, kv_events: bool = False, disk: 
         configuration=threads.configuration,
         audit=threads.audit,
         plugins=threads.plugins,
+        raft_files=FilesInMemory(disk.raft_files),
     )
 
 
@@ -221,6 +226,7 @@ def on_disk(
         CacheDirectory(str(directory.cache), Files(), threads.cache) if uses_cache else None,
         FilesInDirectory(path),
         data_directory=directory.path,
+        raft_files=FilesInDirectory(str(directory.raft)),
     )
 
 

@@ -50,9 +50,10 @@ from txconsul.records.operator.state_comparison import (
 )
 from txconsul.records.query import Context
 from txconsul.records.raft.log import Server, Suffrage
-from txconsul.records.raft.status import RaftConfigurationResponse, RaftServer
+from txconsul.records.raft.status import NO_ORIGIN_YET, RaftConfigurationResponse, RaftServer
 from txconsul.serf.server_members import REDUNDANCY_ZONES
 from txconsul.state.db.watches import Key, table
+from txconsul.state.origin import is_new_state, stored_origin
 from txconsul.state.schema.usage import BILLABLE, MESH
 
 if TYPE_CHECKING:
@@ -90,7 +91,8 @@ def raft_configuration(
         )
 
     return RaftConfigurationResponse(
-        servers=tuple([to_raft_server(member) for member in consensus.configuration.servers])
+        servers=tuple([to_raft_server(member) for member in consensus.configuration.servers]),
+        origin=NO_ORIGIN_YET if is_new_state(server.store) else stored_origin(server.store),
     )
 
 

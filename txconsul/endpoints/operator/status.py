@@ -69,6 +69,8 @@ def raft_stats(server: ServerContext, request: DCSpecificRequest, authorizer: Au
         last_index=int(stats["last_log_index"]),
         last_term=int(stats["last_log_term"]),
         leader_id=server.consensus.leader_id,
+        group_id=server.consensus.group_id,
+        servers=tuple([member.id for member in server.consensus.configuration.servers]),
     )
 
 

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from txconsul.records.base import OMIT_JSON, OMIT_WIRE, Record, Uint
+from txconsul.records.base import HIDE_JSON, OMIT_JSON, OMIT_WIRE, Record, Uint
+
+#: The origin of a state that is still empty.
+NO_ORIGIN_YET = "new"
 
 
 class RaftServer(Record, frozen=True):
@@ -20,10 +23,15 @@ class RaftServer(Record, frozen=True):
 
 
 class RaftConfigurationResponse(Record, frozen=True):
-    """The servers of the group, and the index of the configuration entry."""
+    """
+    The servers of the group, and the index of the configuration entry.
+
+    @ivar origin: of the data (L{txconsul.state.origin}), or L{NO_ORIGIN_YET}. Consul and 0.5.0 do not send this.
+    """
 
     servers: tuple[RaftServer, ...] = ()
     index: int = 0
+    origin: Annotated[str, HIDE_JSON, OMIT_WIRE] = ""
 
 
 class ReadIndexRequest(Record, frozen=True):
@@ -64,6 +72,7 @@ class RaftStats(Record, frozen=True):
     @ivar last_index: of the newest entry of its log, and C{last_term} its term.
     @ivar is_starting: it is still reading its data, so its log only seems to be empty. Consul does not send this.
     @ivar leader_id: of its leader, if it has one. Consul and releases up to 0.4.0 do not send this.
+    @ivar group_id: of its Raft group, and C{servers} the IDs in it. Consul and releases up to 0.5.0 send neither.
     """
 
     last_contact: str = ""
@@ -71,3 +80,5 @@ class RaftStats(Record, frozen=True):
     last_term: Uint = 0
     is_starting: Annotated[bool, OMIT_JSON, OMIT_WIRE] = False
     leader_id: Annotated[str, OMIT_JSON, OMIT_WIRE] = ""
+    group_id: Annotated[str, OMIT_JSON, OMIT_WIRE] = ""
+    servers: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()

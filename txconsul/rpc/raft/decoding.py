@@ -11,9 +11,10 @@ L{txconsul.rpc.raft.encoding} encodes them. Each message has a L{RaftHeader} tha
 L{txconsul.raft.messages} class marks as "not on the wire" are not transmitted; in a response, they are taken from the
 request.
 
-Three fields are additions, which Go servers ignore. The C{Term} of a TimeoutNow lets a server that was paused recognize
+Four fields are additions, which Go servers ignore. The C{Term} of a TimeoutNow lets a server that was paused recognize
 an old one. The C{Committed} of an AppendEntries is the leader's commit index; it is sent only to a follower that lacks
 committed entries. C{NoSpace} in a response means that the follower refuses entries because its disk is full.
+C{Group} in a request is the ID of the sender's Raft group.
 
 Source: docs/internals/wire/raft.md, section 1.
 """
@@ -87,11 +88,13 @@ class RaftHeader(NamedTuple):
     @ivar id: its server id; empty if the server is older than protocol 3.
     @ivar address: its advertised RPC address, C{host:port}.
     @ivar version: of hashicorp/raft's protocol.
+    @ivar group: the ID of its Raft group; empty if it has none, and in responses.
     """
 
     id: str = ""
     address: str = ""
     version: int = PROTOCOL_VERSION
+    group: str = ""
 
 
 #: The empty header that hashicorp/raft sends in responses to snapshots and TimeoutNow.
@@ -201,7 +204,8 @@ def _string_field(body: dict[bytes, object], key: bytes) -> str:
 
 
 def _read_header(body: dict[bytes, object]) -> RaftHeader:
-    return RaftHeader(_string_field(body, b"ID"), _string_field(body, b"Addr"), _int(body, b"ProtocolVersion"))
+    id, address, version = _string_field(body, b"ID"), _string_field(body, b"Addr"), _int(body, b"ProtocolVersion")
+    return RaftHeader(id, address, version, _string_field(body, b"Group"))
 
 
 _read_entry: Callable[[object], Entry] = gomsgpack.from_wire(Entry)

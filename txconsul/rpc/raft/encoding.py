@@ -44,6 +44,7 @@ def _header(header: RaftHeader) -> Mapping[str, bytes]:
         "Addr": gomsgpack.pack(header.address or None),
         "ID": gomsgpack.pack(header.id or None),
         "ProtocolVersion": _encode_signed(header.version),
+        **({"Group": gomsgpack.pack(header.group)} if header.group else {}),
     }
 
 
@@ -51,12 +52,19 @@ class RequestEncoder:
     """Encodes the requests of one server. Entries for several followers are encoded once."""
 
     def __init__(self, header: RaftHeader) -> None:
+        self._batches: list[tuple[Entry, Entry, bytes]] = []
+        self.set_header(header)
+
+    def set_header(self, header: RaftHeader) -> None:
+        """Use this header for all later requests."""
         self._header = _header(header)
         pack = gomsgpack.pack
+        # The kind of an append and the size of its map, without and with the key Committed.
+        self._starts = [bytes([RaftRequestKind.APPEND_ENTRIES, 0x80 | len(self._header) + more]) for more in (6, 7)]
+        group = pack("Group") + self._header["Group"] if header.group else b""
         self._before = pack("Addr") + self._header["Addr"]
-        self._after = pack("ID") + self._header["ID"] + pack("Leader")
+        self._after = group + pack("ID") + self._header["ID"] + pack("Leader")
         self._middle = pack("ProtocolVersion") + self._header["ProtocolVersion"] + pack("Term")
-        self._batches: list[tuple[Entry, Entry, bytes]] = []
 
     def encode(self, message: Message) -> bytes:
         """
@@ -115,7 +123,7 @@ class RequestEncoder:
         pack = gomsgpack.pack
         return b"".join(
             (
-                b"\x00\x8a" if message.committed else b"\x00\x89",
+                self._starts[message.committed != 0],
                 self._before,
                 _COMMITTED + pack(message.committed) if message.committed else b"",
                 _ENTRIES,

@@ -185,8 +185,8 @@ class RaftResponder(TimeoutMixin, Protocol):
             )
         elif sender == self._raft.id:
             raise BadRaft("a request from this server itself")
-        elif not self._raft.accepts(sender):
-            self.abort()
+        elif not self._raft.accepts(header):
+            self._set_response(slot, encode_error(OTHER_CLUSTER))
         elif isinstance(message, TimeoutNow):
             self._set_response(slot, encode_reply(message, NOBODY))
             consensus.receive(sender, message)

@@ -81,7 +81,7 @@ class RaftTransport:
     @ivar id: the server's id.
     @ivar header: identifies this server in each message.
     @ivar consensus: gets the received messages. Incoming connections are refused before it is set.
-    @ivar accepts: whether the requests of a server, by its ID, are passed to C{consensus}.
+    @ivar accepts: whether the requests of a server, by their header, are passed to C{consensus}.
     @ivar factory: of the protocol for incoming Raft connections, after the first byte.
     @ivar responders: the incoming connections.
     @ivar held: the size of their incomplete requests.
@@ -99,7 +99,7 @@ class RaftTransport:
         *,
         dial: Dial,
         clock: IReactorTime,
-        accepts: Callable[[str], bool],
+        accepts: Callable[[RaftHeader], bool],
         heartbeat_timeout: float = Timing().heartbeat,
         locate: Callable[[str], str] = lambda id: "",
         metrics: Metrics | None = None,
@@ -138,6 +138,10 @@ class RaftTransport:
         self._expected: dict[int, tuple[RaftResponder, ResponseSlot]] = {}
         self._last_number = 0
         self._closed = False
+
+    def set_group(self, id: str) -> None:
+        """Send the ID of this server's Raft group with all later requests."""
+        self._encoder.set_header(self.header._replace(group=id))
 
     def close(self) -> None:
         """Close all connections, and open no more."""

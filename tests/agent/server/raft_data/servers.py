@@ -25,6 +25,7 @@ from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration, EntryType, Server
 from txconsul.storage.directory import DataDirectory, load_node_id, store_node_id
 from txconsul.storage.disk_thread import Inline
+from txconsul.storage.group_id import encode_group_id
 from txconsul.storage.segment_backend import SegmentBackend
 from txconsul.testing.clock import SimulatedClock
 
@@ -76,7 +77,7 @@ def snapshots(path: Path) -> list[Path]:
 
 def like_former_release(path: Path) -> None:
     """Delete the files that 0.3.0 does not write."""
-    for one in [*path.glob("raft-progress"), *path.glob("raft/snapshots/*/last-entry")]:
+    for one in [*path.glob("raft-progress"), *path.glob("raft/snapshots/*/last-entry"), *path.rglob("group-id")]:
         one.unlink()
 
 
@@ -87,13 +88,15 @@ class Group:
     @ivar words: the acknowledged writes.
     """
 
-    def __init__(self, root: Path, size: int, backend: Backend, *, ids_of: str = "") -> None:
+    def __init__(self, root: Path, size: int, backend: Backend, *, ids_of: str = "", has_id: bool = False) -> None:
         """
         Make a group of servers with their data below a folder.
 
         @param root: its name is in each word, and decides the IDs unless C{ids_of} is the name of another one.
+        @param has_id: whether the group has an ID, as it has unless a server is of 0.5.0 or older.
         """
         self.root, self.backend = root, backend
+        self.group_id = f"id-of-{root.name}" if has_id else ""
         self.ids = [str(UUID(int=Random(f"{ids_of or root.name} {n}").getrandbits(128))) for n in range(size)]
         self.paths = [root / str(n) for n in range(size)]
         self.words: list[bytes] = []
@@ -124,6 +127,9 @@ class Group:
                 timing=TIMING,
                 policy=SnapshotPolicy(trailing=8),
             )
+            if self.group_id:
+                server.group_id = self.group_id
+                (path / "raft/group-id").write_bytes(encode_group_id(self.group_id))
             self.servers.append(server)
             recorders.append(ProgressRecorder(path, server, stores.log, AgentWarnings(), self.clock, Inline()))
             recorders[-1].startService()

@@ -31,8 +31,8 @@ NEW_ID = "5b1f6c0e-7d52-4a3b-9c41-0e8f2a6d7b90"
 
 
 class GroupTestCase(SynchronousTestCase):
-    def group(self, name: str = "own", size: int = 1, backend: Backend = ONE_SEGMENT, ids_of: str = "") -> Group:
-        return Group(Path(self.mktemp()).absolute() / name, size, backend, ids_of=ids_of)
+    def group(self, name: str = "own", size: int = 1, backend: Backend = ONE_SEGMENT, **options) -> Group:
+        return Group(Path(self.mktemp()).absolute() / name, size, backend, **options)
 
     def add_snapshot(self, source: Path, path: Path) -> Path:
         newest = snapshots(source)[0]
@@ -257,9 +257,21 @@ class IntendedChangesTests(GroupTestCase):
             self.assertEqual(start(path, MANY_SEGMENTS), (group.words, True))
 
     def test_withoutRaftData(self) -> None:
-        """A server that begins anew is not compared with its former data."""
-        group = self.group()
+        """A server that begins anew is not compared with its former data, and does not keep its group's ID."""
+        group = self.group(has_id=True)
         group.run(3)
-        shutil.rmtree(group.paths[0] / "raft")
-        start(group.paths[0], ONE_SEGMENT)
-        self.assertFalse((group.paths[0] / "raft-progress").exists())
+        path = group.paths[0]
+        for file in [*path.glob("raft/*.log"), path / "raft/vote", path / "raft/newest"]:
+            file.unlink()
+        start(path, ONE_SEGMENT)
+        self.assertEqual([*path.glob("raft-progress"), *path.glob("raft/group-id")], [])
+
+    def test_groupIDFromSnapshot(self) -> None:
+        """A damaged file is written again, so that the server takes no other ID than its snapshot has."""
+        group = self.group(has_id=True)
+        group.run(3, snapshot_after=2)
+        file = group.paths[0] / "raft/group-id"
+        content = file.read_bytes()
+        file.write_bytes(content.replace(b"own", b"two"))
+        self.assertEqual(start(group.paths[0], ONE_SEGMENT), (group.words, True))
+        self.assertEqual(file.read_bytes(), content)

@@ -20,7 +20,6 @@ from tests.agent.server.raft_data.servers import (
     snapshots,
     start,
 )
-from txconsul.agent.server.backends import Backend
 from txconsul.errors import TxconsulError
 
 #: The other clusters: how often they have run, which is about their term, and how many writes each run had.
@@ -79,21 +78,21 @@ def damages(own: Path, sources: dict[str, Path]) -> Iterator[tuple[str, Callable
 
 @slow
 class DamageTests(SynchronousTestCase):
-    def wrong_results(self, size: int, backend: Backend, *, has_snapshots=True, former=False, killed=False) -> set[str]:
+    def wrong_results(self, size, backend, *, has_snapshots=True, former=False, killed=False, has_id=False) -> set[str]:
         """
         Return the damages after which a server would run with other data than it has acknowledged.
 
         In a directory of 0.3.0, the warning that it is outside of its group is enough.
         """
         root = Path(self.mktemp()).absolute()
-        own = Group(root / "own", size, backend)
+        own = Group(root / "own", size, backend, has_id=has_id)
         own.run(16, snapshot_after=12 * has_snapshots)
         sources = {"older": own.copy("older")}
         own.run(16, snapshot_after=10 * has_snapshots, killed=killed)
         if size > 1:
             sources["peer"] = own.paths[1]
         for name, (runs, writes) in OTHERS.items():
-            other = Group(root / name, size, backend)
+            other = Group(root / name, size, backend, has_id=has_id, ids_of="own" * has_id)
             for _ in range(runs):
                 other.run(writes, snapshot_after=writes * 5 // 8)
             sources[name] = other.paths[0]
@@ -124,6 +123,10 @@ class DamageTests(SynchronousTestCase):
 
     def test_oneOfThree(self) -> None:
         self.assertEqual(self.wrong_results(3, ONE_SEGMENT), set())
+
+    def test_groupIDs(self) -> None:
+        """They also tell clusters apart whose servers have the same IDs."""
+        self.assertEqual(self.wrong_results(3, ONE_SEGMENT, has_id=True), set())
 
     def test_plugin(self) -> None:
         self.assertEqual(self.wrong_results(1, PLUGIN), set())

@@ -1,8 +1,9 @@
 """
 Checks before a start that log, vote, snapshots and C{node-id} belong together. This only reads.
 
-Indexes and terms prove nothing, because all clusters count from 1. The evidence is in the IDs of the servers, in the
-checksum of a snapshot's last entry, and in C{raft-progress}. Directories of 0.3.0 have only the IDs.
+Indexes and terms prove nothing, because all clusters count from 1. The evidence is in the group's ID, in the
+checksum of a snapshot's last entry, and in C{raft-progress}. Files without the group's ID are compared by the IDs of
+their servers.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from txconsul.raft.log import RaftLog, continues_snapshot
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration
 from txconsul.storage.directory import DataDirectory
+from txconsul.storage.group_id import read_group_id
 
 
 class RaftData:
@@ -30,6 +32,7 @@ class RaftData:
     @ivar snapshot: the newest one; index 0 if there is none.
     @ivar is_empty: whether nothing is stored.
     @ivar erases_log: whether the start replaces the log with the snapshot.
+    @ivar group_id: that of C{raft/}, or else that of the snapshot; empty if neither has one.
     """
 
     def __init__(
@@ -51,6 +54,9 @@ class RaftData:
         metas: list[SnapshotMeta] = [*snapshots.list()] or [SnapshotMeta()]
         self.snapshot, self._older_snapshots = metas[0], metas[1:]
         self._last_entry = last_entry(self.snapshot.id) if self.snapshot.index else ""
+        self._snapshots_id = read_group_id(directory.snapshots / self.snapshot.id) if self.snapshot.index else ""
+        self._folders_id = read_group_id(directory.raft)
+        self.group_id = self._folders_id or self._snapshots_id
         self._peers = PeersFile(directory.raft)
         self._has_peers_file = self._peers.path.exists()
         self._progress_path = ProgressFile(directory.path).path
@@ -72,14 +78,24 @@ class RaftData:
                 f" Raft data is that of {progress.node_id}. One of the two files is from another server. Write the"
                 f" right ID into node-id; or, if {node_id} is right, delete only {self._progress_path}"
             )
+        self._check_group_ids(progress)
         self._check_no_gap()
         if self.snapshot.index:
             self._check_snapshot_against_log(node_id)
-        self._check_group(node_id, progress)
+        if not (progress.group_id and (self._snapshots_id if self.snapshot.index else self._folders_id)):
+            self._check_servers(node_id, progress)
         self._check_term(progress)
         self._check_applied_entry(progress)
         if self._has_peers_file:
             self._check_peers_file(node_id)
+
+    def _check_group_ids(self, progress: RaftProgress) -> None:
+        if self._snapshots_id not in ("", self.group_id):
+            raise self._foreign_snapshot(f"it is of the Raft group {self._snapshots_id}, and raft/ of {self.group_id}")
+        if self.group_id and progress.group_id not in ("", self.group_id):
+            raise self._other_than_before(
+                f"the data is from another cluster, the Raft group {self.group_id}", f"the group {progress.group_id}"
+            )
 
     def _check_no_gap(self) -> None:
         try:
@@ -96,7 +112,8 @@ class RaftData:
         # A recovery writes a snapshot with any group, then erases the log, and then deletes its file.
         is_recovering = self._has_peers_file and bool(in_log) and snapshot.index == log.last
         group = _ids(snapshot.configuration)
-        high = 0 if is_compared or is_recovering or self._may_have_strangers(node_id) else log.last
+        is_known = is_compared or bool(self._snapshots_id and self._folders_id)
+        high = 0 if is_known or is_recovering or self._may_have_strangers(node_id) else log.last
         if others := _strangers(group, _groups_in(log, 1, high)):
             raise self._foreign_snapshot(f"its servers are {_names(group)}, and those of the log {_names(others)}")
         if is_compared and in_log != self._last_entry:
@@ -119,7 +136,7 @@ class RaftData:
         older = [_ids(meta.configuration) for meta in self._older_snapshots]
         return {*older, *_groups_in(self._log, 1, self._log.last)}
 
-    def _check_group(self, node_id: str, progress: RaftProgress) -> None:
+    def _check_servers(self, node_id: str, progress: RaftProgress) -> None:
         """
         Refuse Raft data that has no server which this one has known before.
 

@@ -29,13 +29,14 @@ class RaftProgress(msgspec.Struct, frozen=True, kw_only=True):
     """
     The content of the file. With the defaults, it demands nothing.
 
-    @ivar group: the IDs of the servers in the Raft group.
+    @ivar group: the IDs of the servers in the Raft group, and C{group_id} the ID of the group itself.
     @ivar term: a stored term, with its C{vote}.
     @ivar entry_index: an applied entry, with C{entry_term} and its L{entry_checksum}.
     """
 
     node_id: str = ""
     group: tuple[str, ...] = ()
+    group_id: str = ""
     term: int = 0
     vote: str = ""
     entry_index: int = 0

@@ -100,6 +100,7 @@ class ProgressRecorder(PeriodicService, Observer):
         return RaftProgress(
             node_id=consensus.id,
             group=tuple(server.id for server in consensus.core.configuration_at(index)[1].servers),
+            group_id=consensus.group_id,
             term=stored_term,
             vote=vote,
             entry_index=index,

@@ -1,0 +1,162 @@
+"""The ID of a Raft group keeps other clusters out, and never its own servers."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from tests import slow
+from tests.agent.cluster.forming import FormingTestCase
+from txconsul.agent.server import leader_duties
+from txconsul.agent.server.raft_data import group_id
+from txconsul.endpoints.operator import status
+from txconsul.records.raft.status import RaftStats
+
+
+def group(size, first):
+    """Return the settings of some servers that form a cluster, the first of which has this number."""
+    return [{"bootstrap_expect": size, "retry_join": [f"server{first}"]}] * size
+
+
+def id_of(server):
+    return server.agent.server.consensus.group_id
+
+
+def names(server):
+    return sorted(one["Node"] for one in server.ask("GET", "/v1/operator/raft/configuration").json()["Servers"])
+
+
+class TwoClustersTestCase(FormingTestCase):
+    """There are an old cluster of three servers and a new one of two."""
+
+    def setUp(self):
+        super().setUp()
+        servers = self.make(*group(3, 1), *group(2, 4))
+        self.old, self.new = servers[:3], servers[3:]
+        self.cluster.advance(15)
+        for servers, colour in ((self.old, "blue"), (self.new, "green")):
+            self.assertEqual(servers[0].ask("PUT", "/v1/kv/colour", colour).status, 200)
+        self.cluster.advance(1)
+
+    def leader_of(self, servers):
+        self.cluster.until(lambda: any(server.leads for server in servers), 60)
+        return next(server for server in servers if server.leads)
+
+    def colour(self, server):
+        return server.ask("GET", "/v1/kv/colour?raw&stale").text
+
+
+@slow
+class OtherClusterTests(TwoClustersTestCase):
+    def test_nameLeadsElsewhere(self):
+        """The last old server does not join the cluster to which its C{retry_join} now leads."""
+        for server in self.old[:2]:
+            server.kill()
+        self.patch(self.cluster.wire, "addresses_of", lambda name: [self.new[0].address])
+        self.cluster.advance(90)
+        self.assertEqual(len(self.new[1].ask("GET", "/v1/agent/members").json()), 2)
+
+    def test_notAdded(self):
+        """A server without a leader looks like one that was removed. The ID shows that it is not."""
+        for server in self.old[:2]:
+            server.kill()
+        self.cluster.advance(20)
+        self.old[2].ask("PUT", "/v1/agent/join/server4")
+        self.cluster.advance(30)
+        self.assertEqual(names(self.new[0]), ["server4", "server5"])
+        self.assertTrue(self.lines("and server3 (10.0.0.3:8300) belong to separate clusters"))
+
+    def test_addressReused(self):
+        """A leader of a later term sends to the former address of its follower. The server there stays as it is."""
+        for _ in range(3):
+            self.leader_of(self.old).ask("POST", "/v1/operator/raft/transfer-leader")
+            self.cluster.advance(3)
+        leader, stranger = self.leader_of(self.old), self.new[0].agent.server.consensus
+        term = stranger.term
+        self.assertGreater(leader.agent.server.consensus.term, term)
+        leader.agent.server.consensus.add_nonvoter("gone", f"{self.new[0].address}:8300")
+        self.cluster.advance(6)
+        self.assertEqual((stranger.term, self.colour(self.new[0])), (term, "green"))
+        self.assertEqual(len(self.lines("Refusing the Raft requests")), 1)
+        self.assertNotIn("foreign-leader", self.new[0].ask("GET", "/v1/txconsul/diagnosis").text)
+
+
+@slow
+class OwnClusterTests(TwoClustersTestCase):
+    """A follower of the old cluster is off while the new cluster's snapshot is restored there."""
+
+    def restore_without_follower(self):
+        self.id, leader = id_of(self.old[0]), self.leader_of(self.old)
+        self.assertNotIn(self.id, ("", id_of(self.new[0])))
+        self.off, self.on = (server for server in self.old if server is not leader)
+        self.off.kill()
+        self.assertEqual(leader.ask("PUT", "/v1/snapshot", self.new[0].ask("GET", "/v1/snapshot").body).status, 200)
+        self.cluster.advance(30)
+        return leader
+
+    def assertReturns(self):
+        self.off.configuration["retry_join"] = [server.name for server in self.old]
+        self.off.start()
+        self.cluster.advance(30)
+        self.assertEqual({(id_of(server), self.colour(server)) for server in self.old}, {(self.id, "green")})
+
+    def test_restore(self):
+        """The group keeps its ID."""
+        self.restore_without_follower()
+        self.assertReturns()
+
+    def test_leaderWithoutID(self):
+        """A server that an older leader has added has none. When it leads, it takes the ID of the others."""
+        leader = self.restore_without_follower()
+        for server, id in ((leader, ""), (self.on, self.id)):
+            server.agent.server.consensus.group_id = id
+        leader.agent.server.duties.restart()
+        self.cluster.advance(5)
+        self.assertReturns()
+
+
+class ChoosingTests(FormingTestCase):
+    def test_upgrade(self):
+        """A cluster of 0.5.0 gets one ID when all its servers are upgraded, and keeps it after a downgrade."""
+        older = [self.patch(group_id, "SINCE", (99, 0, 0)), self.patch(leader_duties, "origin", lambda *_: ())]
+        servers = self.make(*group(3, 1))
+        self.cluster.advance(15)
+        servers[0].ask("GET", "/v1/snapshot")
+        older[1].restore()
+        self.cluster.leader().ask("POST", "/v1/operator/raft/transfer-leader")
+        self.cluster.advance(15)
+        self.assertEqual({*map(id_of, servers)}, {""})
+        older[0].restore()
+        self.cluster.advance(10)
+        (id,) = {*map(id_of, servers)}
+        self.assertEqual(len(id), 36)
+        older[0].patch()
+        for server in servers:
+            server.kill()
+            server.start()
+        self.assertEqual({*map(id_of, servers)}, {id})
+
+
+@slow
+class FormerAddressTests(FormingTestCase):
+    """A server has left a group of two. It returns at the address that the other one had, the only one in its log."""
+
+    def assertTakenBack(self, seconds):
+        first, second = self.make(*group(2, 1))
+        self.cluster.advance(15)
+        second.request("PUT", "/v1/agent/leave")
+        self.cluster.until(lambda: not second.is_up, 60)
+        address = first.address
+        first.kill()
+        first.start("10.9.0.1")
+        self.cluster.advance(15)
+        second.start(address)
+        self.cluster.until(lambda: names(first) == ["server1", "server2"], seconds)
+        self.assertEqual(self.lines("separate clusters"), [])
+
+    def test_atOnce(self):
+        self.assertTakenBack(5)
+
+    def test_olderServer(self):
+        """It tells only addresses. It is added when it has not elected itself."""
+        self.patch(status, "RaftStats", lambda **fields: replace(RaftStats(**fields), group_id="", servers=()))
+        self.assertTakenBack(40)
