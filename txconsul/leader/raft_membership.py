@@ -52,6 +52,8 @@ class RaftMembership(Service):
         self._job = Job("autopilot", clock.seconds)
         self.jobs = [self._job]
         self._admission = admission
+        #: By server ID, why its last change was refused.
+        self._refused: dict[str, str] = {}
         #: The tag in effect and the ignored one, as last logged.
         self._logged_tags = ("", "")
         autopilot.on_assessed = self._on_assessed
@@ -60,6 +62,7 @@ class RaftMembership(Service):
         """Leadership was gained."""
         super().startService()
         self._logged_tags = ("", "")
+        self._refused.clear()
         self._loop.start(ACT_SECONDS, now=False)
 
     def stopService(self) -> None:
@@ -143,8 +146,11 @@ class RaftMembership(Service):
         if problem and is_needed:
             raise Unavailable(problem)
         if problem:
-            self._log.warn("autopilot: will not {what}: {problem}", what=change.kind.value, problem=problem)
+            if self._refused.get(change.id) != problem:
+                self._log.warn("autopilot: will not {what}: {problem}", what=change.kind.value, problem=problem)
+            self._refused[change.id] = problem
             return False
+        self._refused.pop(change.id, None)
         self._log.info(
             "autopilot: {what}: {name} id={id} address={address}",
             what=change.kind.value,
