@@ -265,6 +265,7 @@ class WholeProcessTests(OneAgentTestCase):
 
     def test_newInstallation(self):
         self.begin()
+        self.patch(installation, "_stamp", lambda path: None)
         self.patch(installation, "_identify", lambda path: None)
         self.cluster.advance(installation.CHECK_SECONDS)
         self.assertEqual(self.host.warnings, (installation.NEEDS_RESTART,))

@@ -1,8 +1,9 @@
-"""Notice that txconsul was installed anew under a running agent. Modules that it loads later are of that release."""
+"""Notice that other code was installed under a running agent. Modules that it loads later are of that code."""
 
 from __future__ import annotations
 
 import os
+from pathlib import Path
 
 from twisted.application.internet import TimerService
 from twisted.internet.interfaces import IReactorTime
@@ -16,8 +17,8 @@ from txconsul.storage.disk_thread import Worker
 CHECK_SECONDS = 10.0
 
 
-def _identify(path: str) -> tuple[int, int] | None:
-    """Return what changes when a file is replaced; None if it is missing."""
+def _stamp(path: str) -> tuple[int, int] | None:
+    """Return what changes when a file is replaced, even by an equal one; None if it is missing."""
     try:
         status = os.stat(path)
     except (FileNotFoundError, NotADirectoryError):
@@ -25,8 +26,22 @@ def _identify(path: str) -> tuple[int, int] | None:
     return status.st_mtime_ns, status.st_size
 
 
+def _identify(path: str) -> int | None:
+    """
+    Return a hash of the package's first file, which has the version, and of the names and sizes of all modules. To
+    read them all would slow down each start. The result is None if a file is missing.
+    """
+    first = Path(path)
+    try:
+        return hash(
+            (first.read_bytes(), frozenset((str(one), one.stat().st_size) for one in first.parent.rglob("*.py")))
+        )
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+
+
 class InstallationCheck(TimerService):
-    """Compares the package's first file with that of the start."""
+    """Warns while the package differs from that of the start. It compares them when the first file was replaced."""
 
     jobs = NoJob("it has a warning of its own")
 
@@ -38,16 +53,32 @@ class InstallationCheck(TimerService):
         self._warnings = warnings
         self._worker = worker
         self._path = path
-        self._first = _identify(path)
+        self._first: int | None = None
+        #: That of the first file when the package was last seen to be the same.
+        self._stamp: tuple[int, int] | None = None
         self._is_checking = False
 
     def _check(self) -> None:
         if not self._is_checking:
             self._is_checking = True
-            self._worker.run(_identify, self._path).addErrback(lambda unknown: self._first).addCallback(self._compare)
+            self._worker.run(self._is_same).addErrback(lambda unknown: True).addCallback(self._report)
 
-    def _compare(self, found: tuple[int, int] | None) -> None:
+    def _is_same(self) -> bool:
+        """Return whether the package is that of the first call. This runs in the worker."""
+        stamp = _stamp(self._path)
+        if stamp == self._stamp:
+            return True
+        found = _identify(self._path)
+        if self._first is None:
+            self._first = found
+        if found == self._first:
+            self._stamp = stamp
+        return found == self._first
+
+    def _report(self, is_same: bool) -> None:
         self._is_checking = False
-        if found != self._first:
+        if is_same:
+            self._warnings.remove(NEEDS_RESTART)
+        else:
             text = "txconsul's installation has changed, and this agent needs a restart. Until then, requests may fail"
             self._warnings.add(NEEDS_RESTART, text)
