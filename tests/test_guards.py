@@ -45,6 +45,7 @@ OPTIONAL = {
     "GossipPool.refuse": "the class is public. Agents make their pools with Pools._pool, which requires it",
     "HTTPFactory.unreadable": "it words an error",
     "LazyConverter.function": "it converts records",
+    "Load.ask_servers": "it only measures, and the bounds apply without it",
     "OwnPort.auto_config": "without it, the request is refused",
     "Pools.keeps_failed": "see GossipPool.keeps_failed",
     "Read.absent": "it declares which results are empty",

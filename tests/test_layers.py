@@ -35,7 +35,7 @@ PACKAGES = {
     ],
     1: ["raft", "serf", "swim", "state", "acl", "caching", "watches", "connect", "xds"],
     2: ["net", "children", "storage", "plugins", "system"],
-    3: ["process", "driver", "following", "consensus", "gossip", "rpc", "yamux", "grpc", "http", "transports"],
+    3: ["process", "driver", "following", "load", "consensus", "gossip", "rpc", "yamux", "grpc", "http", "transports"],
     4: ["door", "endpoints"],
     5: ["api", "ui", "dns", "rpc_api"],
     6: [
@@ -56,10 +56,11 @@ BEYOND = {
     "net": ["system"],
     "children": ["system"],
     "storage": ["system"],
-    "door": ["acl", "connect", "driver", "serf", "state"],
+    "door": ["acl", "connect", "driver", "load", "serf", "state"],
     "endpoints": ["acl", "caching", "connect", "serf", "state"],
-    "api": ["driver", "http"],
+    "api": ["driver", "http", "load"],
     "ui": ["http"],
+    "dns": ["load"],
     "rpc_api": ["driver", "grpc", "rpc"],
 }
 

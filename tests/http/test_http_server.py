@@ -57,6 +57,22 @@ class FactoryTests(Case):
         _, again = self.open(factory)
         self.assertEqual(again.value(), b"")
 
+    def test_closedFirst(self) -> None:
+        """At the limit, each new connection ends the oldest that its client has closed, and none of another client."""
+        factory = self.make_factory(connections_per_client_max=4)
+        watches = [self.open(factory, host) for host in ["10.0.0.2"] + ["10.0.0.1"] * 4]
+        for number, (connection, _) in enumerate(watches):
+            # The first one of this client also has a request that has not begun.
+            connection.dataReceived(get(b"/wait", method=b"PUT") + get() if number == 1 else get(b"/wait%d" % number))
+        for number in (0, 1, 3, 2):
+            watches[number][0].readConnectionLost()
+        for is_accepted, aborted in ((True, [3]), (True, [2, 3]), (False, [2, 3])):
+            self.assertEqual(self.open(factory)[1].value() == b"", is_accepted)
+            self.assertEqual([number for number, (_, transport) in enumerate(watches) if transport.aborted], aborted)
+        for connection, _ in watches:
+            self.close(connection)
+        self.assertEqual(factory._closed, {})
+
     def test_stop(self) -> None:
         """Stopping ends idle connections now, the others after their answers."""
         _, idle = self.open()

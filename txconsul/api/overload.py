@@ -2,8 +2,10 @@
 Keeps the useful work going while HTTP clients give up before they get their responses.
 
 If all requests run at once, each takes longer than its client waits, and none succeeds. So a kind of request that is
-often abandoned is *under pressure*: few of them run at a time, the newest first, and those whose clients have gone are
-dropped. Nothing is refused here. Without pressure, requests do not pass this module.
+often abandoned is *under pressure* while this agent or its server is busy: few of them run at a time, the newest first,
+and those whose clients have gone are dropped. Clients also give up in an outage, so that alone is no pressure.
+
+Nothing is refused here. Unless a kind is often abandoned, requests do not pass this module.
 """
 
 from __future__ import annotations
@@ -19,12 +21,12 @@ from twisted.python.failure import Failure
 from txconsul.api.request_target import BadQuery, TooManyParameters, parse_query
 from txconsul.http.request import Request
 from txconsul.http.server import GoneClients
-from txconsul.metrics.overload import OverloadReports
+from txconsul.load import NAME_LENGTH_MAX, Load
 from txconsul.records.operator.entrances import HTTP
 
 #: A client that closes sooner after its request may only have closed its sending side.
 GIVE_UP_SECONDS_MIN = 0.05
-#: A kind is under pressure while so many of its requests were abandoned within so many seconds.
+#: A kind can be under pressure while so many of its requests were abandoned within so many seconds.
 ABANDONED_MIN, PRESSURE_SECONDS = 8, 5.0
 #: The requests of such a kind that may run at first, and at least.
 WINDOW_FIRST, WINDOW_MIN = 4.0, 2.0
@@ -58,7 +60,7 @@ class AbandonedRequests(GoneClients):
     """
     Decides what happens to the requests of clients that have gone.
 
-    @ivar has_pressure: whether requests must pass L{serve}.
+    @ivar is_watching: whether requests must pass L{serve}.
     """
 
     def __init__(
@@ -66,16 +68,16 @@ class AbandonedRequests(GoneClients):
         clock: IReactorTime,
         path_of: Callable[[bytes], str],
         token_of: Callable[[Request], str],
-        reports: OverloadReports,
+        load: Load,
     ) -> None:
         """@param path_of: returns the route of a request's target."""
         self._clock = clock
         self._path_of = path_of
         self._token_of = token_of
-        self._reports = reports
+        self._load = load
         self._kinds: dict[int, _Kind] = {}
-        self._pressure_until = 0.0
-        self.has_pressure = False
+        self._watched_until = 0.0
+        self.is_watching = False
 
     def may_cancel(self, request: Request) -> bool:
         """Return whether a request may end unfinished. No release, deletion or write in several steps may."""
@@ -86,29 +88,36 @@ class AbandonedRequests(GoneClients):
             return False
         return not (_RELEASING_VERB.search(request.body) if path == "/v1/txn" else "release" in _parameters(request))
 
-    def on_closed(self, request: Request, waited: float) -> bool:
+    def on_closed(self, request: Request, waited: float, ask_again: Callable[[], object] | None = None) -> bool:
         """Count a request whose client has closed after so many seconds, and return whether to drop it now."""
         key, now = self._key_of(request), self._clock.seconds()
         if key is None:
             return False
         if waited >= GIVE_UP_SECONDS_MIN:
-            counted = self._kinds[key] = self._kinds.pop(key) if key in self._kinds else _Kind(self._clock)
+            counted = self._kinds.pop(key) if key in self._kinds else _Kind(self._clock, _datacenter_of(request))
+            self._kinds[key] = counted
             counted.count_abandoned(now, waited)
             if len(self._kinds) > KINDS_MAX:
                 del self._kinds[next(iter(self._kinds))]
         kind = self._kinds.get(key)
-        if kind is None or now >= kind.pressure_until:
+        if kind is None or now >= kind.watched_until:
             return False
-        self.has_pressure, self._pressure_until = True, max(self._pressure_until, kind.pressure_until)
-        self._reports.add(HTTP, "abandoned", request.client.rpartition(":")[0] or request.client)
+        self.is_watching, self._watched_until = True, max(self._watched_until, kind.watched_until)
+        if not self._load.is_busy(kind.datacenter):
+            if ask_again is not None:  # the measurement may only just have begun
+                self._load.measure(kind.datacenter).addCallback(lambda is_busy: is_busy and ask_again())
+            return False
+        self._load.report(HTTP, "abandoned", request.client.rpartition(":")[0] or request.client, kind.datacenter)
         return True
 
     def serve(self, request: Request, run: Callable[[], object]) -> object:
         """Run a request now, or in its turn if its kind is under pressure. Return its result, or a Deferred of it."""
         now, key = self._clock.seconds(), self._key_of(request)
-        self.has_pressure = now < self._pressure_until
+        self.is_watching = now < self._watched_until
         kind = None if key is None else self._kinds.get(key)
-        return run() if kind is None or now >= kind.pressure_until else kind.queue(run)
+        if kind is None or now >= kind.watched_until or not self._load.is_busy(kind.datacenter):
+            return run()
+        return kind.queue(run)
 
     def _key_of(self, request: Request) -> int | None:
         """Return a hash of a request's kind; None if it is never queued or dropped, as a blocking query."""
@@ -127,13 +136,18 @@ def _parameters(request: Request) -> dict[str, list[str]]:
         return {}
 
 
+def _datacenter_of(request: Request) -> str:
+    return _parameters(request).get("dc", [""])[0][:NAME_LENGTH_MAX]
+
+
 class _Kind:
     """The requests of one token, route and datacenter that have the same parameters, apart from their values."""
 
-    def __init__(self, clock: IReactorTime) -> None:
+    def __init__(self, clock: IReactorTime, datacenter: str) -> None:
         self._clock = clock
+        self.datacenter = datacenter
         self._abandoned: deque[float] = deque(maxlen=ABANDONED_MIN)
-        self.pressure_until = self._patience = 0.0
+        self.watched_until = self._patience = 0.0
         self._window = WINDOW_FIRST
         #: The timers that start the requests. A request counts as running from when it is chosen.
         self._waiting: dict[IDelayedCall, None] = {}
@@ -141,12 +155,12 @@ class _Kind:
 
     def count_abandoned(self, now: float, waited: float) -> None:
         """Count a request whose client has given up."""
-        if now >= self.pressure_until:
+        if now >= self.watched_until:
             self._window = WINDOW_FIRST
         self._abandoned.append(now)
         self._patience = waited
         if len(self._abandoned) == ABANDONED_MIN:
-            self.pressure_until = self._abandoned[0] + PRESSURE_SECONDS
+            self.watched_until = self._abandoned[0] + PRESSURE_SECONDS
 
     def queue(self, run: Callable[[], object]) -> Deferred[object]:
         """Run a request in its turn. Cancelling the result before that leaves it undone."""

@@ -34,6 +34,7 @@ from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.interfaces import ICaller
 from txconsul.language.ip_addresses import parse_ip
+from txconsul.load import Load
 from txconsul.metrics.entrances import cause_of
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
@@ -80,13 +81,14 @@ class APIDispatcher(API):
         parse_in_thread: Parser = maybeDeferred,
         budget: Budget | None = None,
         clock: IReactorTime | None = None,
+        load: Load | None = None,
     ) -> None:
         """
         @param metrics: receives the request metrics.
         @param seconds: monotonic time.
         @param do_long: the default runs all steps at once.
         @param parse_in_thread: the default uses no thread.
-        @param clock: without it, every request runs at once, also under overload.
+        @param clock: without it and C{load}, every request runs at once, also under overload.
         """
         budget = budget or Budget()
         super().__init__(
@@ -111,7 +113,7 @@ class APIDispatcher(API):
         self._timer_of = resolver.timer_of
         self.path_of = resolver.path_of
         self.abandoned = (
-            None if clock is None else AbandonedRequests(clock, self.path_of, self.token_of, metrics.overload)
+            None if clock is None or load is None else AbandonedRequests(clock, self.path_of, self.token_of, load)
         )
         self._turns = None if clock is None else FairQueue(clock)
         #: For requests without a token. A L{RouteCall} that a head keeps is valid while this is the same object.
@@ -152,7 +154,7 @@ class APIDispatcher(API):
             if self.settings.write_networks and request.method not in _READING:
                 self._check_writer(request)
             serve = call.action.serve if len(request.body) <= UNCHECKED_BYTES_MAX else self._serve_in_turn
-            if self.abandoned is not None and self.abandoned.has_pressure:
+            if self.abandoned is not None and self.abandoned.is_watching:
                 result = self.abandoned.serve(request, partial(serve, self, call, request))
             else:
                 result = serve(self, call, request)

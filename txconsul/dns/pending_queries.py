@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 
 #: The most waiting queries of one group.
 GROUP_QUERIES_MAX = 1024
-#: The same after it has reached that, until none waits. Other requests wait behind their replies.
-FLOODING_QUERIES_MAX = 128
+#: The same while the agent or its server is busy, for some seconds after the group has reached that. Other requests
+#: wait behind their replies.
+FLOODING_QUERIES_MAX, FLOODING_SECONDS = 128, 5.0
 #: Above this total, a group may have only a few.
 CROWDED_QUERIES, CROWDED_GROUP_MAX = 4096, 16
 #: The most waiting queries of all groups.
@@ -33,16 +35,21 @@ def group_of(question: bytes, client_address: str, is_cached: bool) -> QueryGrou
 class PendingQueries:
     """Counts the waiting queries by their groups."""
 
-    def __init__(self) -> None:
+    def __init__(self, seconds: Callable[[], float], is_busy: Callable[[], bool]) -> None:
+        self._seconds = seconds
+        self._is_busy = is_busy
         self._groups: dict[QueryGroup, int] = {}
-        self._flooding: set[QueryGroup] = set()
+        #: Until when a group can have the lower bound.
+        self._flooding: dict[QueryGroup, float] = {}
         self.total = 0
 
     def is_full(self, group: QueryGroup) -> bool:
         """Return whether another query of a group must be refused."""
         waiting = self._groups.get(group, 0)
-        if waiting >= (FLOODING_QUERIES_MAX if group in self._flooding else GROUP_QUERIES_MAX):
-            self._flooding.add(group)
+        if waiting >= GROUP_QUERIES_MAX:
+            self._flooding[group] = self._seconds() + FLOODING_SECONDS
+            return True
+        if waiting >= FLOODING_QUERIES_MAX and self._seconds() < self._flooding.get(group, 0.0) and self._is_busy():
             return True
         return self.total >= (CROWDED_QUERIES if waiting >= CROWDED_GROUP_MAX else QUERIES_MAX)
 
@@ -57,4 +64,4 @@ class PendingQueries:
         if left := self._groups.pop(group) - 1:
             self._groups[group] = left
         else:
-            self._flooding.discard(group)
+            self._flooding.pop(group, None)

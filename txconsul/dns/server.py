@@ -50,6 +50,7 @@ from txconsul.door.read_responses import ReadResponse
 from txconsul.endpoints.catalog.reads import health_service_nodes
 from txconsul.errors import TxconsulError
 from txconsul.interfaces import INetwork
+from txconsul.load import Load
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.catalog.nodes import CheckServiceNode
@@ -95,6 +96,7 @@ class DNSServer:
         node: str = "",
         budget: Budget | None = None,
         hides_all: Callable[[], bool | None] = lambda: False,
+        load: Load | None = None,
     ) -> None:
         """
         @param rng: for the order of records.
@@ -106,8 +108,8 @@ class DNSServer:
         """
         self._hides_all = hides_all
         metrics = metrics or Metrics()
-        self._overload = metrics.overload
-        self._pending = PendingQueries()
+        self._load = load or Load(network.clock, metrics)
+        self._pending = PendingQueries(network.clock.seconds, self._load.is_busy)
         self.times = QueryMetrics(metrics, node, network.clock.seconds)
         self._log = ThrottledLog(network.clock, "txconsul.dns")
         self._door = door
@@ -218,7 +220,7 @@ class DNSServer:
         """Return whether too many queries like this one wait, and report it if so."""
         is_full = self._pending.is_full(group_of(question, client_address, entry is not None))
         if is_full:
-            self._overload.add(DNS, "pending_queries", client_address)
+            self._load.report(DNS, "pending_queries", client_address)
         return is_full
 
     def _on_waited(self, response: bytes | Failure, query: DNSQuery, group: QueryGroup) -> bytes:

@@ -167,6 +167,7 @@ class Door:
     def close(self) -> None:
         """The server stops: blocking queries return at once, and no new ones wait."""
         self.context.closing = True
+        self.context.load.stop()
         self.leader_changed()
         self._watches.wake_all()
         self.token_watches.close()

@@ -21,6 +21,7 @@ from txconsul.door.agent_context import AgentContext, AgentIntrospection, requir
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenResolver, TokenUnresolved
 from txconsul.door.read_responses import ReadResponse, T, View
 from txconsul.driver import TimeSlicer
+from txconsul.load import Load
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.base import Record
@@ -104,6 +105,7 @@ class DoorContext:
         disabled.
     @ivar agent: the other parts of the agent. They use the door, so this is replaced when they are made.
     @ivar slices: runs long reads in time slices.
+    @ivar load: whether this agent or its servers are busy.
     @ivar log: for lines that a request can cause.
     @ivar closing: the agent stops: no blocking query may wait.
     @ivar searching_until: until then, a client agent that has just started may not have found its servers yet, and
@@ -137,6 +139,7 @@ class DoorContext:
 
     def __post_init__(self) -> None:
         self.slices = TimeSlicer(self.clock)
+        self.load = Load(self.clock, self.metrics)
         self.log = ThrottledLog(self.clock, "txconsul.endpoints")
         self.closing = False
         self.searching_until = 0.0

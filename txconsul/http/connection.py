@@ -11,6 +11,7 @@ A client receives an error response even while it is still sending.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
@@ -144,26 +145,39 @@ class HTTPConnection:
     def readConnectionLost(self) -> None:
         """
         The client has closed its sending side, or the whole connection: this cannot be distinguished yet. The running
-        request may still get its response, unless the agent is overloaded.
+        request may still get its response, unless the agent is overloaded or has too many connections.
         """
         self._half_closed = True
         if self._ended:
             self.transport.loseConnection()
             return
-        if self._queue and self._report_closed() and self._reader.empty and self._stream is None:
-            self._closing = self._ended = True
-            self._drop_queue()
-            self.transport.abortConnection()
+        if self._queue and self._drop_if(self._report_closed(self._ask_again)):
             return
         if self._queue or self._stream is not None:
             self._set_deadline(self.factory.half_closed)
+            if self._reader.empty:  # otherwise it may have a release that has not begun
+                self.factory.closed_by_client(self)
         self._decide_next_step(False)
 
-    def _report_closed(self) -> bool:
+    def _report_closed(self, ask_again: Callable[[], object] | None = None) -> bool:
         """Report that the client of the waiting requests has closed, and return whether to drop them all."""
         now, report = self.factory.clock.seconds(), self.factory.gone_clients.on_closed
-        drops = [slot.deferred is not None and report(slot.request, now - slot.started) for slot in self._queue]
+        drops = [one.deferred is not None and report(one.request, now - one.started, ask_again) for one in self._queue]
         return all(drops)
+
+    def _ask_again(self) -> None:
+        report = self.factory.gone_clients.on_closed
+        if self._queue:
+            self._drop_if(all(slot.deferred is not None and report(slot.request, 0.0) for slot in self._queue))
+
+    def _drop_if(self, are_abandoned: bool) -> bool:
+        """Abort the connection if its requests are abandoned and it has no other work. Return whether it was."""
+        if not (are_abandoned and self._reader.empty and self._stream is None):
+            return False
+        self._closing = self._ended = True
+        self._drop_queue()
+        self.transport.abortConnection()
+        return True
 
     def writeConnectionLost(self) -> None:
         """See L{IHalfCloseableProtocol}: this side's own half-close is complete."""

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from email.utils import formatdate
 
 from twisted.internet.defer import CancelledError, Deferred, succeed
-from twisted.internet.interfaces import IAddress, IDelayedCall, IProtocol, IProtocolFactory, IReactorTime
+from twisted.internet.interfaces import IAddress, IDelayedCall, INegotiated, IProtocol, IProtocolFactory, IReactorTime
 from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -69,11 +69,12 @@ def refuse_unreadable(client: str, error: RequestUnreadable) -> HTTPResponse:
 class GoneClients:
     """Decides what happens to the requests of clients that have gone. By default, all may be cancelled."""
 
-    def on_closed(self, request: Request, waited: float) -> bool:
+    def on_closed(self, request: Request, waited: float, ask_again: Callable[[], object] | None = None) -> bool:
         """
         Return whether to drop a request now, although its client may have closed only its sending side.
 
-        @param waited: the seconds since the request.
+        @param waited: the seconds since the request; 0 if it was reported before.
+        @param ask_again: may be called later, to have this method called once more if the request still waits.
         """
         return False
 
@@ -172,6 +173,8 @@ class HTTPFactory:
         self._now_utc = now_utc
         self._date = b""
         self._of_client: dict[str, int] = {}
+        #: The connections that their clients have closed, the oldest first: by address, and by whether they have TLS.
+        self._closed: dict[str | bool, dict[HTTPConnection, None]] = {}
         self._tick: IDelayedCall | None = None
         self._waiting_turn: deque[HTTPConnection] = deque()
         self._turn: IDelayedCall | None = None
@@ -203,16 +206,28 @@ class HTTPFactory:
         """See L{IProtocolFactory}."""
 
     def buildProtocol(self, address: IAddress) -> IProtocol | None:
-        """A new connection, or one that only sends a refusal if its client has too many."""
+        """Return a new connection, or one that only sends a refusal if its client has too many open ones."""
         host = getattr(address, "host", "")
         if not host:
             return self._connect(self, "unix", "")
         limit = self.connections_per_client_max
-        if limit > 0 and self._of_client.get(host, 0) >= limit:
+        if limit > 0 and self._of_client.get(host, 0) >= limit and not self.drop_closed(host):
             self._refusals.refused(host, limit)
             return _Refusal(_TOO_MANY_OF_ONE, self.clock)
         self._refusals.accepted(host)
         return self._connect(self, format_address(address), host)
+
+    def drop_closed(self, group: str | bool) -> bool:
+        """
+        Abort the oldest connection that its client has closed, to make room for a new one. Return whether there is one.
+
+        @param group: the client's address, or whether the connection has TLS.
+        """
+        if not (closed := self._closed.get(group)):
+            return False
+        del closed[oldest := next(iter(closed))]
+        oldest.abort()
+        return True
 
     # ---- for connections ----
 
@@ -224,9 +239,19 @@ class HTTPFactory:
         if self._tick is None:
             self._on_tick()
 
+    def closed_by_client(self, connection: HTTPConnection) -> None:
+        """Note a connection that may give its place to a new one, although it has responses left."""
+        for group in (connection.host, INegotiated.providedBy(connection.transport)):
+            self._closed.setdefault(group, {})[connection] = None
+
     def disconnected(self, connection: HTTPConnection) -> None:
         """Remove a closed connection."""
         self.connections.pop(connection, None)
+        for group in (connection.host, False, True) if self._closed else ():
+            if (closed := self._closed.get(group)) is not None:
+                closed.pop(connection, None)
+                if not closed:
+                    del self._closed[group]
         if connection.host:
             left = self._of_client[connection.host] - 1
             if left:

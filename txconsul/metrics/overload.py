@@ -31,15 +31,21 @@ class OverloadReports:
         self._seconds = seconds
         self._overloads: dict[str, _Overload] = {}
 
-    def add(self, entrance: str, reason: str, caller: str) -> None:
-        """Count one request. @param caller: an address, or the accessor ID of a token."""
+    def add(self, entrance: str, reason: str, caller: str) -> bool:
+        """
+        Count one request, and return whether an overload begins with it.
+
+        @param caller: an address, or the accessor ID of a token.
+        """
         self._counters.add(reason, caller)
-        now, overload = self._seconds(), self._overloads.get(entrance)
+        now = self._seconds()
+        overload = before = self._overloads.get(entrance)
         if overload is None or now - overload.last > QUIET_SECONDS:
             overload = self._overloads[entrance] = _Overload(now, now)
         overload.last = now
         if len(overload.counts) < LABELS_MAX or (reason, caller) in overload.counts:
             overload.counts[reason, caller] += 1
+        return overload is not before
 
     def lasting(self) -> Iterator[EntranceFailure]:
         """Yield the overloads that last, each with the caller that has lost the most requests."""

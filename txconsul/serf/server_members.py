@@ -36,6 +36,8 @@ UNCHECKED_ENTRIES = "ue"
 CACHED_TOKENS = "ct"
 #: The feature of client agents that report their problems, and of servers that take these reports.
 PROBLEM_REPORTS = "pr"
+#: The feature of servers that have the method C{Status.Load}.
+LOAD_REPORTS = "lr"
 #: The feature of servers that have the auth method type C{oidc}.
 OIDC_LOGIN = "oi"
 #: The feature of servers that can show the IPv6 form of virtual addresses in the catalog.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import struct
 from itertools import count
 from unittest.mock import Mock
 
@@ -12,6 +11,7 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
+from tests.agent.cluster.busy import make_busy, overload_of, query
 from txconsul import sized_cache
 from txconsul.api import request_dispatch
 from txconsul.api.overload import ABANDONED_MIN, PRESSURE_SECONDS
@@ -19,6 +19,7 @@ from txconsul.dns.message import NXDOMAIN, SERVFAIL, read_rcode
 from txconsul.dns.pending_queries import (
     CROWDED_QUERIES,
     FLOODING_QUERIES_MAX,
+    FLOODING_SECONDS,
     GROUP_QUERIES_MAX,
     QUERIES_MAX,
     PendingQueries,
@@ -77,7 +78,55 @@ class OverloadCase(SynchronousTestCase):
         return [response.status for response in self.cluster.result(gatherResults(requests))]
 
 
+class IdleTests(OverloadCase):
+    """Clients give up, but the agents are idle."""
+
+    def test_outage(self):
+        """Without a leader, no request is dropped and nobody is blamed."""
+        self.hold_requests(True)
+        for number in range(3):
+            self.abandon([("PUT", f"kv/{number}")] * ABANDONED_MIN, seconds=1)
+        self.hold_requests(False)
+        self.assertEqual(self.client.ask("GET", "/v1/kv/?keys").json(), ["0", "1", "2"])
+        self.assertEqual(overload_of(self.client), 0)
+
+    def test_cachedReads(self):
+        """Reads that the cache can serve do not wait behind those that are abandoned."""
+        self.client.ask("GET", "/v1/catalog/service/db?cached")
+        self.server.pause(5)
+        for _ in range(3):
+            self.abandon([("GET", "catalog/service/mail?cached")] * ABANDONED_MIN, seconds=0.5)
+        *_, cached = [self.send("GET", f"catalog/service/{name}?cached") for name in ["mail"] * 8 + ["db"]]
+        self.cluster.advance(0.01)
+        self.assertEqual(cached.received[:12], b"HTTP/1.1 200")
+        self.cluster.advance(5)
+
+    def test_pendingWrites(self):
+        """The bound on memory applies, but its refusals are no overload."""
+        self.server.agent.server.door._writes.pending_bytes += 2 * bounds.WRITE_BYTES_MAX
+        self.assertEqual(self.client.ask("PUT", "/v1/kv/a").status, 503)
+        self.assertEqual(overload_of(self.server), 0)
+
+    def test_lateMeasurement(self):
+        """Requests that were abandoned before the server was known to be busy are dropped when that is known."""
+        make_busy(self.server)
+        self.hold_requests(True)
+        self.abandon([("PUT", "kv/early")] * (ABANDONED_MIN - 1))
+        self.abandon([("PUT", "kv/dropped")] * 10)
+        self.assertEqual(overload_of(self.client), 0)
+        self.cluster.advance(0.5)
+        self.hold_requests(False)
+        self.assertEqual((self.client.ask("GET", "/v1/kv/?keys").json(), overload_of(self.client)), (["early"], 10))
+
+
 class GoneClientTests(OverloadCase):
+    """Clients give up, and their agent knows that its server is busy."""
+
+    def setUp(self):
+        super().setUp()
+        make_busy(self.server)
+        self.assertTrue(self.cluster.result(self.client.agent.context.load.measure("")))
+
     def storm(self, patience, seconds):
         """Return how many writes of 30 clients succeed in time."""
         until, succeeded = self.clock.seconds() + seconds, []
@@ -170,6 +219,27 @@ class GoneClientTests(OverloadCase):
         self.hold_requests(True)
         self.abandon([("GET", "txconsul/kv")] * ABANDONED_MIN)
         self.assertFalse(self.half_closed("txconsul/kv"))
+
+
+class ConnectionLimitTests(OverloadCase):
+    def test_closedFirst(self):
+        """At the limit of open files, closed connections give way to new ones. Their releases still happen."""
+        session = self.client.ask("PUT", "/v1/session/create").json()["ID"]
+        self.client.ask("PUT", f"/v1/kv/a?acquire={session}")
+        self.client.agent._basic.network.divide(64)
+        self.hold_requests(True)
+        self.abandon([("PUT", f"kv/a?release={session}")])
+        for _ in range(3):
+            watches = [self.send("GET", "kv/b?index=999") for _ in range(20)]
+            self.cluster.advance(0.1)
+            self.assertEqual([watch.received for watch in watches], [b""] * 20)
+            for watch in watches:
+                watch.transport.loseConnection()
+        self.hold_requests(False)
+        self.assertNotIn("Session", self.client.ask("GET", "/v1/kv/a").json()[0])
+        watches = [self.send("GET", "kv/b?index=999") for _ in range(32)]
+        self.cluster.advance(0.1)
+        self.assertEqual(watches[-1].received[:12], b"HTTP/1.1 503")
 
 
 class DoorTests(OverloadCase):
@@ -317,11 +387,6 @@ class DoorTests(OverloadCase):
         self.assertEqual(self.client.ask("GET", "/v1/health/state/any?filter=Name==a").json(), [])
 
 
-def query(name):
-    labels = b"".join(bytes([len(label)]) + label for label in name.encode().split(b"."))
-    return struct.pack("!6H", 1, 0, 1, 0, 0, 0) + labels + b"\x06consul\0\0\1\0\1"
-
-
 class DNSTests(OverloadCase):
     @slow
     def test_flood(self):
@@ -341,9 +406,18 @@ class DNSTests(OverloadCase):
         self.assertEqual(read_rcode(self.cluster.result(dns.respond(query("late.service"), True, "a"))), NXDOMAIN)
 
     def test_lowerBound(self):
-        """A group that has reached its bound has a lower one, until none of its queries waits."""
-        pending, group = PendingQueries(), ("a", b"", False)
-        for bound, left in ((GROUP_QUERIES_MAX, 1), (FLOODING_QUERIES_MAX, 0), (GROUP_QUERIES_MAX, 0)):
+        """In a busy agent, a group that was full has a lower bound, for some seconds or until it is empty."""
+        is_busy = Mock()
+        pending, group = PendingQueries(self.clock.seconds, is_busy), ("a", b"", False)
+        for seconds, is_busy.return_value, bound, left in (
+            (0, True, GROUP_QUERIES_MAX, 1),
+            (0, False, GROUP_QUERIES_MAX, 1),
+            (FLOODING_SECONDS - 1, True, FLOODING_QUERIES_MAX, 1),
+            (1, True, GROUP_QUERIES_MAX, 1),
+            (0, True, FLOODING_QUERIES_MAX, 0),
+            (0, True, GROUP_QUERIES_MAX, 0),
+        ):
+            self.cluster.advance(seconds)
             while not pending.is_full(group):
                 pending.add(group)
             self.assertEqual(pending.total, bound)
@@ -353,7 +427,7 @@ class DNSTests(OverloadCase):
     def test_manyClients(self):
         """Many clients together have a bound too, of which a few cannot take all."""
         for clients, expected in ((8, CROWDED_QUERIES), (10_000, QUERIES_MAX)):
-            pending = PendingQueries()
+            pending = PendingQueries(self.clock.seconds, bool)
             for number in range(10_000):
                 if not pending.is_full(group := (str(number % clients), b"", False)):
                     pending.add(group)

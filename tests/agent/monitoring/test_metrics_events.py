@@ -124,7 +124,8 @@ class RequestTests(MetricsTestCase):
 
     @changes("requests.overload")
     def test_overload(self) -> None:
-        """A leader with too many pending writes refuses another."""
+        """A busy leader with too many pending writes refuses another."""
+        self.patch(self.cluster["server1"].agent.server.context.load, "is_busy", lambda datacenter: True)
         self.cluster["server1"].agent.server.door._writes.pending_bytes += 1 << 30
         self.assertEqual(self.cluster["server1"].ask("PUT", "/v1/kv/a").status, 503)
 

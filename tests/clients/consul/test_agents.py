@@ -123,6 +123,7 @@ _OURS = frozenset(
         "Status.Commit",
         "Status.Echo",
         "Status.Identity",
+        "Status.Load",
         "Status.ReadIndex",
     }
 ) | {name for name in CALLED if name.startswith("Peering.")}

@@ -279,6 +279,7 @@ FREE = {
     "Status.Ping": "it says nothing",
     "Status.RaftStats": "servers ask each other how far they are",
     "Status.ReadIndex": "the same; the follower checks the tokens of its reads",
+    "Status.Load": "agents ask whether a server is busy, which its response times show too",
     "Status.Echo": "it returns only the caller's own text",
     "Status.Commit": "it changes no state, shows only an index, and all callers share one barrier",
     "UI.Versions": "it is asked by this agent alone, to complete what may be seen",

@@ -13,6 +13,7 @@ from txconsul.dns.settings import DNSSettings
 from txconsul.errors import ConfigurationError
 from txconsul.interfaces import INetwork
 from txconsul.language.ip_addresses import parse_ip
+from txconsul.load import Load
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.host_names import datagram_address
 from txconsul.net.lookups import look_up
@@ -89,6 +90,7 @@ def dns_server(
     environment: Environment,
     budget: Budget,
     hides_all: Callable[[], bool | None],
+    load: Load,
 ) -> DNSServer:
     """Create the DNS server, which does not listen yet."""
     return DNSServer(
@@ -102,6 +104,7 @@ def dns_server(
         node=configuration.node_name,
         budget=budget,
         hides_all=hides_all,
+        load=load,
     )
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from copy import copy
+from functools import partial
 
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IListeningPort, IProtocol, IProtocolFactory
@@ -16,11 +18,17 @@ from txconsul.net.connection_limit import ConnectionLimit, LimitedFactory, conne
 
 #: Half of the connections are reserved for the enabled ports, in these shares. Any port may use the other half.
 SHARES = {"HTTP": 16, "HTTPS": 16, "RPC": 12, "gRPC": 4, "gRPC with TLS": 4, "DNS": 2, "gossip": 2}
+#: So many connections may be accepted in place of closed ones, whose files are free only at the end of the turn.
+REPLACING_MAX = 64
 
 
 @implementer(INetwork)
 class LimitedNetwork:
-    """The agent's network. Everything that listens on it has a connection limit."""
+    """
+    The agent's network. Everything that listens on it has a connection limit.
+
+    @ivar drop_closed: by the name of a port, aborts a connection that its client has closed, and says if there is one.
+    """
 
     def __init__(self, network: INetwork, configuration: AgentConfiguration, entrance: Entrance | None = None) -> None:
         self.clock = network.clock
@@ -35,6 +43,7 @@ class LimitedNetwork:
         }
         self._names = {_without_mode(address.endpoint()): name for name in addresses for address in addresses[name]}
         self._spare = 0
+        self.drop_closed: dict[str, Callable[[], bool]] = {}
         # The factory for which a transport is opening a port now. Copies share this list.
         self._opening: list[LimitedFactory] = []
         self._limits = {
@@ -42,7 +51,7 @@ class LimitedNetwork:
                 name,
                 self.clock,
                 TOO_MANY_CONNECTIONS if name == "HTTP" else b"",
-                has_spare=self._has_spare,
+                has_spare=partial(self._make_room, name),
                 entrance=entrance,
             )
             for name in {*self._names.values(), "gossip"}
@@ -63,8 +72,10 @@ class LimitedNetwork:
         limited._network = network
         return limited
 
-    def _has_spare(self) -> bool:
-        return sum(max(limit.count - limit.maximum, 0) for limit in self._limits.values()) < self._spare
+    def _make_room(self, name: str) -> bool:
+        """Return whether a port may accept a connection beyond its share: a spare one, or in place of a closed one."""
+        left = self._spare - sum(max(limit.count - limit.maximum, 0) for limit in self._limits.values())
+        return left > 0 or (left > -REPLACING_MAX and name in self.drop_closed and self.drop_closed[name]())
 
     def listen(self, description: str, factory: IProtocolFactory) -> Deferred[IListeningPort]:
         """

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import TYPE_CHECKING
 
 from twisted.internet.defer import Deferred
@@ -20,6 +21,7 @@ from txconsul.agent.listeners.dns import dns_server, reloadable_dns
 from txconsul.agent.listeners.grpc_tls import GRPCTLSPort
 from txconsul.agent.listeners.http import ui_url
 from txconsul.agent.listeners.https import HTTPSOptions, ListenerCertificates, certificates_of, serves_envoys
+from txconsul.agent.listeners.limited_network import LimitedNetwork
 from txconsul.agent.listeners.ports import Ports
 from txconsul.agent.logs.formatting import LEVELS
 from txconsul.agent.logs.streams import LogStreams
@@ -39,6 +41,7 @@ from txconsul.errors import Unavailable
 from txconsul.http.connection_time_limits import TimeLimits
 from txconsul.http.server import Application, HTTPFactory
 from txconsul.interfaces import INetwork
+from txconsul.load import Load
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.tls.contexts import RenewableOptions, wrap
@@ -69,7 +72,7 @@ class Listeners:
     def __init__(
         self,
         configuration: AgentConfiguration,
-        network: INetwork,
+        network: LimitedNetwork,
         environment: Environment,
         api: APIDispatcher,
         *,
@@ -81,6 +84,7 @@ class Listeners:
         tls: InternalTLS,
         grpc_tls: GRPCTLSPort,
         metrics: Metrics,
+        load: Load,
         log: LogStreams,
         auditing: Auditing,
     ) -> None:
@@ -106,6 +110,7 @@ class Listeners:
         self._make_xds_server = make_xds_server
         self._grpc_tls = grpc_tls
         self._metrics = metrics
+        self._load = load
         self._log = log
         self._auditing = auditing
         self._log_level = configuration.log.level
@@ -136,6 +141,7 @@ class Listeners:
         config = self._configuration
         self._auditing.start(config)
         self._http = http = self._http_factory()
+        self._network.drop_closed.update(HTTP=partial(http.drop_closed, False), HTTPS=partial(http.drop_closed, True))
         self._choose_application()
         for address in wildcard_last(config.http_addresses):
             await self._ports.listen("HTTP", address, http)
@@ -163,6 +169,7 @@ class Listeners:
             self._environment,
             self._api.budget,
             self._dns_hides_all,
+            self._load,
         )
         if has_grpc:
             self._envoys = self._make_xds_server(self.dns)

@@ -79,4 +79,4 @@ def refuses_long_read(
 
 
 def _report(agent: DoorContext, reason: str, context: Context, authorizer: Authorizer) -> None:
-    agent.metrics.overload.add(RPC, reason, authorizer.accessor or context.source.rpartition(":")[0] or "local")
+    agent.load.report(RPC, reason, authorizer.accessor or context.source.rpartition(":")[0] or "local")

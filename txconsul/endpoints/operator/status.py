@@ -18,7 +18,7 @@ from txconsul.errors import InvalidRequest, NotReadyForConsistentReads
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.link_measurements import LARGE_BYTES, EchoMessage
 from txconsul.records.operator.probes import CommittedEntry
-from txconsul.records.raft.status import RaftStats, ReadIndex, ReadIndexRequest, ServerIdentity
+from txconsul.records.raft.status import LoadReport, LoadRequest, RaftStats, ReadIndex, ReadIndexRequest, ServerIdentity
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
@@ -72,6 +72,12 @@ def raft_stats(server: ServerContext, request: DCSpecificRequest, authorizer: Au
         group_id=server.consensus.group_id,
         servers=tuple([member.id for member in server.consensus.configuration.servers]),
     )
+
+
+@server("Status.Load", LoadRequest, checks_token=False, reply=LoadReport)
+def load(server: ServerContext, request: LoadRequest, authorizer: Authorizer) -> Deferred[LoadReport]:
+    """Return whether this server is busy, or the next one for a request. All callers share the measurements."""
+    return server.load.measure(request.destination).addCallback(lambda is_busy: LoadReport(is_busy=is_busy))
 
 
 @server("Status.Commit", DCSpecificRequest, checks_token=False, reply=CommittedEntry)

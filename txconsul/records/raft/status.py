@@ -52,6 +52,23 @@ class ReadIndex(Record, frozen=True):
     term: Uint = 0
 
 
+class LoadRequest(Record, frozen=True):
+    """
+    An agent's request for the load of a server. Only txconsul has this.
+
+    @ivar destination: the datacenter to which the server passes the agent's requests; empty for its own.
+    """
+
+    datacenter: str = ""
+    destination: str = ""
+
+
+class LoadReport(Record, frozen=True):
+    """Whether a server is busy, or one to which it passes requests."""
+
+    is_busy: bool = False
+
+
 class ServerIdentity(Record, frozen=True):
     """
     What a server says about itself. Only txconsul has this.

@@ -20,6 +20,7 @@ from txconsul.agent.mesh.leaf_requests import SigningContext
 from txconsul.agent.mesh.stored_leaves import StoredLeaves
 from txconsul.agent.requests.cache_settings import agent_cache, measure
 from txconsul.agent.requests.query_coalescing import QueryCoalescer
+from txconsul.agent.requests.server_load import ask_servers
 from txconsul.agent.server.last_seen import LastSeen, last_seen_file
 from txconsul.agent.server_contact import ServerContact
 from txconsul.agent.stored.cluster_check import ClusterCheck
@@ -63,6 +64,7 @@ class RequestParts:
         )
         self.delegate.setServiceParent(basic.parent)
         self.door, self.context = self.delegate.rate_limiters.own, self.delegate.context
+        self.context.load.ask_servers = partial(ask_servers, self.context, cluster.routing)
         self.token_guard = _token_guard(basic, self.delegate.door.call)
         cluster.pools.listen(self.delegate.on_event)
         if self.server is None and isinstance(resolver := self.context.token_resolver, RemoteTokenResolver):

@@ -75,6 +75,7 @@ class ServingParts:
             do_long=context.slices.result,
             parse_in_thread=LimitedWorker(stores.configuration, 16, "the parser").run,
             clock=basic.clock,
+            load=context.load,
             budget=basic.budget,
         )
         requests.delegate.rate_limiters.on_address_limits(self.api.pass_addresses)
@@ -154,6 +155,7 @@ class ServingParts:
             tls=cluster.tls,
             grpc_tls=cluster.grpc_tls,
             metrics=basic.metrics,
+            load=requests.context.load,
             log=introspection.log,
             auditing=auditing,
         )

@@ -1,0 +1,106 @@
+"""Servers report their load, and waiting for a far or absent server is none."""
+
+from __future__ import annotations
+
+from twisted.internet.defer import succeed
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests import slow
+from tests.agent.cluster.busy import SteadyTraffic, make_busy, overload_of, query
+from tests.agent.secure.federation import SecuredDatacentersTestCase
+from txconsul.agent.pools import tags
+from txconsul.dns import pending_queries
+from txconsul.dns import server as dns_server
+from txconsul.net.memory import Conditions
+from txconsul.serf.server_members import LOAD_REPORTS
+from txconsul.testing import MemoryCluster
+
+
+def finds_load(cluster, agent, datacenter=""):
+    cluster.advance(5)  # earlier results have expired
+    return cluster.result(agent.agent.context.load.measure(datacenter))
+
+
+class ReportTests(SecuredDatacentersTestCase):
+    @slow
+    def test_way(self):
+        """A client agent learns the load of the leader through a follower, and only that on its request's way."""
+        cluster = self.federate(2, servers=3, clients=1)
+        self.wait_for_links("dc1", "dc2")
+        client = cluster["client1"]
+        for datacenter, expected in (("dc1", [True, False]), ("dc2", [False, True])):
+            leader = cluster.leader(datacenter)
+            for agent in cluster.agents.values():  # so that no leader is asked directly
+                router = agent.agent._cluster.routing.router
+                for area in router._areas():
+                    area.deadline = float("inf")
+                    area.servers.sort(key=lambda server: cluster[server.short_name].leads)
+            make_busy(leader)
+            self.assertEqual([finds_load(cluster, client, name) for name in ("dc1", "dc2")], expected)
+            make_busy(leader, False)
+        self.assertEqual([finds_load(cluster, client, name) for name in ("", "dc2", "nowhere")], [False] * 3)
+
+    def test_olderServer(self):
+        """A server that does not announce the method is not asked."""
+        self.patch(tags, "FEATURES", tuple(name for name in tags.FEATURES if name != LOAD_REPORTS))
+        with MemoryCluster(1, 1) as cluster:
+            make_busy(cluster["server1"])
+            self.assertFalse(finds_load(cluster, cluster["client1"]))
+            self.assertEqual(cluster["server1"].agent.delegate.door.asked["Status.Load"], 0)
+
+
+class FarDatacenterTests(SynchronousTestCase):
+    """Steady traffic for a datacenter that is 300 ms away, whose server pauses."""
+
+    def setUp(self):
+        self.cluster = cluster = self.enterContext(MemoryCluster(1, datacenters=("dc1", "dc2")))
+        self.near, self.far = cluster["server1"], cluster["dc2-server1"]
+        cluster.wire.between("server1", "dc2-server1", Conditions(delay=0.15))
+        cluster.until(lambda: self.near.ask("PUT", "/v1/kv/a?dc=dc2").status == 200)
+
+    def read(self):
+        response = self.near.request("GET", "/v1/kv/a?dc=dc2").addTimeout(1, self.cluster.clock)
+        return response.addCallback(lambda response: response.status == 200)
+
+    def look_up(self):
+        response = self.near.agent.listeners.dns.respond(query("web.service.dc2"), True, "a")
+        return succeed(False) if response is None else response.addCallback(bool)
+
+    def lower_dns_bounds(self):
+        self.patch(pending_queries, "GROUP_QUERIES_MAX", 32)
+        for module in (pending_queries, dns_server):
+            self.patch(module, "FLOODING_QUERIES_MAX", 4)
+
+    def assertRecovers(self, start, seconds):
+        """Some requests fail in the pause, and none that begins so many seconds after it."""
+        traffic = SteadyTraffic(self.cluster, 40, start)
+        self.far.pause(1.5)
+        first, later = traffic.during(1.5 + seconds), traffic.during(2)
+        self.cluster.advance(1)
+        self.assertEqual((all(first), later), (False, [True] * 80))
+
+    def test_idleReads(self):
+        """Reads work at once after the pause, and nobody is blamed."""
+        self.assertRecovers(self.read, 0)
+        self.assertEqual(overload_of(self.near), 0)
+
+    @slow
+    def test_busyReads(self):
+        """In a busy agent the pause starts the pressure, which ends although the traffic and the load go on."""
+        make_busy(self.near)
+        self.assertRecovers(self.read, 10)
+        self.assertGreater(overload_of(self.near), 0)
+
+    def test_idleQueries(self):
+        """Queries get answers as soon as the waiting ones have theirs, and nobody is blamed."""
+        self.lower_dns_bounds()
+        self.assertRecovers(self.look_up, 0.5)
+        self.assertEqual(overload_of(self.near), 0)
+
+    @slow
+    def test_busyQueries(self):
+        """In a busy agent the pause starts the lower bound, which ends although the traffic and the load go on."""
+        self.lower_dns_bounds()
+        make_busy(self.near)
+        self.assertRecovers(self.look_up, pending_queries.FLOODING_SECONDS + 0.5)
+        self.assertGreater(overload_of(self.near), 0)

@@ -1,0 +1,31 @@
+"""Asks the servers that get this agent's requests whether they are busy. A storm can pass an idle agent."""
+
+from __future__ import annotations
+
+from twisted.internet.defer import Deferred
+
+from txconsul.agent.requests.routing import Routing
+from txconsul.door.door_context import DoorContext
+from txconsul.endpoints.operator import status
+from txconsul.records.raft.status import LoadRequest
+from txconsul.rpc.router import CallDestination, RoutableServer
+from txconsul.serf.server_members import LOAD_REPORTS
+
+
+def ask_servers(agent: DoorContext, routing: Routing, datacenter: str) -> list[Deferred[bool]]:
+    """Ask the next servers on the way to a datacenter. Older ones and those of Consul have no report."""
+    request = LoadRequest(destination=datacenter)
+    return [
+        routing.forwarder.ask(server, status.load.name, request).addCallback(lambda report: report.is_busy)
+        for server in {one.address: one for one in _next_servers(agent, routing, datacenter) if one}.values()
+        if LOAD_REPORTS in server.flags and not routing.router.is_suspected(server)
+    ]
+
+
+def _next_servers(agent: DoorContext, routing: Routing, datacenter: str) -> list[RoutableServer | None]:
+    router = routing.router
+    if not agent.status.is_server:
+        return [*router.preferred(), router.alternatives.get(CallDestination(datacenter))]
+    if datacenter not in ("", router.datacenter):
+        return [server for server in router.servers_of(datacenter) if router.is_preferred_remote(server)]
+    return [] if agent.status.is_leader else [router.at(routing.forwarder.leader_address())]
