@@ -54,7 +54,7 @@ async def start_servers(reactor: Any, directory: Path) -> list[Consensus]:
         transport = RaftTransport(
             server.id,
             server.address,
-            dial=lambda address, protocol: dialer.dial(Peer(address, address), FirstByte.RAFT, protocol),
+            dial=lambda address, protocol, _: dialer.dial(Peer(address, address), FirstByte.RAFT, protocol),
             clock=reactor,
             accepts=lambda sender: True,
         )

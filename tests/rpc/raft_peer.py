@@ -75,9 +75,9 @@ class RaftPeer:
         servers = tuple(Server(id=peer.id, address=peer.address) for peer in group)
         return self.consensus.start(Configuration(servers=servers) if servers else None)
 
-    def dial(self, address: str, protocol: Any) -> Deferred[None]:
+    def dial(self, address: str, protocol: Any, on_progress: Any = lambda _: None) -> Deferred[None]:
         """Connect to another server's port."""
-        return Dialer(self.network, no_tls).dial(RPCPeer(address, address), FirstByte.RAFT, protocol)
+        return Dialer(self.network, no_tls).dial(RPCPeer(address, address), FirstByte.RAFT, protocol, on_progress)
 
     def stop(self) -> None:
         """Stop like a killed process."""

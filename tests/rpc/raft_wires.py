@@ -61,13 +61,15 @@ class Dialled:
 
     @ivar attempts: addresses, protocols and Deferreds of all attempts.
     @ivar cancelled: addresses of the cancelled attempts.
+    @ivar on_progress: that of the last attempt.
     """
 
     def __init__(self) -> None:
         self.attempts: list[tuple[str, Any, Deferred[None]]] = []
         self.cancelled: list[str] = []
 
-    def __call__(self, address: str, protocol: Any) -> Deferred[None]:
+    def __call__(self, address: str, protocol: Any, on_progress: Any) -> Deferred[None]:
+        self.on_progress = on_progress
         waiting: Deferred[None] = Deferred(lambda _: self.cancelled.append(address))
         self.attempts.append((address, protocol, waiting))
         return waiting

@@ -71,7 +71,7 @@ class ConsulRaftTests(ConsulServerTestCase):
         transport = RaftTransport(
             "stranger",
             "127.0.0.1:1",
-            dial=lambda address, protocol: Dialer(self.network, no_tls).dial(
+            dial=lambda address, protocol, _: Dialer(self.network, no_tls).dial(
                 Peer("", address), FirstByte.RAFT, protocol
             ),
             clock=self.network.clock,

@@ -221,6 +221,29 @@ class AskingTests(TransportTestCase):
         self.clock.advance(LOST_SECONDS - 1)
         self.assertFalse(wire.lost)
 
+    def test_slowDisk(self) -> None:
+        """A follower that needs 8 s for each append loses one connection. When it is quick again, so is the limit."""
+        self.send(append(5))
+        self.dialled.connect()
+        self.clock.advance(LOST_SECONDS + 1)
+        self.send(append(5))
+        wire = self.dialled.connect()
+        for index, seconds in enumerate([8] * 3 + [0] * 8, 5):
+            self.clock.advance(seconds)
+            wire.give(encode_reply(AppendEntriesReply(7, True, index), B))
+            self.send(append(index + 1))
+        self.assertEqual((wire.lost, self.heard.missing), (False, [B.id]))
+        self.clock.advance(LOST_SECONDS + 0.1)
+        self.assertTrue(wire.lost)
+
+    def test_slowHandshake(self) -> None:
+        """TCP and TLS each have the whole time limit."""
+        self.send(append(5))
+        self.clock.advance(LOST_SECONDS - 1)
+        self.dialled.on_progress(False)
+        self.clock.advance(LOST_SECONDS - 1)
+        self.assertEqual(len(asked(self.dialled.connect())), 1)
+
     def lateHeartbeat(self) -> tuple[Wire, Wire, Wire]:
         """Return the connections of a late heartbeat, of entries, and the second one for heartbeats."""
         self.send(HEARTBEAT, append(5))

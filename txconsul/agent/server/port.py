@@ -198,8 +198,9 @@ class OwnPort(Service):
             self._addresses[server.id] = server.address
         self.port.server_hosts = frozenset(split_address(address)[0] for address in self._addresses.values())
 
-    def _dial(self, address: str, protocol: IProtocol) -> Deferred[None]:
-        return self._dialer.dial(Peer(address, address, self._configuration.datacenter), FirstByte.RAFT, protocol)
+    def _dial(self, address: str, protocol: IProtocol, on_progress: Callable[[bool], object]) -> Deferred[None]:
+        peer = Peer(address, address, self._configuration.datacenter)
+        return self._dialer.dial(peer, FirstByte.RAFT, protocol, on_progress)
 
     # ---- start and stop ----
 

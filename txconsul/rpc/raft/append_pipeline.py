@@ -4,7 +4,8 @@ One persistent connection for Raft requests to another server. Responses arrive 
 There are several connections to each server, so that a slow request does not delay the others
 (L{txconsul.rpc.raft.peer}). A connection is opened when there is something to send. It is closed when it was idle for
 some time, or makes no progress. Only a whole request gets a response, so the time limit for the next response grows
-with the size of its request. Attempts to reconnect have growing pauses.
+with the size of its request. For entries, it also grows with the time that the follower's disk has needed.
+Attempts to reconnect have growing pauses.
 """
 
 from __future__ import annotations
@@ -31,12 +32,14 @@ from txconsul.rpc.raft.decoding import BadRaft, RaftResponse, Responses
 IDLE_SECONDS = 60.0
 #: The most requests without a response: the core's appends, and its checks of them. Further ones are queued.
 IN_FLIGHT_MAX = 2 * APPENDS_MAX
+#: The most seconds that are added to the time limit for a slow disk.
+_EXTRA_SECONDS_MAX = 55.0
 #: The pauses after failures: short enough that a restarted server gets a heartbeat before its election timeout.
 RETRY = Backoff(0.05, 0.5)
 
 #: Opens a connection to a server's port (C{host:port}), sends the byte for Raft, and connects a protocol to it. The
-#: Deferred fires when the protocol is connected.
-Dial = Callable[[str, IProtocol], "Deferred[None]"]
+#: Deferred fires when the protocol is connected. The last argument is called after each step: TCP, and TLS.
+Dial = Callable[[str, IProtocol, Callable[[bool], object]], "Deferred[None]"]
 
 
 class AppendPipeline:
@@ -59,6 +62,7 @@ class AppendPipeline:
         on_response: Callable[[AppendPipeline, Message, RaftResponse, float], object],
         waiting_max: int,
         spacing: float = 0.0,
+        learns: bool = False,
         lost: Callable[[], object] = lambda: None,
     ) -> None:
         """
@@ -67,6 +71,7 @@ class AppendPipeline:
         @param lost: called when requests may not have arrived.
         @param waiting_max: maximum length of the queue. The oldest requests are dropped.
         @param spacing: a request is queued while an unanswered one was sent less than so many seconds ago.
+        @param learns: the time limit doubles after a timeout, and is extended by twice the time of a slow response.
         """
         self.address = ""
         self._name = name
@@ -76,6 +81,8 @@ class AppendPipeline:
         self._on_response = on_response
         self._lost = lost
         self._spacing = spacing
+        self._learns = learns
+        self._extra_seconds = 0.0
         self.waits_since = inf
         self._progress_at = -inf  # when the connection was made, or its last response arrived
         self._in_flight: deque[tuple[Message, float, int]] = deque()  # requests, when they were sent, and their bytes
@@ -139,10 +146,15 @@ class AppendPipeline:
         self._connecting = True
         self.waits_since = self._clock.seconds()
         self._alarm.start(LOST_SECONDS)
-        dialling = self._dial(self.address, _Connection(self, attempt))
+        dialling = self._dial(self.address, _Connection(self, attempt), self._on_dial_progress)
         if self._connecting and self._attempt == attempt:
             self._dialling = dialling
         dialling.addErrback(self._on_connect_failed, attempt)
+
+    def _on_dial_progress(self, is_handshake: bool) -> None:
+        """The TLS handshake gets a time limit of its own."""
+        if self._connecting:
+            self._alarm.start(LOST_SECONDS)
 
     def _on_connect_failed(self, reason: Failure, attempt: int) -> None:
         if self._attempt == attempt and self._connecting:
@@ -169,6 +181,7 @@ class AppendPipeline:
             return
         request, sent, _ = self._in_flight.popleft()
         self._progress_at = now = self._clock.seconds()
+        self._learn(max(2 * (now - self.waits_since), self._extra_seconds / 2))
         if self._failures:
             self._failures = 0
             self.log.info("{name}: connected again address={address}", name=self._name, address=self.address)
@@ -195,15 +208,21 @@ class AppendPipeline:
             connection.write(data)
         if progress:
             self.waits_since = now if in_flight else inf
-            self._alarm.set(now + (LOST_SECONDS + in_flight[0][2] / SLOWEST_RATE if in_flight else IDLE_SECONDS))
+            limit = LOST_SECONDS + self._extra_seconds
+            self._alarm.set(now + (limit + in_flight[0][2] / SLOWEST_RATE if in_flight else IDLE_SECONDS))
+
+    def _learn(self, extra_seconds: float) -> None:
+        if self._learns:
+            self._extra_seconds = min(extra_seconds, _EXTRA_SECONDS_MAX)
 
     def _on_timeout(self) -> None:
         if self._in_flight:
+            self._learn(LOST_SECONDS + 2 * self._extra_seconds)
             self._fail(f"no response within {self._clock.seconds() - self.waits_since:.0f} s")
         elif self._connection is not None:
             self.close()
         else:
-            self._fail(f"no connection within {LOST_SECONDS:g} s")
+            self._fail(f"no connection within {self._clock.seconds() - self.waits_since:.0f} s")
 
     def _fail(self, reason: str) -> None:
         had_requests = bool(self._in_flight or self._waiting)

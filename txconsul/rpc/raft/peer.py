@@ -57,7 +57,9 @@ class RaftPeer:
             create(f"Raft heartbeats to {id}", on_response=self._on_heartbeat, waiting_max=1, spacing=spacing)
             for _ in range(2)
         )
-        self._appends = create(f"Raft entries to {id}", on_response=self._on_append, lost=lost, waiting_max=APPENDS_MAX)
+        self._appends = create(
+            f"Raft entries to {id}", on_response=self._on_append, lost=lost, waiting_max=APPENDS_MAX, learns=True
+        )
         self._calls = create(f"Raft votes to {id}", on_response=self._on_call, waiting_max=_WAITING_MAX)
         self.used_at = 0.0
         self._seconds = clock.seconds

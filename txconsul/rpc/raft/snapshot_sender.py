@@ -70,7 +70,7 @@ class SnapshotSender(Protocol):
     def start(self, dial: Dial, address: str) -> None:
         """Open a connection, and start sending."""
         self._alarm.set(self._clock.seconds() + self._timeout)
-        self._dialling = dialling = dial(address, self)
+        self._dialling = dialling = dial(address, self, lambda is_handshake: None)
         dialling.addErrback(self.end)
 
     # ---- the connection ----
