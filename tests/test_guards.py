@@ -40,7 +40,9 @@ OPTIONAL = {
     "Budget.extra_bytes": "it sizes caches",
     "CacheBudget.count_instances": "it sizes caches",
     "DNSServer.hides_all": "it chooses what the doctor counts, and changes no response",
+    "DoorContext.is_silent": "it chooses how long a prepared query waits",
     "Fetcher.may_follow": "the default is the strict rule",
+    "Forwarder.has_token": "it chooses how long a request waits",
     "GossipPool.keeps_failed": "it chooses addresses for the next start, and the class is public",
     "GossipPool.refuse": "the class is public. Agents make their pools with Pools._pool, which requires it",
     "HTTPFactory.unreadable": "it words an error",
@@ -58,7 +60,9 @@ OPTIONAL = {
     "Watch.verify": "it belongs to the client library, which guards nothing",
     "Wire.paused": "it belongs to the network in memory",
     "context.verify_mode": "it is a number of Python's ssl module",
+    "routing.forwarder.has_token": "see Forwarder.has_token",
     "self.context.secure": "it has no default, and the constructor of the context's owner sets it",
+    "self.server.context.is_silent": "see DoorContext.is_silent",
 }
 
 

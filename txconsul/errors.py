@@ -209,10 +209,6 @@ class NoLeader(Unavailable):
     text = "No cluster leader"
 
 
-class SenderLeads(NoLeader):
-    """The server that sent this request is the leader: it must carry the request out itself."""
-
-
 class NotCaughtUp(NoLeader):
     """This server has just started, and its state may be empty or old. The request is retried internally."""
 

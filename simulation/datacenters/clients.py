@@ -27,10 +27,12 @@ from txconsul.testing.memory_agent import Body, MemoryAgent
 if TYPE_CHECKING:
     from simulation.datacenters.world import DatacentersWorld
 
-#: The limit for a request that nothing disturbs, and for a call to a datacenter whose servers are all suspected.
+#: The limit for a request that nothing disturbs, and for a call to a datacenter whose servers are all given up.
 PROMPT_SECONDS = 1.0
 #: The time in which a silent server is noticed.
 NOTICE_SECONDS = 3.0
+#: How much longer a request waits that no other server can take.
+PATIENCE_SECONDS = 8.0
 #: What "a few round trips" may add to that on a slow link. On a good one, they are part of L{PROMPT_SECONDS}.
 ROUND_TRIPS_SECONDS = 6.0
 #: How long a DNS client waits. It is too short to wait until a silent datacenter is noticed.
@@ -257,12 +259,12 @@ class RemoteClient(FederationClient):
                 self._require_one_wait(invariant, outcome, target, changes)
 
     def _check_failure(self, outcome: RequestOutcome, agent: MemoryAgent, target: str, silent_since: float) -> None:
-        """The first call of a server must notice the silence. Later ones fail at once."""
+        """The first call of a server waits until the datacenter is given up. Later ones fail at once."""
         key, seconds = (agent.name, agent.runs, target), PROMPT_SECONDS
         if (self._dc, target) in self._faults.still_heard:
             seconds = TIMEOUT_SECONDS
         elif not agent.is_server or self._given_up.get(key) != silent_since:
-            seconds += NOTICE_SECONDS
+            seconds += NOTICE_SECONDS + PATIENCE_SECONDS
             seconds += ROUND_TRIPS_SECONDS if self._troubles.had(0, Trouble.SLOW, self._dc, target) else 0
         if target in outcome.text:  # otherwise it has restarted, and has yet to hear of these servers
             self._given_up[key] = silent_since

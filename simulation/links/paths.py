@@ -1,4 +1,4 @@
-"""Connections and servers that stop working without a word, while others would work."""
+"""Connections and servers that stop working without a word, while others would work; and links that are only slow."""
 
 from __future__ import annotations
 
@@ -15,6 +15,8 @@ from txconsul.testing.memory_agent import MemoryAgent
 PATH_SECONDS, WATCHER_SECONDS = 10.0, 30.0
 #: The most calls a second that the watchers of one agent may cause while there is no leader.
 CALLS_MAX = 5.0
+#: The longest round trips that the manual allows, within a datacenter and between two.
+LAN_ROUND_TRIP_MAX, WAN_ROUND_TRIP_MAX = 3.0, 4.0
 
 
 def _server_of(agent: MemoryAgent, servers: list[MemoryAgent]) -> MemoryAgent:
@@ -25,7 +27,10 @@ def _server_of(agent: MemoryAgent, servers: list[MemoryAgent]) -> MemoryAgent:
 
 
 class LocalPath(LinkScenario):
-    """The rules C{working_paths_are_used}, C{no_watcher_stays_behind} and C{no_storm}, within a datacenter."""
+    """
+    The rules C{working_paths_are_used}, C{slow_paths_work}, C{no_watcher_stays_behind} and C{no_storm}, within a
+    datacenter.
+    """
 
     def run(self) -> None:
         self._target = self.datacenters[-1]
@@ -41,7 +46,9 @@ class LocalPath(LinkScenario):
         if self.fault == "no_leader":
             return
         # Requests make an agent notice a fault. An agent that only watches must do so, too.
-        if self.rng.random() < 0.5 and (lost is None or not lost.leads):
+        if self.fault.startswith("slow"):
+            self._check_patient_requests()
+        elif self.rng.random() < 0.5 and (lost is None or not lost.leads):
             self.notes.append("with requests")
             self._check_requests()
         watchers.change(next(server for server in self.servers(self._target) if server is not lost))
@@ -72,6 +79,20 @@ class LocalPath(LinkScenario):
         send()
         self.require("working_paths_are_used", PATH_SECONDS, lambda: problems[-1] if all(problems) else "")
 
+    def _check_patient_requests(self) -> None:
+        """Send requests one after another, with pauses in which an agent forgets the round trip."""
+        for _ in range(4):
+            agent, method = self.rng.choice((self._client, self._server)), self.rng.choice(("GET", "PUT"))
+            request = agent.request(method, f"/v1/kv/first?dc={self._target}", b"", MANAGEMENT)
+            if (response := self.cluster.result(request, 60.0)).status != 200:
+                raise InvariantViolated("slow_paths_work", f"{method} fails at {agent.name}: {response.body!r}")
+            self.cluster.advance(self.rng.choice((0.0, 0.3, 2.0, 35.0)))
+
+    def _slow_down(self, near: list[str], far: list[str], longest: float) -> None:
+        round_trip = self.rng.uniform(longest / 2, longest)
+        self.notes.append(f"round trip {round_trip:.2f} s")
+        self.wire.limit(near, far, 1000, round_trip)
+
     # Each fault returns the server that has lost its group, if there is one.
 
     def _forget_client(self) -> None:
@@ -83,6 +104,9 @@ class LocalPath(LinkScenario):
     def _silent_server(self) -> None:
         """Only the client agent cannot reach its server, so gossip reports nothing."""
         self.wire.part([self._client.name], [self._server.name])
+
+    def _slow_client(self) -> None:
+        self._slow_down([self._client.name], names(self.servers()), LAN_ROUND_TRIP_MAX)
 
     def _cut_off_server(self) -> MemoryAgent:
         self.wire.part([self._server.name], names(self.servers()))
@@ -109,6 +133,9 @@ class RemotePath(LocalPath):
 
     def _forget_wan(self) -> None:
         self.wire.forget(names(self.servers()), names(self.servers("dc2")))
+
+    def _slow_wan(self) -> None:
+        self._slow_down(names(self.servers()), names(self.servers("dc2")), WAN_ROUND_TRIP_MAX)
 
     def _server_without_wan(self) -> None:
         self.wire.part([self._server.name], names(self.servers("dc2")))

@@ -16,6 +16,8 @@ SCENARIOS: dict[str, type[LinkScenario]] = {
     **dict.fromkeys(("forget_client", "forget_all", "silent_server", "cut_off_server", "no_leader"), LocalPath),
     **dict.fromkeys(("forget_wan", "server_without_wan", "cut_off_remote_server"), RemotePath),
     "forget_peering": PeeringPath,
+    "slow_client": LocalPath,
+    "slow_wan": RemotePath,
 }
 
 

@@ -27,7 +27,6 @@ from txconsul.errors import (
     PermissionDenied,
     RetryElsewhere,
     RetryLater,
-    SenderLeads,
     Unavailable,
 )
 from txconsul.language.duration import SECOND
@@ -49,7 +48,6 @@ class RetryTests(EndpointTestCase):
         """A request is repeated if it was not carried out, or if it is a read. Another datacenter was tried already."""
         for error, reads, places in (
             (NoLeader(), False, [LEADER, SERVER]),
-            (SenderLeads(), True, []),
             (RetryLater(), True, [LEADER]),
             (RetryElsewhere(), True, [SERVER]),
             (CallLost(), True, [LEADER, SERVER]),

@@ -34,7 +34,7 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.kv.keys import DirEntry, KVSRequest
 from txconsul.records.operator.raft import TransferLeaderRequest
-from txconsul.records.query import Context, QueryOptions, Relayed
+from txconsul.records.query import Context, QueryOptions
 from txconsul.rpc_api.forwarder import Forwarder
 from txconsul.rpc_api.methods import SERVED
 
@@ -232,13 +232,17 @@ class LeaderTests(SynchronousTestCase):
         self.follower.lead()
         self.assertIsNone(self.successResultOf(asked))
 
-    def test_notBackAgain(self) -> None:
-        """
-        A call from the server that leads now is refused at once, so that this server carries it out itself. Held here,
-        it would wait until the deadline.
-        """
-        context = Relayed(method="KVS.Apply", source="10.0.0.1:53112", body=pack({"Op": "set"}))
-        self.assertRaises(NoLeader, self.follower.door.call, "KVS.Apply", put(), context)
+    def test_fromLeadersMachine(self) -> None:
+        """A call from the leader's IP address is forwarded like any other: a client agent may run there."""
+        self.follower.door.call("KVS.Apply", put(), Context(source="10.0.0.1:53112"))
+        self.assertEqual(len(self.follower.calls.made), 1)
+
+    def test_notToItself(self) -> None:
+        """A follower that has the leader's former address holds a call, and does not send it to itself."""
+        self.follower.router.own = frozenset({self.leader.known.name})
+        asked = self.follower.call("KVS.Apply", put())
+        self.follower.clock.advance(8.0)
+        self.failureResultOf(asked, NoLeader)
         self.assertEqual(self.follower.calls.made, [])
 
     def test_stopping(self) -> None:

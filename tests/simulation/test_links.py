@@ -62,6 +62,11 @@ class MistakeTests(SynchronousTestCase):
         self.patch(ServerMonitor, "on_stalled", lambda *_: None)
         self.assertFinds("working_paths_are_used", "forget_client")
 
+    def test_noPatience(self):
+        """Requests fail as soon as all servers are suspected."""
+        self.patch(Router, "is_awaited", lambda *_: False)
+        self.assertFinds("slow_paths_work", "slow_wan")
+
     def test_sameServer(self):
         """A client agent keeps a server that has no path."""
         self.patch(Router, "has_no_path", lambda *_: None)

@@ -24,6 +24,7 @@ from txconsul.driver import TimeSlicer
 from txconsul.errors import TxconsulError
 from txconsul.metrics.jobs import NoJob
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.raft.status import ReadIndex
 
 #: A server that needs longer to apply a read index is behind. It forwards all reads until it has applied that index.
@@ -63,6 +64,7 @@ class ReadIndexes(Service, Observer):
         self._clock = clock
         self._timeout = timeout
         self._slices = TimeSlicer(clock)
+        self._log = ThrottledLog(clock)
         self._served = metrics.counter("rpc.follower_read.served")
         self._forwarded = metrics.counter("rpc.follower_read.forwarded")
         self._request_time = metrics.sample("rpc.follower_read.index")
@@ -176,6 +178,7 @@ class ReadIndexes(Service, Observer):
     def _on_behind(self, reads: list[Deferred[bool]], index: ReadIndex) -> None:
         if index.term == self._consensus.term:
             self._missed = index.index
+            self._log.info("behind", "This server is behind, and forwards reads to the leader until it has caught up")
         self._release(reads, None)
 
     def _release(self, reads: list[Deferred[bool]], index: ReadIndex | None) -> None:

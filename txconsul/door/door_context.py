@@ -99,6 +99,7 @@ class DoorContext:
     @ivar query_forwarder: used instead for blocking queries and the cache's fetches, which can share calls.
     @ivar on_forwarded_error: gets the last failure of a forwarded request, and returns it now or later.
     @ivar other_datacenters: returns the names of the other datacenters, the nearest first.
+    @ivar is_silent: returns whether all servers of another datacenter are suspected.
     @ivar token_resolver: finds the permissions of a token; None while ACLs are disabled.
     @ivar token_uses: when this server last saw each token; None in a client agent, and while ACLs are disabled.
     @ivar acl_default_allow: whether C{acl.default_policy} is C{allow}. For intentions it counts also while ACLs are
@@ -132,6 +133,7 @@ class DoorContext:
     query_forwarder: RequestForwarder | None = None
     on_forwarded_error: Callable[[Failure, Context], Failure | Deferred[Failure]] = lambda failure, context: failure
     other_datacenters: Callable[[], list[str]] = list
+    is_silent: Callable[[str], bool] = lambda datacenter: False
     token_resolver: TokenResolver | None
     token_uses: TokenUses | None = None
     acl_default_allow: bool

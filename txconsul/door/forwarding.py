@@ -13,7 +13,7 @@ from txconsul.door.method_registry import Endpoint, Read, as_server
 from txconsul.door.retries import Hold, Retry, blocking_seconds, is_read, may_repeat
 from txconsul.errors import CallLost, NoKnownServers, NoPathToDatacenter, TxconsulError
 from txconsul.records.base import Record
-from txconsul.records.query import Context
+from txconsul.records.query import Context, FromAgent
 
 # Enum members that each request needs: looking them up in their class is slow.
 _DATACENTER, _NOWHERE = NextHop.DATACENTER, NextHop.NOWHERE
@@ -45,12 +45,12 @@ class Forwarding:
             # it is not known yet whether the token exists only here
             return self._hold(endpoint, request, context, retry, None)
         if where is _DATACENTER and (token := self._token_elsewhere(endpoint, context.token)) != context.token:
-            context = Context(token=token, source=context.source)
+            context = _not_relayed(context, token)
             if getattr(request, "token", ""):
                 request = replace(request, token="")
         after = self._after_primary(endpoint, request) if where is _DATACENTER else None
         if after is not None:  # it needs the decoded reply
-            context = Context(token=context.token, source=context.source)
+            context = _not_relayed(context, context.token)
         is_query = type(endpoint) is Read and (request.options.min_query_index or context.source == CACHE_SOURCE)
         if is_query and self._agent.query_forwarder is not None:
             forwarder = self._agent.query_forwarder
@@ -114,3 +114,8 @@ class Forwarding:
         if context.source == CACHE_SOURCE and options is not None:  # it may have missed a restore, so it must not wait
             request = replace(request, options=replace(options, min_query_index=0))
         return self._hold(endpoint, request, context, retry, failure)
+
+
+def _not_relayed(context: Context, token: str) -> Context:
+    """Return the context for a request that is not sent on as it came."""
+    return (FromAgent if isinstance(context, FromAgent) else Context)(token=token, source=context.source)

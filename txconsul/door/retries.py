@@ -25,7 +25,6 @@ from txconsul.errors import (
     NoLeader,
     RetryElsewhere,
     RetryLater,
-    SenderLeads,
     ServerUnreachable,
 )
 from txconsul.records.base import Record
@@ -81,7 +80,7 @@ def may_repeat(error: Exception, where: NextHop, reads: bool) -> bool:
     @param where: where it was sent.
     @param reads: it changes nothing.
     """
-    if where is NextHop.DATACENTER or isinstance(error, SenderLeads):
+    if where is NextHop.DATACENTER:
         return False
     if isinstance(error, _NOT_CARRIED_OUT):
         return True

@@ -130,7 +130,11 @@ class FromAddress(Context, frozen=True):
     address: str = ""
 
 
-class Relayed(Context, frozen=True):
+class FromAgent(Context, frozen=True):
+    """The context of a request of another agent, which could also use another server."""
+
+
+class Relayed(FromAgent, frozen=True):
     """
     The context of a request that another agent sent. If it must be forwarded, it is sent on unchanged.
 

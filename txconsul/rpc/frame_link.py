@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable
 
 from twisted.internet.interfaces import IReactorTime
@@ -46,14 +47,14 @@ class FrameLink(Link):
         self._connection.has_called = True
         self._bytes_since_ping += len(pending_call.body)
         if self._bytes_since_ping > _BYTES_PER_PING:
-            self._send_ping()
+            self._bytes_since_ping = 0
+            self._connection.ping()
 
     def _sent_calls(self) -> Iterable[PendingCall]:
         return self._calls.values()
 
     def _send_ping(self) -> None:
-        self._bytes_since_ping = 0
-        self._connection.send(frames.PING, 0)
+        self._connection.ping(self._pool.clock.seconds())
 
     def _disconnect(self, why: str) -> None:
         self._connection.close(why)
@@ -89,6 +90,8 @@ class FrameLink(Link):
             raise BadFrame(f"a frame of the unknown kind {kind}")
         elif not self.is_ready:
             self._on_ready()
+        elif self._connection.pings and (sent_at := self._connection.pings.popleft()) is not None:
+            self._on_pong(sent_at)
 
     def _on_piece(self, number: int, piece: bytes) -> None:
         pending_call = self._calls.get(number)
@@ -131,6 +134,7 @@ class _ClientConnection(FrameConnection):
     The client's side of a connection. It sends pings, and accepts any data as their response.
 
     @ivar has_called: a call was sent since the last keepalive. If data has arrived too, no ping is needed.
+    @ivar pings: for each ping without a response, the argument of L{ping}.
     """
 
     def __init__(
@@ -139,6 +143,7 @@ class _ClientConnection(FrameConnection):
         super().__init__(clock)
         self.on_frame = on_frame  # type: ignore[method-assign, assignment]
         self.has_called = False
+        self.pings: deque[float | None] = deque()
         self._closed = on_closed
         self._keepalive = Alarm(clock, self._on_keepalive)
         #: When the last ping was sent, until its timeout.
@@ -147,6 +152,11 @@ class _ClientConnection(FrameConnection):
     def connectionMade(self) -> None:
         super().connectionMade()
         self._keepalive.start(KEEPALIVE_INTERVAL)
+
+    def ping(self, now: float | None = None) -> None:
+        """Send a ping. @param now: the time, if the ping measures the round trip."""
+        self.pings.append(now)
+        self.send(frames.PING, 0)
 
     def on_closed(self, why: str) -> None:
         closed = self._closed
@@ -165,7 +175,7 @@ class _ClientConnection(FrameConnection):
         elif self._pinged_at is None:
             self._pinged_at = self._seconds()
             self._keepalive.start(KEEPALIVE_TIMEOUT)
-            self.send(frames.PING, 0)
+            self.ping()
         elif self.received_at < self._pinged_at:
             self.close("no response to a keepalive ping")
         else:

@@ -20,7 +20,7 @@ from txconsul.errors import CallLost, CallTimedOut, ServerUnreachable, TxconsulE
 from txconsul.net.link_limits import LOST_SECONDS, SLOWEST_RATE
 from txconsul.rpc.dialer import Dialer, Peer
 from txconsul.rpc.server_port_protocols import FirstByte
-from txconsul.rpc.silence import SLOW_SECONDS, STALLED_SECONDS, SilenceTimer, Stage
+from txconsul.rpc.silence import LATE_SECONDS, SilenceTimer, Stage
 
 #: The server, whether the connection has frames, and whether it is the second one.
 LinkKey = tuple[Peer, bool, bool]
@@ -125,8 +125,11 @@ class LinkMonitor(Protocol):
     def round_trip(self, peer: Peer) -> float:
         """The seconds of a round trip to a server; 0 if they are not known or do not matter."""
 
-    def on_response(self, link: Link, round_trip: float | None) -> None:
-        """Data has arrived after a ping: after this many seconds, or too late for a measurement."""
+    def on_response(self, link: Link) -> None:
+        """Data has arrived after a ping."""
+
+    def on_round_trip(self, link: Link, seconds: float) -> None:
+        """A ping has taken so long, or a step of connecting that was late."""
 
     def on_slow(self, link: Link) -> None:
         """Calls wait, and the response to a ping is late or the keepalive has closed the connection."""
@@ -166,6 +169,9 @@ class LinkPool(Protocol):
     def mark_retired(self, link: Link) -> None:
         """Send no new calls on a connection."""
 
+    def restore(self, link: Link) -> bool:
+        """Send new calls on a retired connection again, unless its successor is ready. Return whether they are."""
+
     def remove(self, link: Link) -> None:
         """Remove a closed connection."""
 
@@ -191,6 +197,8 @@ class Link(ABC):
         self.is_ready = False
         self._over = False
         self.is_retired = False
+        #: It is retired only while it is stalled, and stays open without calls: a late response is a measurement.
+        self._is_set_aside = False
         self._waiting = _WaitingCalls()
         self._idle_alarm = Alarm(pool.clock, self._check_idle)
         self._connecting: Deferred[None] | None = None
@@ -202,6 +210,9 @@ class Link(ABC):
         self._last_call: PendingCall | None = None
         #: When TCP was connected, and when the server completed the TLS handshake.
         self._connected_at = self._handshake_at = -inf
+        self._opened_at = pool.clock.seconds()
+        #: When the last ping was sent that has got its response.
+        self._confirmed_at = -inf
         self._operations = _Operations()
 
     @abstractmethod
@@ -242,12 +253,19 @@ class Link(ABC):
 
     def retire(self) -> None:
         """Accept no new calls, and close after the last pending one."""
-        if self.is_retired or self._over:
+        if self._over or (self.is_retired and not self._is_set_aside):
             return
-        self.is_retired = True
+        self.is_retired, self._is_set_aside = True, False
         self._pool.mark_retired(self)
         if not self._has_calls():
             self.close()
+
+    def yield_to(self, other: Link) -> None:
+        """Retire a link that is not ready, and send its calls on another one."""
+        waiting = self._waiting.take()
+        self.retire()
+        for pending_call in waiting:
+            other.send(pending_call)
 
     def close(self, why: str = "") -> None:
         """Close the connection now; pending calls fail. @param why: the problem, if there is one."""
@@ -283,15 +301,16 @@ class Link(ABC):
             if other is not self
         )
 
-    def replace(self, resends: bool) -> None:
+    def set_aside(self, resends: bool) -> None:
         """
-        Retire a stalled link.
+        Send no new calls on a stalled link until it responds.
 
         @param resends: its calls that were not sent go to a new link to the same server. Otherwise they fail.
         """
-        waiting = self._waiting.take()
-        self.retire()
-        for pending_call in waiting:
+        if not self.is_retired and not self._over:
+            self.is_retired = self._is_set_aside = True
+            self._pool.mark_retired(self)
+        for pending_call in self._waiting.take():
             if resends and not pending_call.over:
                 self._pool.link(self.key).send(pending_call)
             else:
@@ -333,18 +352,25 @@ class Link(ABC):
             self._monitor.on_stalled(self)
         elif stage is Stage.IDLE:
             self._is_watched, self._last_call = False, None
-            if self.is_retired and not self._has_calls():
-                self.close()
+            self._close_if_unused()
         elif not self._silence.is_probe:
             self._monitor.on_slow(self)
 
     def on_still_stalled(self, seconds: float) -> None:
         """Close the connection in the end. Its ping may wait behind a large request, which gets the time it needs."""
-        limit = LOST_SECONDS if self.is_behind() else SILENT_SERVER_SECONDS
-        overdue = SLOW_SECONDS + STALLED_SECONDS + seconds - limit
+        limit = LOST_SECONDS if self._is_overtaken() else SILENT_SERVER_SECONDS
+        overdue = LATE_SECONDS + seconds - limit
         sent = self._sent_calls() if self.is_ready else ()
         if overdue >= 0 and all(len(one.body) // SLOWEST_RATE <= overdue for one in sent):
-            self.close("no response to a ping")
+            self.close("no response to a ping" if self._has_calls() else "")
+
+    def _is_overtaken(self) -> bool:
+        """Whether another link has completed a round trip that began after this one's ping. Slowness cannot do that."""
+        since = max(self._silence.pinged_at, self._connected_at)
+        return any(
+            other.received_at > since and max(other._opened_at, other._confirmed_at) > since
+            for other in self._pool.links_to(self.peer)
+        )
 
     @property
     def _monitor(self) -> LinkMonitor:
@@ -355,20 +381,35 @@ class Link(ABC):
     def _has_calls(self) -> bool:
         return bool(self.active or self._waiting.calls or self._operations.calls)
 
+    def _close_if_unused(self) -> None:
+        if self.is_retired and not self._is_set_aside and not self._has_calls():
+            self.close()
+
     def _watch(self) -> None:
         self._is_watched = True
         self._silence.watch()
 
     def _on_ping_response(self) -> None:
-        silence, monitor = self._silence, self._monitor
-        seconds = None if silence.stage is Stage.STALLED else self._pool.clock.seconds() - silence.pinged_at
-        silence.on_data(keeps_watching=monitor.pings_while_waiting)
-        monitor.on_response(self, seconds)
+        monitor = self._monitor
+        self._silence.on_data(keeps_watching=monitor.pings_while_waiting)
+        if self._is_set_aside:
+            self._is_set_aside = self.is_retired = False
+            if not self._pool.restore(self):
+                self.retire()
+            elif self.is_ready and not self.active:
+                self._on_idle()
+        monitor.on_response(self)
+
+    def _on_pong(self, sent_at: float) -> None:
+        self._confirmed_at = sent_at
+        self._monitor.on_round_trip(self, self._pool.clock.seconds() - sent_at)
 
     def _on_progress(self, is_handshake: bool) -> None:
-        self._connected_at = self._pool.clock.seconds()
+        since, self._connected_at = max(self._opened_at, self._connected_at), self._pool.clock.seconds()
         if is_handshake:
             self._handshake_at = self._connected_at
+        if self._connected_at - since > LATE_SECONDS and self._silence.is_waiting and not self._over:
+            self._monitor.on_round_trip(self, self._connected_at - since)
         self._silence.on_progress()
 
     # ---- the connection ----
@@ -393,7 +434,7 @@ class Link(ABC):
         if self._over:
             return
         self.is_ready = True
-        if self._receiver.on_next_data is not None:
+        if self._silence.pinged_at >= self._opened_at:
             self._send_ping()
         for pending_call in self._waiting.take():
             if not pending_call.over:
@@ -408,8 +449,7 @@ class Link(ABC):
 
     def _on_idle(self) -> None:
         if self.is_retired:
-            if not self._operations.calls:
-                self.close()
+            self._close_if_unused()
         elif not self._over:
             self._idle_alarm.start(self._pool.idle_seconds)
 

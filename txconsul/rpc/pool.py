@@ -142,9 +142,8 @@ class ConnectionPool:
 
     def disconnect(self, peer: Peer) -> None:
         """Send no more calls on the connections to a server, and close each after its last pending one."""
-        for link in list(self._links.values()):
-            if link.peer == peer:
-                link.retire()
+        for link in self.links_to(peer):
+            link.retire()
 
     def give_up(self, peer: Peer) -> None:
         """A server has failed: its pending calls fail now, without waiting for the timeout."""
@@ -161,7 +160,7 @@ class ConnectionPool:
         if self._stopping is not None:
             return succeed(None)
         stopped = self._stopping = Deferred()
-        for link in list(self._links.values()):
+        for link in self.links:
             link.retire()
         if not self._retired:
             self._finish_stopping()
@@ -184,6 +183,17 @@ class ConnectionPool:
         if self._links.get(link.key) is link:
             del self._links[link.key]
         self._retired[link] = None
+
+    def restore(self, link: Link) -> bool:
+        """Send new calls on a retired connection again, unless its successor is ready. Return whether they are."""
+        successor = self._links.get(link.key)
+        if successor is not None and successor.is_ready:
+            return False
+        del self._retired[link]
+        self._links[link.key] = link
+        if successor is not None:
+            successor.yield_to(link)
+        return True
 
     def remove(self, link: Link) -> None:
         """Remove a closed connection from the pool."""

@@ -141,6 +141,8 @@ class Router:
 
     @ivar own: this agent's name in each pool, if it is a server. It needs no ping.
     @ivar suspected: the servers that do not respond, by datacenter and address.
+    @ivar given_up: those of them for which requests wait no longer.
+    @ivar cut_off: the datacenters whose servers are suspected here, while another server of this one reaches them.
     @ivar alternatives: by destination, the server of this datacenter to use since another had no path there.
     @ivar seconds: the clock.
     """
@@ -151,6 +153,8 @@ class Router:
         """@param seconds: the clock of the arguments C{now}."""
         self.seconds = seconds
         self.suspected: dict[tuple[str, str], RoutableServer] = {}
+        self.given_up: set[tuple[str, str]] = set()
+        self.cut_off: set[str] = set()
         self.alternatives: dict[CallDestination, RoutableServer] = {}
         #: The servers of this datacenter that have failed: until when they get no reads, and for how long.
         self._skipped: dict[str, tuple[float, int]] = {}
@@ -196,6 +200,7 @@ class Router:
                 del self._wide[server.datacenter]
         # Gossip may come through a third datacenter, so only a new address ends a suspicion.
         self.suspected = {key: known for key in self.suspected if (known := self.find(*key)) is not None}
+        self.given_up &= self.suspected.keys()
 
     def resized(self, pool: str, nodes: int) -> None:
         """The size of a pool, C{lan} or C{wan}, has changed."""
@@ -241,6 +246,8 @@ class Router:
     def clear_suspicion(self, server: RoutableServer) -> None:
         """A server has responded."""
         self.suspected.pop((server.datacenter, server.address), None)
+        self.given_up.discard((server.datacenter, server.address))
+        self.cut_off.discard(server.datacenter)
 
     def is_suspected(self, server: RoutableServer) -> bool:
         """Whether a server is silent."""
@@ -250,6 +257,10 @@ class Router:
         """Whether a datacenter has servers, and all of them are suspected."""
         servers = self.servers_of(datacenter)
         return bool(servers) and all(map(self.is_suspected, servers))
+
+    def is_awaited(self, datacenter: str) -> bool:
+        """Whether a suspected server of a datacenter may only be slow."""
+        return any(key[0] == datacenter and key not in self.given_up for key in self.suspected)
 
     def _skip(self, name: str) -> None:
         now = self.seconds()

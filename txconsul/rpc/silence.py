@@ -26,10 +26,12 @@ SLOW_SECONDS = 0.5
 #: Seconds from then until it is stalled, and the round trips that are added: TCP may have to retransmit twice.
 STALLED_SECONDS = 1.5
 STALLED_ROUND_TRIPS = 4
+#: A response is late if it takes so much longer than a round trip.
+LATE_SECONDS = SLOW_SECONDS + STALLED_SECONDS
 #: Seconds between two reports that it is still stalled.
 _REPORT_SECONDS = 1.0
 #: If the last timer is later than this, this process was stalled itself, and waits once more.
-_LATE_SECONDS = 0.25
+_OWN_PAUSE_SECONDS = 0.25
 
 
 class Stage(Enum):
@@ -75,7 +77,7 @@ class SilenceTimer:
 
     def __init__(self, clock: IReactorTime, connection: WatchedConnection) -> None:
         self.stage = Stage.IDLE
-        self.pinged_at = 0.0
+        self.pinged_at = -inf
         self.is_probe = False
         self._seconds = clock.seconds
         self._connection = connection
@@ -152,7 +154,7 @@ class SilenceTimer:
                 self._ping(is_probe=False)
         elif self.stage is Stage.PINGED:
             seconds = STALLED_SECONDS + STALLED_ROUND_TRIPS * connection.round_trip()
-            self._late_at = now + seconds + _LATE_SECONDS
+            self._late_at = now + seconds + _OWN_PAUSE_SECONDS
             self._enter(Stage.SLOW, seconds)
             connection.on_stage(Stage.SLOW)
         elif self.stage is Stage.STALLED:

@@ -23,7 +23,9 @@ class StreamLink(Link):
 
     def __init__(self, pool: LinkPool, key: LinkKey) -> None:
         super().__init__(pool, key)
-        self._receiver = self._multiplex = Multiplex(pool.clock, True, gone_away=self.retire, closed=self._on_closed)
+        self._receiver = self._multiplex = Multiplex(
+            pool.clock, True, gone_away=self.retire, closed=self._on_closed, on_pong=self._on_pong
+        )
         #: Idle streams, the most recently used at the end.
         self._idle: list[_CallStream] = []
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from ipaddress import ip_address
 from typing import Any, BinaryIO, Protocol
 
 from msgspec.structs import replace
@@ -22,17 +21,19 @@ from txconsul.door.door_context import NextHop
 from txconsul.door.read_responses import ReadResponse
 from txconsul.door.retries import blocking_seconds, is_read
 from txconsul.endpoints import peering
+from txconsul.endpoints.acl import queries, tokens
 from txconsul.endpoints.mesh.config_entries import exported_services
 from txconsul.endpoints.methods import METHODS
 from txconsul.endpoints.operator import snapshot, status
 from txconsul.endpoints.operator.cluster import transfer_leader
 from txconsul.language.duration import SECOND
 from txconsul.metrics.metrics import Metrics
+from txconsul.net.throttled_log import ThrottledLog
 from txconsul.records.acl.builtin_policies import ANONYMOUS_SECRET
 from txconsul.records.base import Record
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.snapshot_requests import SnapshotRequest
-from txconsul.records.query import Context, Relayed
+from txconsul.records.query import Context, FromAgent, Relayed
 from txconsul.rpc.dialer import Peer
 from txconsul.rpc.frames import BODY_BYTES_MAX, FEATURE
 from txconsul.rpc.link import CallStalled
@@ -67,6 +68,8 @@ _BY_GRPC = frozenset(
         *(peering.trust_bundle, peering.trust_bundles_of_service, exported_services),
     )
 )
+#: With these methods, agents find the permissions of a token.
+_RESOLVING = frozenset(method.name for method in (tokens.token, queries.resolve_roles, queries.resolve_policies))
 
 
 class Calls(Protocol):
@@ -95,6 +98,8 @@ class Forwarder:
 
     @ivar call_timeout: timeout in seconds for calls that are not blocking queries; it may be changed.
     @ivar results: the last results of reads, which servers need not send again.
+    @ivar is_stopping: the agent stops, so requests do not wait for suspected servers.
+    @ivar has_token: returns whether this server has cached a token of the primary datacenter.
     """
 
     def __init__(
@@ -146,7 +151,10 @@ class Forwarder:
         self._do_long = do_long
         budget = budget or Budget()
         self.results = ResultCache(budget, count_rows)
-        #: Reads for other datacenters that wait until one of their servers is available.
+        self.is_stopping = False
+        self.has_token: Callable[[str], bool] = lambda secret: False
+        self._log = ThrottledLog(router.seconds)
+        #: Requests for other datacenters that wait until one of their servers is available.
         self._waiting: dict[RemoteRequest, None] = {}
         metrics = metrics or Metrics()
         self._failures = metrics.counter("client.rpc.failed")
@@ -157,21 +165,30 @@ class Forwarder:
         See L{RequestForwarder<txconsul.door.door_context.RequestForwarder>}. A request that came by RPC is forwarded
         unchanged if the server can read it, and its reply is returned as an L{RawReply}.
         """
-        server = self._choose_server(where, method, request, context)
-        response = self._send_to(server, method, request, context)
-        if where is _DATACENTER:
-            response.addErrback(self._try_others, server, method, request, context, self._router.seconds())
-        options = getattr(request, "options", None)
-        if options is None or options.min_query_index <= 0:
-            self._on_plain_call(response, server)
-        elif where is _SERVER:
-            response.addErrback(self._try_alternative, {server.name}, method, request, context, self._router.seconds())
+        router = self._router
+        try:
+            server = self._choose_server(where, method, request)
+        except errors.DatacenterUnreachable:
+            if not self._may_wait(method, request, context):
+                raise
+            waiting = self._remote_request(method, request, context, router.seconds())
+            waiting.wait()
+            response = waiting.response
+        else:
+            response = self._send_to(server, method, request, context)
+            if where is _DATACENTER:
+                response.addErrback(self._try_others, server, method, request, context, router.seconds())
+            options = getattr(request, "options", None)
+            if options is None or options.min_query_index <= 0:
+                self._on_plain_call(response, server)
+            elif where is _SERVER:
+                response.addErrback(self._try_alternative, {server.name}, method, request, context, router.seconds())
         if context.token in ("", ANONYMOUS_SECRET):
             response.addCallback(_without_filtered_flag)
         return response
 
     def resume_waiting(self) -> Steps[None]:
-        """A server of another datacenter has become available: send it the reads that wait for a silent one."""
+        """A server of another datacenter has become available or was given up: go on with the requests that wait."""
         for remote_request in [*self._waiting]:
             remote_request.resume()
             yield
@@ -182,6 +199,11 @@ class Forwarder:
         """The first server of another datacenter has failed, or is silent."""
         if not isinstance(failure.value, errors.TxconsulError | CallStalled):
             return failure
+        remote_request = self._remote_request(method, request, context, started)
+        remote_request.on_failure(failure, server)
+        return remote_request.response
+
+    def _remote_request(self, method: str, request: Any, context: Context, started: float) -> RemoteRequest:
         options = getattr(request, "options", None)
         blocks = options is not None and options.min_query_index > 0
 
@@ -190,16 +212,28 @@ class Forwarder:
                 return self._continue_at(other, method, request, context, started)
             return self._send_to(other, method, request, context)
 
-        remote_request = RemoteRequest(
+        return RemoteRequest(
             self._router,
+            request.datacenter,
             send,
             self._waiting,
             reads=is_read(METHODS[method], request),
             blocks=blocks,
+            may_wait=partial(self._may_wait, method, request, context),
             hold_timeout=self._hold_timeout,
         )
-        remote_request.on_failure(failure, server)
-        return remote_request.response
+
+    def _may_wait(self, method: str, request: Any, context: Context) -> bool:
+        """
+        Return whether a request waits for the suspected servers of another datacenter. It does not if there is another
+        way: a client agent can use a server that reaches them, and C{down_policy} can use a cached token.
+        Neither does the anonymous token, which C{/readyz} of client agents needs.
+        """
+        if self.is_stopping or (isinstance(context, FromAgent) and request.datacenter in self._router.cut_off):
+            return False
+        if method in _RESOLVING and (context.token in ("", ANONYMOUS_SECRET) or self.has_token(context.token)):
+            return False
+        return self._router.is_awaited(request.datacenter)
 
     def _try_alternative(
         self, failure: Failure, tried: set[str], method: str, request: Any, context: Context, started: float
@@ -355,7 +389,7 @@ class Forwarder:
         except BadMessage as error:
             raise _unreadable_reply(row, error) from None
 
-    def _choose_server(self, where: NextHop, method: str, request: Any, context: Context) -> RoutableServer:
+    def _choose_server(self, where: NextHop, method: str, request: Any) -> RoutableServer:
         router = self._router
         if where is _SERVER:
             if router.alternatives and (alternative := router.alternatives.get(self._destination(method, request))):
@@ -371,8 +405,8 @@ class Forwarder:
         leader = router.at(address)
         if leader is None:
             raise errors.LeaderNotTracked()
-        if context.source and _comes_from(context.source, leader, router):
-            raise errors.SenderLeads()
+        if leader.name in router.own:  # it does not serve as the leader yet, or has the former address of the leader
+            raise errors.NoLeader()
         if router.suspected and router.is_suspected(leader):
             raise errors.ServerUnreachable(f"{errors.ServerUnreachable.text}: the leader {address} does not respond")
         return leader
@@ -393,16 +427,42 @@ class Forwarder:
             destination = self._destination(method, request)
             lacks_path = is_without_path(str(translated)) or (has_failed and destination.datacenter)
             if lacks_path and server.datacenter == self._router.datacenter:
-                self._router.has_no_path(server, destination)
+                self._avoid(server, destination, translated)
             elif has_failed:
-                self._router.failed(server)
+                self._skip(server, translated)
             return Failure(translated)
         if isinstance(error, errors.ServerUnreachable | errors.CallLost | errors.CallTimedOut):
-            self._router.failed(server)
+            self._skip(server, error)
             message = str(error)
             prefix = NO_CONNECTION if isinstance(error, errors.ServerUnreachable) else HOP
             return Failure(type(error)(message if message.startswith(prefix) else prefix + message))
         return failure
+
+    def _skip(self, server: RoutableServer, error: Exception) -> None:
+        """Prefer the other servers to one whose call has failed."""
+        router = self._router
+        router.failed(server)
+        if not (router.own or self.is_stopping or router.is_suspected(server)) and len(router.locals()) > 1:
+            self._log.info(
+                server.name,
+                "A call has failed, so the next ones go to another server: server={server.name} error={error}",
+                server=server,
+                error=str(error),
+            )
+
+    def _avoid(self, server: RoutableServer, destination: CallDestination, error: Exception) -> None:
+        """Choose another server for a destination to which this one has no path."""
+        self._router.has_no_path(server, destination)
+        if (other := self._router.alternatives.get(destination)) is not None:
+            self._log.info(
+                server.name,
+                "A server cannot pass a request on, so the next one goes to another: server={server.name} "
+                "next={other.name} destination={destination!a} error={error}",
+                server=server,
+                other=other,
+                destination=destination.datacenter or destination.method,
+                error=str(error),
+            )
 
 
 def _keep_waiting(failure: Failure) -> Any:
@@ -456,20 +516,3 @@ def _without_filtered_flag(response: object) -> object:
 
 def _raw_reply(body: bytes, row: RPCMethod, request: Record, read: None) -> RawReply:
     return RawReply(body)
-
-
-def _comes_from(source: str, server: RoutableServer, router: Router) -> bool:
-    """
-    Return whether a call came from this server. Only the host is compared, since the port is arbitrary. So servers that
-    share an address cannot be distinguished.
-    """
-    host = _host(source)
-    return host == _host(server.address) and sum(_host(known.address) == host for known in router.locals()) == 1
-
-
-def _host(address: str) -> str:
-    host = address.rpartition(":")[0].strip("[]")
-    try:
-        return str(ip_address(host))
-    except ValueError:
-        return host

@@ -32,7 +32,7 @@ from txconsul.errors import BadRequest, NoLeader, PermissionDenied, TxconsulErro
 from txconsul.grpc.server import Aborted, Serve, ServerCall
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.catalog.requests import ServiceSpecificRequest
-from txconsul.records.query import Context, FromAddress, QueryOptions
+from txconsul.records.query import Context, FromAddress, FromAgent, QueryOptions
 from txconsul.rpc_api import subscribe_events as events
 from txconsul.rpc_api.service_versions import Version
 from txconsul.steps import Steps
@@ -189,6 +189,9 @@ class HealthSubscriptions:
                 for subscribers in in_steps([*token.subscribers]):
                     for subscriber in subscribers:
                         if is_leaderless and subscriber.digest is not None:
+                            self.server.log.warn(
+                                "subscriptions", "Ending subscriptions until this server has a leader again"
+                            )
                             subscriber.fail(NoLeader())
                         else:
                             subscriber.service.update(subscriber)
@@ -315,7 +318,7 @@ class _Service:
         """Make a version from the last response of the other datacenter, and send the next blocking query."""
         response, self._response = self._response, None
         options = QueryOptions(allow_stale=True, min_query_index=response.index if response else 0)
-        request, context = replace(self._key[0], options=options), Context(token=token, source="subscription")
+        request, context = replace(self._key[0], options=options), FromAgent(token=token, source="subscription")
         query: Deferred[Any] = maybeDeferred(self.subscriptions.door.call, _HEALTH.name, request, context)
         self._stop_waiting = query.cancel
         query.addCallbacks(self._on_change, self._on_failure)

@@ -1,7 +1,8 @@
 """
 Send a request to the other servers of another datacenter, after the first one has failed or is silent.
 
-There are no pauses, so the client learns at once that a datacenter cannot be reached.
+There are no pauses, so the client learns at once that all servers refuse a request. If they are silent instead, the
+link may only have become slow. Then the request waits until one responds, or until they are given up.
 """
 
 from __future__ import annotations
@@ -41,11 +42,13 @@ class RemoteRequest:
     def __init__(
         self,
         router: Router,
+        datacenter: str,
         send: Callable[[RoutableServer], Deferred[Any]],
         waiting: dict[RemoteRequest, None],
         *,
         reads: bool,
         blocks: bool,
+        may_wait: Callable[[], bool],
         hold_timeout: float,
     ) -> None:
         """
@@ -53,6 +56,7 @@ class RemoteRequest:
         @param waiting: this request is in it while it needs a call of L{resume}.
         @param reads: it changes nothing, so it may be carried out twice.
         @param blocks: it is a blocking query, which goes on waiting while all servers are suspected.
+        @param may_wait: returns whether another request should still wait for suspected servers.
         @param hold_timeout: seconds for which a server holds a request while it has no leader.
         """
         self.response: Deferred[Any] = Deferred(lambda _: self._cancel_attempts())
@@ -62,7 +66,8 @@ class RemoteRequest:
         self._reads = reads
         self._blocks = blocks
         self._hold_timeout = hold_timeout
-        self._datacenter = ""
+        self._may_wait = may_wait
+        self._datacenter = datacenter
         self._open: dict[Deferred[Any], _Attempt] = {}
         self._failures: Counter[str] = Counter()
         #: The class and text of the last error. The exception would refer to this object through its traceback.
@@ -72,7 +77,7 @@ class RemoteRequest:
 
     def on_failure(self, failure: Failure, server: RoutableServer) -> None:
         """An attempt has failed, or its connection is stalled."""
-        error, self._datacenter = failure.value, server.datacenter
+        error = failure.value
         assert error is not None
         if isinstance(error, CallStalled):
             self._add(error.response, _Attempt(server, True))
@@ -92,8 +97,12 @@ class RemoteRequest:
             return
         self._send_next()
 
+    def wait(self) -> None:
+        """Begin without an attempt, since all servers are suspected."""
+        self._waiting[self] = None
+
     def resume(self) -> None:
-        """A server may have become available."""
+        """A server may have become available, or was given up."""
         if self in self._waiting:
             self._failures.clear()
             self._send_next()
@@ -124,7 +133,10 @@ class RemoteRequest:
             issubclass(self._last_error[0], errors.ServerUnreachable | errors.CallLost)
             and any(map(router.is_suspected, servers))
         ):
-            self._finish(Failure(unreachable_error(self._datacenter)))
+            if self._may_wait():
+                self.wait()
+            else:
+                self._finish(Failure(unreachable_error(self._datacenter)))
         else:
             self._finish(Failure(self._last_error[0](self._last_error[1])))
 

@@ -77,12 +77,14 @@ class Multiplex(TimeoutMixin, BaseProtocol):
         accept: Callable[[YamuxStream], StreamReceiver | None] = lambda stream: None,
         gone_away: Callable[[], object] = lambda: None,
         closed: Callable[[str], object] = lambda why: None,
+        on_pong: Callable[[float], object] = lambda sent_at: None,
     ) -> None:
         """
         @param client: this side opened the connection.
         @param accept: returns the receiver for a stream that the other side opened; None refuses it.
         @param gone_away: called when the other side accepts no new streams.
         @param closed: called once with the reason when the session has ended.
+        @param on_pong: called with the time of a L{ping} when its response arrives.
         """
         self.is_congested = False
         self.received_at = -inf
@@ -92,6 +94,9 @@ class Multiplex(TimeoutMixin, BaseProtocol):
         self._accept = accept
         self._gone_away = gone_away
         self._closed = closed
+        self._on_pong = on_pong
+        #: When each ping was sent that has no response yet.
+        self._pings: deque[float] = deque()
         self._alarm = Alarm(clock, self._on_alarm)
         self._soon: IDelayedCall | None = None
         self._draining = False
@@ -141,6 +146,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
 
     def ping(self) -> None:
         """Make the other side send something."""
+        self._pings.append(self._clock.seconds())
         self.session.ping()
         self.schedule_drain()
 
@@ -152,7 +158,7 @@ class Multiplex(TimeoutMixin, BaseProtocol):
     def discard(self) -> None:
         """End the reference cycles of a protocol that is closed or was never connected: frozen ones are never freed."""
         self._alarm.close()
-        del self._accept, self._gone_away, self._closed
+        del self._accept, self._gone_away, self._closed, self._on_pong
 
     def schedule_drain(self) -> None:
         """The core had input: handle its outputs at the end of this turn."""
@@ -185,6 +191,10 @@ class Multiplex(TimeoutMixin, BaseProtocol):
                 return
         self.session.receive(data, started)
         self._drain()
+        pongs, self.session.pongs = self.session.pongs, 0
+        for _ in range(min(pongs, len(self._pings))):
+            if not self.session.over:
+                self._on_pong(self._pings.popleft())
 
     def _receive_postponed(self) -> None:
         data, self._postponed = self._postponed, b""

@@ -111,6 +111,7 @@ class YamuxSession:
     @ivar streams: the open streams, by number.
     @ivar takes_streams: whether the other side accepts new streams.
     @ivar over: the session has ended.
+    @ivar pongs: counts the responses to L{ping}. The user may reset it.
     """
 
     def __init__(self, client: bool, now: float) -> None:
@@ -118,6 +119,7 @@ class YamuxSession:
         self.streams: dict[int, YamuxStream] = {}
         self.takes_streams = True
         self.over = False
+        self.pongs = 0
         self._client = client
         self._next_id = 1 if client else 2
         self._buffer = b""
@@ -423,6 +425,8 @@ class YamuxSession:
     def _on_ping(self, flags: int, number: int) -> None:
         if flags & _SYN:
             self._frames.append(_HEADER.pack(0, _PING, _ACK, 0, number))
+        elif not number:  # the keepalive numbers its pings
+            self.pongs += 1
 
     def _on_go_away(self, code: int, now: float) -> None:
         if code == _NORMAL:

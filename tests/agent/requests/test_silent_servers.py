@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.internet.defer import Deferred
 
 from tests import slow
-from tests.agent.cluster.secured import LoggingTestCase
+from tests.agent.cluster.secured import LoggingTestCase, acl, ask
 from tests.transports.mesh_gateway.datacenters import FederationTestCase
 from txconsul.consensus.startup import Startup
 from txconsul.grpc.channel import Channel
@@ -15,6 +15,8 @@ from txconsul.rpc.router import ALTERNATIVES_MAX
 
 UNREACHABLE = b'Remote DC has no server currently reachable: datacenter "dc2": no server responds'
 READ = "/v1/kv/key?dc=dc2"
+#: Seconds until a silent datacenter is given up.
+BOUND = 11.1
 
 
 class SilenceTestCase(LoggingTestCase):
@@ -49,9 +51,15 @@ class SilenceTestCase(LoggingTestCase):
     def follower(self):
         return next(one for one in self.there if not one.leads)
 
-    def cut(self):
+    def sites(self):
         names = [*self.cluster.agents]
-        self.cluster.part([one for one in names if "dc2" in one], [one for one in names if "dc2" not in one])
+        return [one for one in names if "dc2" in one], [one for one in names if "dc2" not in one]
+
+    def cut(self):
+        self.cluster.part(*self.sites())
+
+    def slow_down(self, round_trip):
+        self.cluster.wire.limit(*self.sites(), 1000, round_trip)
 
     def suspected(self):
         return {dict(one.labels)["datacenter"]: one.value for one in self.here.agent.routing.calls.monitor.gauges()}
@@ -104,14 +112,17 @@ class OtherDatacenterTests(SilenceTestCase):
 
     @slow
     def test_silentDatacenter(self):
-        """All servers are noticed together, then calls fail at once, and work soon after the link has returned."""
+        """All servers are noticed together. Once they are given up, calls fail at once, until the link returns."""
         self.federate(clients=1)
         client = self.cluster["client1"]
         self.prefer(self.here, client)
         self.cut()
         response, took = self.timed(client, "GET", READ)
         self.assertEqual((response.status, response.body), (500, b"rpc error making call: " + UNREACHABLE))
-        self.assertLess(took, 3.6)
+        self.assertLess(took, BOUND)
+        self.assertEqual(
+            len(self.lines("Requests for a datacenter fail until one of its servers responds: datacenter=dc2")), 1
+        )
         for method, path in (("PUT", READ), ("GET", "/v1/snapshot?dc=dc2"), ("GET", f"{READ}&index=99")):
             response, took = self.timed(self.here, method, path)
             self.assertEqual((response.body, took < 0.01), (UNREACHABLE, True))
@@ -132,7 +143,7 @@ class OtherDatacenterTests(SilenceTestCase):
                 self.cluster.clock.callLater(closed_after, link._receiver.close, "no response to a keepalive ping")
             response, took = self.timed(self.here, "GET", READ)
             self.assertEqual(response.body, UNREACHABLE)
-            self.assertLess(took, 3.6, closed_after)
+            self.assertLess(took, BOUND + 0.5, closed_after)
 
     def test_shortCut(self):
         """A blocking query outlasts a cut, and does not wait for the retransmission on its old connection."""
@@ -224,6 +235,131 @@ class OtherDatacenterTests(SilenceTestCase):
         self.assertEqual(self.lines("does not respond"), [])
 
 
+class SlowLinkTests(SilenceTestCase):
+    """A link that becomes slow, or a server that pauses, looks like a silent one at first."""
+
+    def test_jump(self):
+        """Each request takes one round trip, and only the first one makes a server suspected."""
+        for first, round_trip in (("GET", 3.5), ("PUT", 3.5), ("GET", 8), ("PUT", 8)):
+            self.federate(1)
+            self.slow_down(round_trip)
+            self.assertServed(round_trip + 0.1, self.here, first, READ)
+            self.cluster.advance(round_trip)
+            self.patch(self.here.agent.routing.router, "suspect", self.fail)
+            for method in ("GET", "PUT", "GET"):
+                self.assertServed(round_trip + 0.1, self.here, method, READ)
+
+    def test_firstConnection(self):
+        """A connection is not dropped while it is made, and a write that waits for it is sent once."""
+        self.federate(1)
+        calls = self.here.agent.routing.calls
+        calls.give_up(calls.peers[0])
+        self.slow_down(4)
+        self.assertServed(12.1, self.here, "PUT", "/v1/session/create?dc=dc2", {"Node": self.there[0].name})
+        self.assertEqual(len(self.there[0].ask("GET", "/v1/session/list").json()), 1)
+
+    def test_pause(self):
+        """Requests outlast a pause of the only server, which does not delay the next suspicion."""
+        self.federate(1)
+        self.there[0].pause(10)
+        requests = [self.here.request("GET", READ)]
+        self.cluster.advance(5)
+        requests += [self.here.request(method, READ) for method in ("GET", "PUT")]
+        self.assertEqual([self.cluster.result(request, 5.1).status for request in requests], [200] * 3)
+        self.assertNoticed()
+
+    def test_quickAgain(self):
+        """When the link is quick again, so is the suspicion."""
+        self.federate(1)
+        self.slow_down(3.5)
+        self.assertServed(3.6, self.here, "GET", READ)
+        self.cluster.advance(2)
+        self.slow_down(0)
+        self.cluster.advance(4)
+        self.assertNoticed()
+
+    def assertNoticed(self):
+        self.cluster.advance(2)
+        self.cut()
+        self.here.request("GET", READ).addErrback(lambda _: None)
+        self.cluster.advance(3.1)
+        self.assertEqual(self.suspected()["dc2"], 1)
+
+    @slow
+    def test_oneSlowServer(self):
+        """The round trip to one server does not delay the failover from another."""
+        self.federate()
+        far, near = (one for one in self.there if not one.leads)
+        self.cluster.wire.limit([self.here.name], [self.prefer(far).name], 1000, 3.5)
+        self.assertServed(3.1, self.here, "GET", READ)
+        self.cluster.advance(10)
+        self.prefer(near).pause(6)
+        self.assertServed(3.1, self.here, "GET", f"{READ}&stale")
+
+    @slow
+    def test_onlyThisServer(self):
+        """If others reach the datacenter, a client agent does not wait at this server. Its own requests do."""
+        self.federate(clients=1)
+        client = self.cluster["client1"]
+        self.prefer(self.here, client)
+        self.cluster.wire.limit([self.here.name], self.sites()[0], 1000, 6)
+        own = self.here.request("GET", READ)
+        response, took = self.timed(client, "GET", READ)
+        self.assertEqual((UNREACHABLE in response.body, took < 3.6), (True, True))
+        self.assertServed(0.1, client, "GET", READ)
+        self.assertEqual(self.cluster.result(own, 3).status, 200)
+        self.assertEqual(len(self.lines("A server cannot pass a request on")), 1)
+
+    def test_removed(self):
+        """A request waits no longer for a server that was removed, or in an agent that stops."""
+        for end in (
+            lambda: self.here.ask("PUT", "/v1/agent/force-leave/dc2-server1.dc2?wan=1&prune=1"),
+            lambda: self.here.agent.routing.stopService(),
+        ):
+            self.federate(1)
+            self.cut()
+            request = self.here.request("GET", READ)
+            self.cluster.advance(4)
+            end()
+            self.assertEqual(self.cluster.result(request, 10).body, UNREACHABLE)
+
+    @slow
+    def test_tokens(self):
+        """A cached token does not wait for a suspected primary. A new one does, and is not refused."""
+        cluster = self.start(1, 0, ("dc1", "dc2"), primary_datacenter="dc1", acl=acl(token_ttl="2s"))
+        cached, new = (self.token('key_prefix "" { policy = "write" }')["SecretID"] for _ in range(2))
+        secondary = cluster["dc2-server1"]
+        cluster.until(lambda: ask(secondary, "PUT", "kv/a", secret=cached).status == 200, 10)
+        cluster["server1"].pause(9)
+        cluster.advance(4)
+        for secret, seconds in ((cached, 0.1), (new, 5.1)):
+            started = cluster.clock.now
+            self.assertEqual(ask(secondary, "PUT", "kv/a", secret=secret).status, 200)
+            self.assertLess(cluster.clock.now - started, seconds)
+
+    @slow
+    def test_clientAgent(self):
+        """A client agent whose servers are all far returns to the one that has responded late."""
+        cluster = self.start(5, 1)
+        client = cluster["client1"]
+        self.assertServed(0.1, client, "PUT", "/v1/kv/key")
+        cluster.wire.limit(["client1"], [one.name for one in cluster.servers], 1000, 3.5)
+        self.assertServed(11, client, "GET", "/v1/kv/key")
+        self.assertServed(3.6, client, "PUT", "/v1/kv/key")
+
+    def test_leaderPauses(self):
+        """A follower holds requests while its leader is suspected, and sends them when it responds."""
+        cluster = self.start(3, performance={"raft_multiplier": 10})
+        leader, follower = cluster.leader(), next(one for one in cluster.servers if not one.leads)
+        self.assertServed(0.1, follower, "PUT", "/v1/kv/key")
+        leader.pause(3.8)
+        read = follower.request("GET", "/v1/kv/key")
+        cluster.advance(3.1)
+        self.assertTrue(follower.agent.routing.router.suspected)
+        self.assertServed(2, follower, "PUT", "/v1/kv/key")
+        self.assertEqual(cluster.result(read, 2).status, 200)
+
+
 class GossipTests(SilenceTestCase):
     """The WAN pool finds servers again."""
 
@@ -307,10 +443,10 @@ class GatewayTests(FederationTestCase):
             self.ask(here, "PUT", "kv/key?dc=dc2")
             if not is_connected:
                 calls.give_up(calls.peers[0])
-            cluster["dc2-server1"].pause(6)
+            cluster["dc2-server1"].pause(14)
             started = cluster.clock.now
             self.assertEqual(self.request(here, "GET", "kv/key?dc=dc2").body, UNREACHABLE)
-            self.assertLess(cluster.clock.now - started, 3.2)
+            self.assertLess(cluster.clock.now - started, BOUND + 0.2)
             cluster.advance(4.5)
         self.ask(here, "GET", "kv/key?dc=dc2")
 
@@ -326,6 +462,7 @@ class YamuxTests(SilenceTestCase):
     test_oneSilentServer = OtherDatacenterTests.test_oneSilentServer
     test_shortCut = OtherDatacenterTests.test_shortCut
     test_lossyLink = OtherDatacenterTests.test_lossyLink
+    test_jump = SlowLinkTests.test_jump
 
 
 class OwnDatacenterTests(SilenceTestCase):
@@ -357,6 +494,24 @@ class OwnDatacenterTests(SilenceTestCase):
         self.assertEqual((response.status, took < 7), (500, True))
         self.assertServed(0.1, client, "PUT", "/v1/kv/key")
         self.assertEqual(client.ask("GET", "/v1/kv/lost").status, 404)
+
+    @slow
+    def test_election(self):
+        """While no server has a leader, no reads move. They do when the others have one."""
+        cluster = self.start(3, 1)
+        client = cluster["client1"]
+        watch = client.request("GET", "/v1/kv/key?stale&index=99999")
+        cluster.part(*([one.name] for one in cluster.servers))
+        cluster.advance(10)
+        self.events.clear()
+        cluster.advance(30)
+        self.assertNoResult(watch)
+        self.assertEqual(self.lines("Leaving a server"), [])
+        follower = cluster[client.agent.routing.router.local().name]
+        others = [one.name for one in cluster.servers if one is not follower]
+        cluster.wire.mend(others, others)
+        cluster.until(lambda: bool(self.lines(f"Leaving a server that has no leader: server={follower.name}")), 60)
+        watch.addErrback(lambda _: None).cancel()
 
     def test_mistypedDatacenter(self):
         """Requests for unknown datacenters fail at once, do not move local ones, and take limited memory."""
@@ -394,6 +549,6 @@ class OwnDatacenterTests(SilenceTestCase):
         cluster = self.start(1, 1)
         client = cluster["client1"]
         monitor, pings = client.agent.routing.calls.monitor, []
-        self.patch(monitor, "on_response", lambda link, seconds: pings.append(link))
+        self.patch(monitor, "on_response", pings.append)
         self.assertEqual(client.ask("GET", "/v1/kv/key?index=99&wait=60s").status, 404)
         self.assertEqual(len(pings), 1)

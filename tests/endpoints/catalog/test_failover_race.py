@@ -18,7 +18,7 @@ FOUND, SLOW, EMPTY, ERROR, SILENT = (0.05, True), (0.6, True), (0.05, False), (0
 class FailoverRaceTests(SynchronousTestCase):
     """Targets that respond after given times."""
 
-    def race(self, targets):
+    def race(self, targets, silent=()):
         """@return: the number of failovers, the result, the seconds, and the positions of the asked targets."""
         clock, asked, outcome = Clock(), [], []
 
@@ -28,7 +28,7 @@ class FailoverRaceTests(SynchronousTestCase):
             return deferLater(clock, seconds, lambda: result) if seconds else succeed(result)
 
         calls = [partial(ask, position, *target) for position, target in enumerate(targets)]
-        race = FailoverRace(calls, lambda result: result[1], clock)
+        race = FailoverRace(calls, lambda result: result[1], clock, silent)
         race.done.addCallback(lambda result: outcome.append((*result, clock.seconds(), asked)))
         while clock.calls:
             clock.advance(clock.calls[0].getTime() - clock.seconds())
@@ -49,6 +49,11 @@ class FailoverRaceTests(SynchronousTestCase):
     def test_noSurplusCalls(self):
         """No target is asked after one that responds quickly with instances."""
         self.assertEqual(self.race([ERROR, EMPTY, FOUND, FOUND])[3], [0, 1, 2])
+
+    def test_suspected(self):
+        """A suspected target delays no later one. Its result counts if no other has instances."""
+        self.assertEqual(self.race([SILENT, FOUND], {0})[:3], (2, (1, True), 0.05))
+        self.assertEqual(self.race([SLOW, EMPTY], {0})[:2], (1, (0, True)))
 
     def test_many(self):
         """Any number of targets may be silent, or fail at once."""

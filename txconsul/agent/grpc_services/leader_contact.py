@@ -62,5 +62,6 @@ class LeaderContact:
     def _check(self) -> None:
         self._checks.start(CHECK_SECONDS)
         if not self._is_current():
+            self._server.log.warn("streams", "Ending the streams of dataplanes until this server has a leader again")
             for outdated in [*self._subscribers]:
                 outdated()

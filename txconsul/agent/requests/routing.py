@@ -138,7 +138,8 @@ class Routing(Service):
             _peer_of,
             is_server=configuration.server,
             distance_to=self._distance_to,
-            on_response=self._resume_waiting,
+            call_through=self._call_through,
+            on_change=self._resume_waiting,
         )
         metrics.gauges(self._monitor.gauges)
         self._driver = Driver(self.router, network.clock, {PingServer: self._ping})
@@ -154,6 +155,8 @@ class Routing(Service):
         super().stopService()
         self._driver.stop()
         self._monitor.stop()
+        self.forwarder.is_stopping = True
+        self._resume_waiting()
         self.leader_checks.stop()
         self._slow_calls.stop()
         self._long_replies.stop()
@@ -189,6 +192,10 @@ class Routing(Service):
         """The addresses of a server's Raft group."""
         request = DCSpecificRequest(datacenter=self._configuration.datacenter)
         return self.forwarder.ask(server, status.peers.name, request)
+
+    def _call_through(self, server: RoutableServer, datacenter: str) -> Deferred[str]:
+        """Ask another datacenter for its leader, through a server of this one. Consul does not forward a ping."""
+        return self.forwarder.ask(server, status.leader.name, DCSpecificRequest(datacenter=datacenter))
 
     def _ping(self, ping: PingServer) -> None:
         def report_ping(succeeded: bool) -> None:
@@ -266,7 +273,7 @@ class Routing(Service):
                 self._monitor.probe(server)
         else:
             self.router.wan_changed(server, kind not in _GONE, self._clock.seconds())
-            if is_remote and kind not in _GONE:
+            if is_remote:
                 self._resume_waiting()
 
 

@@ -176,6 +176,7 @@ class ServerDelegate(ReportingMultiService):
             network.clock,
         )
         self._group_id.setServiceParent(self.server.duties)
+        self.server.context.is_silent = routing.router.is_unreachable
         if configuration.acl.enabled:
             usage = self.server.context.acl.usage = TokenUsage(self.server.context, routing, environment.wall_ns)
             pools.listen(usage.on_event)
@@ -364,18 +365,24 @@ def _remote_tokens(
     """Makes the resolver that asks the primary datacenter; None in that datacenter."""
     if configuration.datacenter == configuration.primary_datacenter:
         return None
-    return lambda ask, store: RemoteTokenResolver(
-        ask,
-        configuration.acl,
-        configuration.datacenter,
-        configuration.node_name,
-        network.clock.seconds,
-        environment.wall_ns,
-        asked=configuration.primary_datacenter,
-        is_proxy_token=lambda token: False,
-        store=store,
-        shared=SharedTokens(routing.forwarder, routing.router.locals, configuration.node_name, network.clock),
-        metrics=metrics,
-        budget=budget,
-        clock=network.clock,
-    )
+
+    def create(ask: Ask, store: Store) -> RemoteTokenResolver:
+        resolver = RemoteTokenResolver(
+            ask,
+            configuration.acl,
+            configuration.datacenter,
+            configuration.node_name,
+            network.clock.seconds,
+            environment.wall_ns,
+            asked=configuration.primary_datacenter,
+            is_proxy_token=lambda token: False,
+            store=store,
+            shared=SharedTokens(routing.forwarder, routing.router.locals, configuration.node_name, network.clock),
+            metrics=metrics,
+            budget=budget,
+            clock=network.clock,
+        )
+        routing.forwarder.has_token = lambda secret: bool(resolver.accessor_of(secret))
+        return resolver
+
+    return create

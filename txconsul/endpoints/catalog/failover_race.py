@@ -6,7 +6,7 @@ A DNS client gives up after about two seconds. A silent server is noticed only a
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import Generic, TypeVar
 
 from twisted.internet.defer import Deferred
@@ -33,9 +33,17 @@ class FailoverRace(Generic[T]):
     """
 
     def __init__(
-        self, targets: Sequence[Callable[[], Deferred[T | None]]], is_useful: Callable[[T], bool], clock: IReactorTime
+        self,
+        targets: Sequence[Callable[[], Deferred[T | None]]],
+        is_useful: Callable[[T], bool],
+        clock: IReactorTime,
+        silent: Container[int] = (),
     ) -> None:
-        """@param targets: each asks one target. Its result is None if the target has failed."""
+        """
+        @param targets: each asks one target. Its result is None if the target has failed.
+        @param silent: the positions of the targets that are suspected. They are asked, but later ones do not wait.
+        """
+        self._silent = silent
         self._targets = targets
         self._is_useful = is_useful
         self._calls: list[Deferred[None]] = []
@@ -57,9 +65,12 @@ class FailoverRace(Generic[T]):
             _stop(self._head_start)
             self._head_start = self._clock.callLater(HEAD_START_SECONDS, self._ask_next)
             self._calls.append(self._targets[position]().addCallbacks(self._on_result, self._on_error, (position,)))
-            if position not in self._results and not self._is_late:
+            if self._is_awaited(position) and not self._is_late:
                 break
         self._is_asking = False
+
+    def _is_awaited(self, position: int) -> bool:
+        return position not in self._results and position not in self._silent
 
     def _on_result(self, result: T | None, position: int) -> None:
         if self._has_ended:
@@ -84,7 +95,7 @@ class FailoverRace(Generic[T]):
     def _decide(self) -> None:
         best, results = self._best, self._results
         if best is not None:
-            if self._is_late or all(earlier in results for earlier in range(best)):
+            if self._is_late or not any(map(self._is_awaited, range(best))):
                 self._end()
                 self.done.callback((best + 1, results[best]))
         elif len(results) == len(self._targets):

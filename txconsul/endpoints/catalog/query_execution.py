@@ -316,8 +316,9 @@ async def _execute_elsewhere(
     def ask(target: QueryFailoverTarget) -> Deferred[Execution | None]:
         return Deferred.fromCoroutine(_execute_at(server, request, query, authorizer, target))
 
+    silent = {at for at, target in enumerate(targets) if not target.peer and server.is_silent(target.datacenter)}
     race = FailoverRace[Execution](
-        [partial(ask, target) for target in targets], lambda result: bool(result.value.nodes), server.clock
+        [partial(ask, target) for target in targets], lambda result: bool(result.value.nodes), server.clock, silent
     )
     failovers, found = await race.done
     response = response if found is None else found
