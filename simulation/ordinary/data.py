@@ -9,13 +9,15 @@ from io import BytesIO
 from simulation.ordinary.health import SOURCE, wait_for_group
 from simulation.ordinary.operator import OrdinaryOperator
 from simulation.ordinary.servers import shrink
-from simulation.ordinary.site import OrdinaryDatacenter
+from simulation.ordinary.site import OWNER_KEY, OrdinaryDatacenter
 from txconsul.cli.dispatch import dispatch
 
 #: So many values of this size fill more than a segment of the log, and make a snapshot due.
 VALUES, VALUE_BYTES = 200, 6_000
 #: The longest time between two checks whether a snapshot is due.
 SNAPSHOT_SECONDS = 10.0
+#: The time that the operator gives a rotation.
+ROTATION_SECONDS = 30.0
 
 
 def write_much(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
@@ -42,6 +44,16 @@ def restore_single_server(operator: OrdinaryOperator, dc: OrdinaryDatacenter) ->
     server.configuration["bootstrap_expect"] = 1
     operator.start(server)
     operator.restore(dc, saved)
+
+
+def delete_raft_folder(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Delete the folder C{raft/} of one of three servers, which then gets the data from its leader."""
+    operator.grow(dc, 3)
+    server = operator.rng.choice(dc.servers)
+    operator.stop(dc, [server])
+    shutil.rmtree(server.directory / "raft")
+    operator.pause()
+    operator.start(server)
 
 
 def put_back_copy(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
@@ -111,8 +123,10 @@ def recover_with_peers_file(operator: OrdinaryOperator, dc: OrdinaryDatacenter) 
 
 
 def rotate_secrets(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
-    """Replace the root certificate of a secured datacenter."""
-    operator.site.insist(dc, "PUT", "/v1/operator/authority/rotate")
+    """Replace the root certificate or the gossip keys of a secured datacenter."""
+    target = operator.rng.choice(("/v1/operator/authority/rotate", "/v1/operator/keyring/rotation"))
+    operator.site.insist(dc, "PUT", target)
+    operator.site.advance(ROTATION_SECONDS)
 
 
 def promote_secondary(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
@@ -133,6 +147,25 @@ def promote_secondary(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> Non
             operator.stop(each, [server])
             operator.start(server)
             wait_for_group(operator.site, each)
+
+
+def accept_empty_primary(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Replace the servers of an open primary by empty ones, and run C{confirm-primary} in the secondary."""
+    site, (primary, secondary) = operator.site, dc.cluster.datacenters
+    if primary.name != SOURCE:
+        return
+    old = primary.servers
+    for server in old:
+        site.discard(primary, server)
+    primary.release = 0
+    operator.found(primary, len(old), clients=0)
+    for server in old:
+        _forget_in_wan(operator, primary, server.node_name)
+    wait_for_group(site, secondary)
+    site.insist(secondary, "GET", f"{OWNER_KEY}?dc={primary.name}")
+    site.insist(secondary, "PUT", "/v1/txconsul/datacenter/confirm-primary")
+    for each in (primary, secondary):
+        each.saved.clear()
 
 
 def replace_secondary(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:

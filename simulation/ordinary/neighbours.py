@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from simulation.ordinary.operator import OrdinaryOperator
-from simulation.ordinary.servers import replace_at_once, restart_all
+from simulation.ordinary.servers import replace_at_once, replace_others, restart_all
 from simulation.ordinary.site import OWNER_KEY, OrdinaryDatacenter
 
 #: How long two clusters run beside each other: longer than the pause between gossip's attempts to reconnect.
@@ -36,6 +36,52 @@ def move_to_new_cluster(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> N
         operator.stop(dc, [server], operator.rng.choice(("SIGTERM", "leave")) if len(dc.servers) > 2 else "SIGTERM")
         site.discard(dc, server)
     operator.switch_off(dc.cluster)
+
+
+def found_at_old_addresses(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Switch off all machines but one server. A new cluster gets their addresses while that server still runs."""
+    site = operator.site
+    operator.grow(dc, 3)
+    last, addresses = operator.rng.choice(dc.servers), [server.address for server in dc.servers]
+    for machine in [one for one in dc.machines if one is not last]:
+        operator.stop(dc, [machine])
+        site.discard(dc, machine)
+    operator.pause()
+    addresses.remove(last.address)
+    operator.found(operator.new_datacenter(operator.new_cluster(), dc.name), 3, addresses=addresses)
+    site.advance(NEARBY_SECONDS)
+    operator.switch_off(dc.cluster)
+
+
+def return_beside_neighbour(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Replace the other servers while one is off. When it returns, another cluster has their addresses."""
+    site = operator.site
+    operator.grow(dc, 3)
+    absent, *others = operator.rng.sample(dc.servers, len(dc.servers))
+    operator.stop(dc, [absent])
+    replace_others(operator, dc, absent)
+    addresses = [server.address for server in others if server.address in site.free_addresses]
+    site.free_addresses = [address for address in site.free_addresses if address not in addresses]
+    neighbour = operator.new_datacenter(operator.new_cluster(), "dc1")
+    operator.found(neighbour, 1, clients=0, addresses=addresses)
+    operator.start(absent)
+    site.advance(NEARBY_SECONDS)
+    for cluster in site.clusters:
+        operator.wait_until_well(cluster)
+    operator.switch_off(neighbour.cluster)
+
+
+def take_over_neighbour(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Give up another cluster, whose server joins this one with an empty data directory."""
+    site, neighbour = operator.site, operator.new_datacenter(operator.new_cluster(), "dc1")
+    operator.found(neighbour, 1, clients=0)
+    (server,) = neighbour.servers
+    operator.stop(neighbour, [server])
+    operator.switch_off(neighbour.cluster)
+    dc.next_addresses.append(server.address)
+    site.free_names.append(server.node_name)
+    operator.grow(dc, len(dc.servers) + 1)
+    operator.retire(dc, dc.servers[0])
 
 
 def practise_restore(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:

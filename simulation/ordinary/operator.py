@@ -83,9 +83,10 @@ class OrdinaryOperator:
         """Let a DNS name lead to the servers that a datacenter has at any time."""
         self.site.wire.names[name] = lambda: [server.address for server in dc.servers]
 
-    def found(self, dc: OrdinaryDatacenter, size: int, clients: int = 1) -> None:
-        """Start the servers and the client agents of a new datacenter."""
+    def found(self, dc: OrdinaryDatacenter, size: int, clients: int = 1, addresses: Iterable[str] = ()) -> None:
+        """Start the servers and the client agents of a new datacenter. @param addresses: for its first servers."""
         self.trace(f"{dc} is founded")
+        dc.next_addresses += addresses
         self.start_first_servers(dc, size)
         self.grow(dc, size)
         self.site.insist(dc, "PUT", OWNER_KEY, str(dc))
@@ -129,8 +130,10 @@ class OrdinaryOperator:
         """Set up a machine. A server may get the address or the name of one that is gone."""
         site, address = self.site, self.site.new_address()
         configuration = self._configuration(dc, server) | settings
-        if server and site.free_addresses and self.rng.random() < REUSE_SHARE:
-            address = site.free_addresses.pop()
+        if server and dc.next_addresses:
+            address = dc.next_addresses.pop()
+        elif server and (free := dc.free_addresses or site.free_addresses) and self.rng.random() < REUSE_SHARE:
+            address = free.pop()
         if server and site.free_names and self.rng.random() < REUSE_SHARE:
             configuration["node_name"] = site.free_names.pop()
         dc.machines.append(machine := site.new_machine(address, configuration))
@@ -213,15 +216,22 @@ class OrdinaryOperator:
         self.site.wait(lambda: ", ".join(f"{one} still runs" for one in machines if one.is_up))
 
     def retire(self, dc: OrdinaryDatacenter, machine: OrdinaryMachine, how: str = "leave") -> None:
-        """Take a machine out of its datacenter for good. Its address and its name may then be reused."""
+        """
+        Take a machine out of its datacenter for good.
+
+        If a server has left, any cluster may reuse its address and its name. Otherwise gossip needs minutes to give it
+        up in the WAN pool, so only its address is reused, and only in its datacenter.
+        """
         self.stop(dc, [machine], how)
         self.site.discard(dc, machine)
         if self.is_secured or how != "leave":
             self.remove(dc, machine)
         wait_for_group(self.site, dc)
-        if machine.is_server:
+        if machine.is_server and how == "leave":
             self.site.free_addresses.append(machine.address)
             self.site.free_names.append(machine.node_name)
+        elif machine.is_server:
+            dc.free_addresses.append(machine.address)
 
     def remove(self, dc: OrdinaryDatacenter, machine: OrdinaryMachine) -> None:
         """Run C{remove-agent} for an agent that has stopped; in an open cluster, C{force-leave}."""

@@ -78,6 +78,19 @@ def use_read_replica(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None
     operator.retire(dc, replica)
 
 
+def change_role(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Restart one of four voters as a read replica, and then as a voter again."""
+    operator.grow(dc, 4)
+    server = operator.rng.choice(dc.servers)
+    server.configuration.pop("bootstrap_expect", None)
+    for is_replica in (True, False):
+        operator.stop(dc, [server])
+        server.configuration["read_replica"] = is_replica
+        operator.start(server)
+        operator.wait_until_well(dc.cluster)
+    operator.retire(dc, operator.rng.choice(dc.servers))
+
+
 def rebuild_or_rename(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
     """Let an agent return with a new ID, or in an open cluster with a new name."""
     machine = operator.rng.choice(dc.machines if len(dc.servers) > 2 else dc.clients)

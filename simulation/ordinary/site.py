@@ -57,6 +57,8 @@ class OrdinaryDatacenter:
     @ivar machines: those that belong to it, also while they are off.
     @ivar release: the number of the last acknowledged write of its keys.
     @ivar saved: the snapshots that the operator has.
+    @ivar free_addresses: those of its servers that have ended without leaving.
+    @ivar next_addresses: those that its next servers get.
     """
 
     cluster: OrdinaryCluster
@@ -65,6 +67,8 @@ class OrdinaryDatacenter:
     machines: list[OrdinaryMachine] = field(default_factory=list)
     release: int = 0
     saved: list[SavedSnapshot] = field(default_factory=list)
+    free_addresses: list[str] = field(default_factory=list)
+    next_addresses: list[str] = field(default_factory=list)
 
     def __str__(self) -> str:
         return f"{self.cluster.name}/{self.name}"
@@ -89,7 +93,7 @@ class OrdinarySite:
     """
     @ivar memory: has the clock, the network and all machines that ever were.
     @ivar clusters: the first is the one that the steps are about. Others are nearby.
-    @ivar free_addresses: those of servers that are gone; likewise C{free_names}.
+    @ivar free_addresses: those of servers that have left for good; likewise C{free_names}.
     @ivar skipped: the seconds by which all clocks were stepped.
     @ivar checked: how often each rule applied.
     @ivar until: the time at which L{advance} raises L{TimeIsUp}.
@@ -214,8 +218,18 @@ class OrdinarySite:
         deadline = self.clock.now + PATIENCE_SECONDS
         while (text := problem()) and self.clock.now < deadline:
             self.advance(CHECK_SECONDS)
-        self.require("no_repair_is_needed", not text, f"after {PATIENCE_SECONDS:.0f} s, {text}")
+        findings = self._first_findings() if text else ""
+        self.require("no_repair_is_needed", not text, f"after {PATIENCE_SECONDS:.0f} s, {text}{findings}")
         self.advance(0)
+
+    def _first_findings(self) -> str:
+        """Describe the doctor's first finding in each datacenter, for a report."""
+        text = ""
+        for dc in self.datacenters:
+            response = self.send(dc, dc.running[0], "GET", "/v1/txconsul/diagnosis") if dc.running else ""
+            if not isinstance(response, str) and (findings := response.json()["Findings"]):
+                text += f". The doctor of {dc} finds {findings[0]['Problem']}: {findings[0]['Cause']}"
+        return text
 
     # ---- requests ----
 
@@ -234,7 +248,7 @@ class OrdinarySite:
             response = await sending.addTimeout(seconds, self.clock)
         except Exception as error:  # whatever ends the connection
             return type(error).__name__
-        return response if response.status == 200 else f"{response.status} {response.text[:400]}"
+        return response if response.status == 200 else f"{response.status} {response.text[:400].strip()}"
 
     def send(
         self, dc: OrdinaryDatacenter, machine: OrdinaryMachine, method: str, target: str, body: Body = b""
