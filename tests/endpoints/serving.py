@@ -48,7 +48,7 @@ class Committing:
     """
 
     leader_id = "id-a"
-    obstacle = ""
+    obstacle = group_id = ""
     is_running = True
     term = 1
     is_restoring = False

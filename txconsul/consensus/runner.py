@@ -241,6 +241,7 @@ class RaftRunner(ConsensusStatus):
                 raft.TransferFailed: self._transfer.failed,
                 raft.DiskStalled: self._on_disk_stalled,
                 raft.ReadsBlocked: self._on_reads_blocked,
+                raft.SnapshotContradicted: self._on_contradiction,
                 raft.SendSnapshot: traffic.send,
                 raft.ReceiveSnapshot: traffic.expect,
             },
@@ -425,3 +426,6 @@ class RaftRunner(ConsensusStatus):
         self.log.warn(
             "stepping down: full disks keep this leader from serving reads, and another server may be able to"
         )
+
+    def _on_contradiction(self, _: raft.SnapshotContradicted) -> None:
+        self.log.warn("the leader's log contradicts this server's snapshot, so it waits for the leader's snapshot")

@@ -17,6 +17,7 @@ from txconsul.raft.messages import (
     ReceiveSnapshot,
     Role,
     Send,
+    SnapshotContradicted,
 )
 from txconsul.raft.server_state import ServerState
 from txconsul.records.raft.log import Entry
@@ -127,6 +128,8 @@ class Follower(ServerState):
         """
         log = self.log
         if index <= log.base and (term > log.base_term or (index == log.base and term != log.base_term)):
+            if self._unrelated_to != leader_term:
+                self._emit(SnapshotContradicted())
             self._unrelated_to = leader_term
 
     def _take_entries(self, message: AppendEntries) -> bool:

@@ -329,6 +329,10 @@ class ReadsBlocked(msgspec.Struct, frozen=True):
     """This leader steps down, because full disks have kept it from serving reads (L{txconsul.raft.disk_space})."""
 
 
+class SnapshotContradicted(msgspec.Struct, frozen=True):
+    """The leader's log shows that this server's snapshot was never committed. It needs the leader's snapshot."""
+
+
 class SendSnapshot(msgspec.Struct, frozen=True):
     """
     The server C{to} needs entries that are no longer kept: send it the newest snapshot, with an L{InstallSnapshot} of
@@ -383,6 +387,7 @@ Output = (
     | TransferFailed
     | DiskStalled
     | ReadsBlocked
+    | SnapshotContradicted
     | SendSnapshot
     | ReceiveSnapshot
     | ResetLog

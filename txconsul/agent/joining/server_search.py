@@ -78,7 +78,7 @@ class ServerSearch(Service):
         self._joined = joined
         self._alarm = Alarm(pools.lan.clock, self._search)
         self._asking: dict[AddressSource, Deferred[None]] = {}
-        self._is_scheduled = False
+        self._is_scheduled = self._was_lost = False
         pools.listen(self._on_event)
 
     def startService(self) -> None:
@@ -116,6 +116,9 @@ class ServerSearch(Service):
         has_left = self._has_cluster() and any(one.status is MemberStatus.LEFT for one in lan.core.members.servers())
         if is_lost or failed or has_left:  # the leader may be lost only after its event
             self._schedule()
+        if is_lost and not self._was_lost:
+            _log.info("Searching for servers every few seconds")
+        self._was_lost = is_lost
         if not is_lost:
             lan.forget_missing_members()
         else:
