@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from simulation.ordinary.health import wait_for_group
 from simulation.ordinary.operator import OrdinaryOperator
 from simulation.ordinary.servers import replace_at_once, replace_others, restart_all
 from simulation.ordinary.site import OWNER_KEY, OrdinaryDatacenter
@@ -38,17 +39,22 @@ def move_to_new_cluster(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> N
     operator.switch_off(dc.cluster)
 
 
-def found_at_old_addresses(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
-    """Switch off all machines but one server. A new cluster gets their addresses while that server still runs."""
-    site = operator.site
+def move_to_old_addresses(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Switch off all machines but one server. While that still runs, a new cluster restarts at their addresses."""
+    site, new = operator.site, operator.new_datacenter(operator.new_cluster(), dc.name)
     operator.grow(dc, 3)
+    operator.found(new, 3)
     last, addresses = operator.rng.choice(dc.servers), [server.address for server in dc.servers]
     for machine in [one for one in dc.machines if one is not last]:
         operator.stop(dc, [machine])
         site.discard(dc, machine)
     operator.pause()
     addresses.remove(last.address)
-    operator.found(operator.new_datacenter(operator.new_cluster(), dc.name), 3, addresses=addresses)
+    for server, address in zip(new.servers, addresses, strict=False):
+        operator.stop(new, [server])
+        server.address = address
+        operator.start(server)
+        wait_for_group(site, new)
     site.advance(NEARBY_SECONDS)
     operator.switch_off(dc.cluster)
 

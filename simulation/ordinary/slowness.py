@@ -19,8 +19,10 @@ SLOW_SECONDS = 40.0
 PATIENT_SECONDS, PATIENT_INTERVAL = 60.0, 2.0
 #: The usual durations of a sync. Each takes from 0.4 to 1.6 times as long.
 SYNC_SECONDS = (0.1, 0.5, 1.5, 1.5)
-#: The longest round trips within a datacenter, and the round trips between two, with their rates in Mbit/s.
-LAN_ROUND_TRIPS, WAN_ROUND_TRIPS, WAN_RATES = (0.1, 0.3), (0.3, 1.5, 3.5, 3.5), (2.0, 100.0)
+#: The round trips between all machines, of client agents, and between datacenters: up to the manual's limits.
+LAN_ROUND_TRIPS, CLIENT_ROUND_TRIPS, WAN_ROUND_TRIPS = (0.1, 0.3), (0.5, 2.0, 3.0), (0.3, 1.5, 3.5, 4.0)
+#: The rates of the last two kinds of links, in Mbit/s.
+RATES = (2.0, 100.0)
 #: The timeouts of impatient clients, and the interval of their requests.
 IMPATIENT_SECONDS, IMPATIENT_INTERVAL = (0.2, 1.0, 2.0), 0.2
 #: The number of an application's watches. Twice as many exceed the limit of connections.
@@ -145,14 +147,29 @@ def slow_links(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
     _while_slow(operator, dc, slow_down)
 
 
+def slow_client_link(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Delay the packets between the servers and the client agents."""
+    _slow_link_between(operator, dc, dc.servers, dc.clients, operator.rng.choice(CLIENT_ROUND_TRIPS))
+
+
 def slow_wan(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
     """Delay the packets between the two datacenters."""
-    seconds, rate = operator.rng.choice(WAN_ROUND_TRIPS), operator.rng.choice(WAN_RATES)
-    near, far = ([machine.name for machine in each.machines] for each in dc.cluster.datacenters)
+    near, far = dc.cluster.datacenters
+    _slow_link_between(operator, dc, near.machines, far.machines, operator.rng.choice(WAN_ROUND_TRIPS))
+
+
+def _slow_link_between(
+    operator: OrdinaryOperator,
+    dc: OrdinaryDatacenter,
+    near: list[OrdinaryMachine],
+    far: list[OrdinaryMachine],
+    round_trip: float,
+) -> None:
+    rate = operator.rng.choice(RATES)
 
     def slow_down() -> None:
-        operator.trace(f"the WAN has {rate} Mbit/s, and a round trip of {seconds} s")
-        operator.site.wire.limit(near, far, rate, seconds)
+        operator.trace(f"the link has {rate} Mbit/s, and a round trip of {round_trip} s")
+        operator.site.wire.limit([one.name for one in near], [one.name for one in far], rate, round_trip)
 
     _while_slow(operator, dc, slow_down)
 
