@@ -24,7 +24,7 @@ from zope.interface import provider
 from simulation.doctor.rules import DoctorRules
 from simulation.failure_report import logged_failures
 from simulation.ordinary.operator import OrdinaryOperator, OrdinarySetup
-from simulation.ordinary.site import OrdinarySite
+from simulation.ordinary.site import CHECK_SECONDS, OrdinarySite
 from simulation.ordinary.steps import STEPS
 from simulation.secured.deployment import TimeIsUp
 
@@ -129,6 +129,5 @@ class OrdinaryWorld:
             STEPS["restart_all"].run(operator, dc)
             operator.wait_until_well(cluster)
         machines = [machine for dc in cluster.datacenters for machine in dc.machines]
-        doctor = DoctorRules(site.memory, cluster.token, lambda: machines)
-        doctor.check_findings_end(run_until=lambda end: site.advance(end - site.clock.now))
-        site.advance(0)
+        DoctorRules(site.memory, cluster.token, lambda: machines).check_findings_end()
+        site.advance(CHECK_SECONDS)
