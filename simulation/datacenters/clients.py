@@ -262,10 +262,12 @@ class RemoteClient(FederationClient):
         """The first call of a server waits until the datacenter is given up. Later ones fail at once."""
         key, seconds = (agent.name, agent.runs, target), PROMPT_SECONDS
         if (self._dc, target) in self._faults.still_heard:
-            seconds = TIMEOUT_SECONDS
+            seconds = TIMEOUT_SECONDS + PATIENCE_SECONDS
         elif not agent.is_server or self._given_up.get(key) != silent_since:
             seconds += NOTICE_SECONDS + PATIENCE_SECONDS
             seconds += ROUND_TRIPS_SECONDS if self._troubles.had(0, Trouble.SLOW, self._dc, target) else 0
+        if outcome.status == 0 and seconds > TIMEOUT_SECONDS:  # the client has given up first
+            return
         if target in outcome.text:  # otherwise it has restarted, and has yet to hear of these servers
             self._given_up[key] = silent_since
         is_named = target in outcome.text or self._troubles.had(outcome.since, Trouble.UNJOINED, self._dc, target)

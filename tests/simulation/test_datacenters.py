@@ -111,7 +111,8 @@ class MistakeTests(PlantedErrorCase):
 
     @planted_error
     def test_impatientPings(self) -> None:
-        """Links that take a slow server for a silent one."""
+        """Links that take a slow server for a silent one, and requests that do not wait for it."""
+        self.patch(Router, "is_awaited", lambda *_: False)
         with patch.multiple(silence, QUIET_SECONDS=0.1, SLOW_SECONDS=0.1, STALLED_SECONDS=0.1, STALLED_ROUND_TRIPS=0):
             self.assertFinds("remote_requests_succeed", [RemoteClient])
 

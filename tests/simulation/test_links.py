@@ -37,8 +37,8 @@ class LinksTests(SynchronousTestCase):
 class MistakeTests(SynchronousTestCase):
     """Each rule finds a mistake."""
 
-    def assertFinds(self, rule, fault):
-        tried = range([*SCENARIOS].index(fault), 30 * len(SCENARIOS), len(SCENARIOS))
+    def assertFinds(self, rule, fault, rounds=range(30)):
+        tried = [[*SCENARIOS].index(fault) + number * len(SCENARIOS) for number in rounds]
         self.assertTrue(any(f"({rule})" in (simulate(seed, kind="links") or "") for seed in tried))
 
     def test_copies(self):
@@ -55,7 +55,7 @@ class MistakeTests(SynchronousTestCase):
         """The leader counts the silence of its followers from the sending of its messages."""
         lost_at = property(lambda one: max(one.lease_until - one._timing.lease, one._since) + one._timing.heartbeat)
         self.patch(Leadership, "lost_at", lost_at)
-        self.assertFinds("leader_stays", "distant_voters")
+        self.assertFinds("leader_stays", "distant_voters", range(66, 300))  # about one world in 50 shows it
 
     def test_stalledConnection(self):
         """Calls stay on a silent connection."""
