@@ -95,11 +95,13 @@ def _forget_in_wan(operator: OrdinaryOperator, dc: OrdinaryDatacenter, name: str
 
 
 def recover_alone(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
-    """Let one server continue alone with C{operator raft recover}. The others return with empty data directories."""
+    """Let one server or a read replica continue alone, by C{operator raft recover}. The others return empty."""
     operator.grow(dc, 3)
+    chosen = operator.add(dc, read_replica=True) if operator.rng.random() < 0.3 else operator.rng.choice(dc.servers)
     operator.wait_until_well(dc.cluster)
-    operator.stop(dc, dc.servers, "SIGKILL")
-    chosen, *others = operator.rng.sample(dc.servers, len(dc.servers))
+    others = [server for server in dc.servers if server is not chosen]
+    operator.stop(dc, [chosen, *others], "SIGKILL")
+    chosen.configuration.pop("read_replica", None)
     words, output = ["operator", "raft", "recover", f"-data-dir={chosen.directory}", "-alone"], BytesIO()
     status = dispatch(words, {}, BytesIO(), output, output, None)  # type: ignore[arg-type]  # it asks no agent
     operator.site.require("no_repair_is_needed", status == 0, f"raft recover fails: {output.getvalue().decode()}")
@@ -152,8 +154,6 @@ def promote_secondary(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> Non
 def accept_empty_primary(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
     """Replace the servers of an open primary by empty ones, and run C{confirm-primary} in the secondary."""
     site, (primary, secondary) = operator.site, dc.cluster.datacenters
-    if primary.name != SOURCE:
-        return
     old = primary.servers
     for server in old:
         site.discard(primary, server)
@@ -161,19 +161,22 @@ def accept_empty_primary(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> 
     operator.found(primary, len(old), clients=0)
     for server in old:
         _forget_in_wan(operator, primary, server.node_name)
-    wait_for_group(site, secondary)
-    site.insist(secondary, "GET", f"{OWNER_KEY}?dc={primary.name}")
-    site.insist(secondary, "PUT", "/v1/txconsul/datacenter/confirm-primary")
+    _confirm(operator, secondary, primary)
     for each in (primary, secondary):
         each.saved.clear()
 
 
+def _confirm(operator: OrdinaryOperator, dc: OrdinaryDatacenter, source: OrdinaryDatacenter) -> None:
+    """Run C{confirm-primary}, when a datacenter reaches the new servers of its source."""
+    wait_for_group(operator.site, dc)
+    operator.site.insist(dc, "GET", f"{OWNER_KEY}?dc={source.name}")
+    operator.site.insist(dc, "PUT", f"/v1/txconsul/datacenter/confirm-primary?source={source.name}")
+
+
 def replace_secondary(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
-    """Give up the datacenter that copies the keys, and found an empty one with the same name."""
+    """Give up the secondary, and found an empty one with its name. If the primary copies its keys, confirm that."""
     site, cluster = operator.site, dc.cluster
     primary, old = cluster.datacenters
-    if old.name == SOURCE:  # its keys would be missing in the other one, which rightly waits for a confirmation
-        return
     servers = old.servers
     for machine in [*old.machines]:
         site.discard(old, machine)
@@ -185,4 +188,6 @@ def replace_secondary(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> Non
     cluster.datacenters.remove(old)
     primary.saved.clear()
     operator.pause()
-    operator.found(operator.new_datacenter(cluster, old.name), len(servers))
+    operator.found(new := operator.new_datacenter(cluster, old.name), len(servers))
+    if new.name == SOURCE:
+        _confirm(operator, primary, new)

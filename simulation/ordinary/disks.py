@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from random import Random
 from tempfile import TemporaryDirectory
 from typing import Any, TypeVar
 from unittest.mock import patch
@@ -32,14 +33,14 @@ class SimulatedDisks:
     The disks of all machines.
 
     @ivar root: the temporary folder with all data directories.
-    @ivar sync_seconds: returns the duration of a sync, on any machine.
-    @ivar syncs: the number of syncs so far.
+    @ivar sync_seconds: the usual duration of a sync, on any machine. Each takes from 0.4 to 1.6 times as long.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, rng: Random) -> None:
         self.root = Path()
-        self.sync_seconds: Callable[[], float] = lambda: 0.0
-        self.syncs = 0
+        self.sync_seconds = 0.0
+        self._rng = rng
+        self._synced_seconds = 0.0
         self._descriptors: dict[int, str] = {}
         self._directories: dict[Path, DataDirectory] = {}
 
@@ -67,7 +68,12 @@ class SimulatedDisks:
             yield
 
     def _count_sync(self, descriptor: int) -> None:
-        self.syncs += 1
+        self._synced_seconds += self.sync_seconds * self._rng.uniform(0.4, 1.6)
+
+    def perform(self, work: Callable[[], T]) -> tuple[Deferred[T], float]:
+        """Call a function, and return its result and the seconds that its syncs would take."""
+        self._synced_seconds = 0.0
+        return maybeDeferred(work), self._synced_seconds
 
     def _new_thread(self, clock: IReactorTime, name: str) -> _SimulatedThread:
         return _SimulatedThread(self, clock)
@@ -105,10 +111,8 @@ class _SimulatedThread:
         return self.run(lambda: None)
 
     def _begin(self) -> None:
-        disks = self._disks
-        before = disks.syncs
-        result = maybeDeferred(self._tasks[0][0])
-        self._clock.callLater(sum(disks.sync_seconds() for _ in range(disks.syncs - before)), self._end, result)
+        result, seconds = self._disks.perform(self._tasks[0][0])
+        self._clock.callLater(seconds, self._end, result)
 
     def _end(self, result: Deferred[Any]) -> None:
         _, done = self._tasks.popleft()

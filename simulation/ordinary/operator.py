@@ -30,12 +30,14 @@ class OrdinarySetup(NamedTuple):
     @ivar sizes: the first number of servers in each datacenter.
     @ivar multiplier: C{raft_multiplier}.
     @ivar is_quick: whether servers get their votes and leave sooner than by default.
+    @ivar sync_seconds: the usual duration of a sync.
     """
 
     security: str
     sizes: tuple[int, ...]
     multiplier: int = 1
     is_quick: bool = True
+    sync_seconds: float = 0.0
 
     def __str__(self) -> str:
         return f"{self.security}, {'+'.join(map(str, self.sizes))}, raft_multiplier {self.multiplier}"

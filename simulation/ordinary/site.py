@@ -104,7 +104,7 @@ class OrdinarySite:
         self.memory = MemoryCluster(0, seed=seed)
         self.wire = self.memory.wire = WireWithNames(self.memory)
         self.clock = self.memory.clock
-        self.disks = SimulatedDisks()
+        self.disks = SimulatedDisks(Random(f"disks {seed}"))
         self.transcript = Transcript()
         self.clusters: list[OrdinaryCluster] = []
         self.free_addresses: list[str] = []

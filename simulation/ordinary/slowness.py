@@ -17,7 +17,7 @@ from txconsul.net.memory import Conditions
 SLOW_SECONDS = 40.0
 #: How long a patient client waits for a response, and the interval of its requests.
 PATIENT_SECONDS, PATIENT_INTERVAL = 60.0, 2.0
-#: The usual durations of a sync. Each takes from 0.4 to 1.6 times as long.
+#: The usual durations of a sync on a slow disk.
 SYNC_SECONDS = (0.1, 0.5, 1.5, 1.5)
 #: The round trips between all machines, of client agents, and between datacenters: up to the manual's limits.
 LAN_ROUND_TRIPS, CLIENT_ROUND_TRIPS, WAN_ROUND_TRIPS = (0.1, 0.3), (0.5, 2.0, 3.0), (0.3, 1.5, 3.5, 4.0)
@@ -120,18 +120,18 @@ def _while_slow(operator: OrdinaryOperator, dc: OrdinaryDatacenter, slow_down: C
             clients.add(machine, request, IMPATIENT_INTERVAL, rng.choice(IMPATIENT_SECONDS))
         site.advance(SLOW_SECONDS)
         _check_no_overload(site, dc, machine)
-        site.disks.sync_seconds, site.wire.conditions = lambda: 0.0, Conditions()
+        site.disks.sync_seconds, site.wire.conditions = operator.setup.sync_seconds, Conditions()
         site.wire.queues.clear()
         clients.stop()
 
 
 def slow_disks(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
     """Throttle the disks of all machines."""
-    rng, seconds = operator.rng, operator.rng.choice(SYNC_SECONDS)
+    seconds = operator.rng.choice(SYNC_SECONDS)
 
     def slow_down() -> None:
         operator.trace(f"a sync takes about {seconds} s")
-        operator.site.disks.sync_seconds = lambda: seconds * rng.uniform(0.4, 1.6)
+        operator.site.disks.sync_seconds = seconds
 
     _while_slow(operator, dc, slow_down)
 

@@ -32,6 +32,7 @@ from simulation.secured.deployment import TimeIsUp
 SECURITIES = ("open", "acls", "secured")
 SIZES = ((1,), (3,), (3,), (3,), (1, 1), (3, 1), (1, 3))
 MULTIPLIERS = (1, 2, 5)
+SYNC_SECONDS = (0.0, 0.002, 0.02)
 #: The share of worlds whose servers get their votes and leave sooner than by default.
 QUICK_SHARE = 0.6
 #: The share of worlds that begin with so many writes that the logs are shortened.
@@ -61,10 +62,13 @@ class OrdinaryWorld:
         """
         rng = self._rng = Random(f"ordinary {seed}")
         sizes = tuple(servers or size for size in rng.choice(SIZES))
-        drawn = OrdinarySetup(rng.choice(SECURITIES), sizes, rng.choice(MULTIPLIERS), rng.random() < QUICK_SHARE)
+        drawn = OrdinarySetup(
+            rng.choice(SECURITIES), sizes, rng.choice(MULTIPLIERS), rng.random() < QUICK_SHARE, rng.choice(SYNC_SECONDS)
+        )
         self._setup = setup or drawn
         self._steps = steps or self._draw_steps()
         self._site = site = OrdinarySite(seed)
+        site.disks.sync_seconds = self._setup.sync_seconds
         self._operator = OrdinaryOperator(site, self._setup, rng)
         self.seed, self.size, self.histories_checked = seed, sum(self._setup.sizes), 0
         self.clock, self.transcript, self.checked = site.clock, site.transcript, site.checked
