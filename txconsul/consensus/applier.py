@@ -49,6 +49,7 @@ class Applier:
         acknowledged write then, whatever is committed meanwhile.
     @ivar obstacle: why this program cannot apply the entry after L{applied}; empty if it can.
     @ivar blocked_at: since when there is an obstacle.
+    @ivar on_restored: called when a snapshot has replaced the state.
     """
 
     log = Logger()
@@ -89,6 +90,7 @@ class Applier:
         self._logged_at: float | None = None
         self._started_at = 0.0
         self._started_at_index = 0
+        self.on_restored: Callable[[], object] = lambda: None
         self.keeps_state = False
         self.applied = 0
         self.committed = 0
@@ -161,6 +163,7 @@ class Applier:
         pending = self._pending
         while pending and pending[0][0] <= index:
             pending.popleft()[4].errback(LeadershipLost())
+        self.on_restored()
         self.resume()
 
     def resume(self) -> None:

@@ -22,6 +22,9 @@ class Observer:
     def configuration_changed(self) -> None:
         """A change of the group is committed."""
 
+    def state_replaced(self) -> None:
+        """A snapshot has replaced the state: the server's own at its start, its leader's, or an operator's."""
+
     def caught_up(self) -> None:
         """
         The state has all entries that were committed at the leader's first message after the start of this server.

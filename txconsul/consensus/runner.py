@@ -125,7 +125,8 @@ class RaftRunner(ConsensusStatus):
             self._measures.record_wait,
         )
         self._reads = ReadBarriers(self._applier, clock)
-        self._observers = Observers()
+        self._observers = observers = Observers()
+        self._applier.on_restored = lambda: observers.notify(lambda observer: observer.state_replaced())
         self._driver: Driver | None = None
         self._stopped = False
         self._caught_up = self.has_bootstrapped = False

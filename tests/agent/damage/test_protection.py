@@ -179,6 +179,19 @@ class GroupTests(DeploymentTestCase):
         findings = self.client.do("GET", "txconsul/diagnosis", token=self.root)["Findings"]
         self.assertEqual([finding["Problem"] for finding in findings], ["lost-raft-data"])
 
+    @slow
+    def test_restored(self):
+        """A restore ends that warning at each server. A snapshot of the new, empty cluster does not."""
+        self.deployment.start()
+        self.client.do("PUT", "kv/a", token=self.root)
+        backup = self.server.call("GET", "snapshot", token=self.root).body
+        self.deployment.stop()
+        self.test_allLost()
+        for snapshot, is_warned in ((self.server.call("GET", "snapshot", token=self.root).body, True), (backup, False)):
+            self.server.do("PUT", "snapshot", snapshot, token=self.root)
+            self.cluster.advance(5)
+            self.assertEqual(any(server.warnings for server in self.cluster.servers), is_warned)
+
 
 class SecuredTests(DeploymentTestCase):
     kind = Kind(INVITATION, SECONDARY)

@@ -135,8 +135,8 @@ class Agent(ReportingMultiService):
 
         self._protection = None
         if earlier is not None:
-            consensus = self.server.consensus if configuration.server else None
-            self._protection = ProtectionComparison(earlier, configuration, basic.warnings, self.pools, consensus)
+            server = self.server if configuration.server else None
+            self._protection = ProtectionComparison(earlier, configuration, basic.warnings, self.pools, server)
         self._certificate = None
         self.secured_parts: SecuredParts | None = None
         if secured is not None:

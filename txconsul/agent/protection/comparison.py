@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from txconsul.agent.pools.pools import Pools
     from txconsul.agent.reloadable import Change
     from txconsul.agent.secure.secured_agent import SecuredAgent
-    from txconsul.consensus import Consensus
+    from txconsul.agent.server.server import ServerService
 
 _log = Logger("txconsul.agent")
 
@@ -82,22 +82,23 @@ class ProtectionComparison:
         configuration: AgentConfiguration,
         warnings: AgentWarnings,
         pools: Pools,
-        consensus: Consensus | None,
+        server: ServerService | None,
     ) -> None:
-        """
-        Prepare the comparison, and on a server begin to follow its Raft group.
-
-        @param consensus: of a server.
-        """
+        """Prepare the comparison, and on a server begin to follow its Raft group."""
         self._file, self._warnings = earlier.file, warnings
         self._configuration, self._secured, self._pools = configuration, earlier.secured, pools
         self._authorities = trusted_authorities(configuration)
         self._raft = None
-        if consensus is not None:
+        if server is not None:
             from txconsul.agent.protection.raft_data import RaftDataRecorder  # client agents do not load Raft
 
             self._raft = RaftDataRecorder(
-                self._file, self._warnings, consensus, pools.lan, is_lost=earlier.has_lost_raft_data
+                self._file,
+                self._warnings,
+                server.consensus,
+                server.store,
+                pools.lan,
+                is_lost=earlier.has_lost_raft_data,
             )
             pools.listen(self._raft.on_event)
 

@@ -13,6 +13,8 @@ from txconsul.records.raft.log import Suffrage
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event, MemberEvent
 from txconsul.serf.server_members import server_of
+from txconsul.state.origin import stored_origin
+from txconsul.state.store import Store
 
 _LOST = (
     "This server has lost its Raft data. If other servers have a leader, it gets the data from them. Otherwise put back"
@@ -25,10 +27,17 @@ _FOUNDED = (
 
 
 class RaftDataRecorder(Observer):
-    """The warning ends when a leader has sent the data again. After a founding, only an operator ends it."""
+    """The warning ends when a leader has sent the data again. After a founding, a restore ends it."""
 
     def __init__(
-        self, file: ProtectionFile, warnings: AgentWarnings, consensus: Consensus, lan: GossipPool, *, is_lost: bool
+        self,
+        file: ProtectionFile,
+        warnings: AgentWarnings,
+        consensus: Consensus,
+        store: Store,
+        lan: GossipPool,
+        *,
+        is_lost: bool,
     ) -> None:
         """
         Begin to observe the server's Raft.
@@ -38,6 +47,7 @@ class RaftDataRecorder(Observer):
         self._file = file
         self._warnings = warnings
         self._consensus = consensus
+        self._store = store
         self._lan = lan
         self._is_lost = is_lost
         consensus.observe(self)
@@ -47,6 +57,12 @@ class RaftDataRecorder(Observer):
 
     def configuration_changed(self) -> None:
         self.update()
+
+    def state_replaced(self) -> None:
+        """A new group's ID is the origin of its data, so another origin shows a restore."""
+        if self._file.record.founded_anew and self._consensus.group_id not in ("", stored_origin(self._store)):
+            self._file.change(founded_anew=False)
+            self.forget_loss()
 
     def caught_up(self) -> None:
         self.update()
