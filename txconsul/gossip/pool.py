@@ -277,16 +277,22 @@ class GossipPool(Service):
 
     # ---- operations ----
 
-    def join(self, host: str, port: int, *, ignore_old: bool = False, name: str = "") -> Deferred[None]:
+    def join(
+        self, host: str, port: int, *, ignore_old: bool = False, name: str = "", is_automatic: bool = False
+    ) -> Deferred[None]:
         """
         Join the pool of the node at an address.
 
         @param host: an IP address.
         @param ignore_old: do not deliver events from before the join.
         @param name: of that node, for a network that finds members by their names.
+        @param is_automatic: see L{SerfNode.join}.
         @return: a Deferred that fires when the pool is joined, or fails with L{JoinFailed}.
         """
-        number = self.do(lambda node, now: node.join((addr_of(host), port), now, ignore_old=ignore_old, name=name))
+        to = addr_of(host), port
+        number = self.do(
+            lambda node, now: node.join(to, now, ignore_old=ignore_old, name=name, is_automatic=is_automatic)
+        )
         joined = self._joins[number] = Deferred()
         return joined
 
@@ -408,7 +414,7 @@ class GossipPool(Service):
         for name, addr, port in others:
             if joined or self.core.is_leaving:
                 return
-            attempt = self.join(host_of(addr), port, name=name)
+            attempt = self.join(host_of(addr), port, name=name, is_automatic=True)
             attempts.append(attempt.addCallbacks(on_joined, on_failed, (name,), {}, (name,)))
             pause = self._rejoin_pause = deferLater(self.clock, REJOIN_OVERLAP_SECONDS)
             attempt.addCallback(lambda _, waiting: waiting.cancel(), pause)

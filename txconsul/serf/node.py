@@ -40,6 +40,7 @@ from txconsul.serf.outputs import (
 )
 from txconsul.serf.queries import SerfQueries
 from txconsul.serf.query import QueryParameters
+from txconsul.serf.server_members import group_of
 from txconsul.serf.settings import Settings
 from txconsul.serf.swim_delegate import USER_BYTE, SwimDelegate
 from txconsul.serf.tags import read_tags, write_tags
@@ -218,15 +219,18 @@ class SerfNode:
             seen.clock.witness(time)
             seen.minimum = time + 1
 
-    def join(self, address: Address, now: float, *, ignore_old: bool = False, name: str = "") -> int:
+    def join(
+        self, address: Address, now: float, *, ignore_old: bool = False, name: str = "", is_automatic: bool = False
+    ) -> int:
         """
         Join the pool of the node at an address.
 
         @param ignore_old: do not report events from before the join.
         @param name: of that node, if it is known.
+        @param is_automatic: nobody has asked for it just now, so the address may be another cluster's.
         @return: a number; L{Joined} reports the result with it.
         """
-        number = self.swim.exchange(address, now, join=True, name=name)
+        number = self.swim.exchange(address, now, join=True, name=name, looks_first=is_automatic and self._has_group())
         self._joining[number] = ignore_old
         self._handle_swim_outputs(now)
         return number
@@ -541,7 +545,11 @@ class SerfNode:
             return
         member = self.members.get(self._random.choice(failed))
         if member is not None:
-            self.swim.exchange(member.address, now, join=True, name=member.name)
+            self.swim.exchange(member.address, now, join=True, name=member.name, looks_first=self._has_group())
+
+    def _has_group(self) -> bool:
+        """Return whether a living server of this pool announces the ID of its Raft group."""
+        return any(map(group_of, self.members.servers()))
 
     def _check_queues(self, now: float) -> None:
         self._alarms.set(now + self.settings.queue_check_interval, self._check_queues)

@@ -52,6 +52,8 @@ REDUNDANCY_ZONES = "rz"
 NAME_TAKEOVER = "nt"
 #: The tag with a server's C{primary_datacenter}, if its configuration has that key.
 PRIMARY_TAG = "primary_dc"
+#: Precedes the start of the Raft group's ID, at the end of a server's build.
+GROUP_MARK = "+gid."
 #: Longer strings cannot be 64-bit numbers.
 _DIGITS_MAX = 20
 _WORD = 1 << 63
@@ -168,6 +170,27 @@ def without_feature(servers: Iterable[ServerParts], feature: str) -> list[Server
 def without_replica_support(servers: Iterable[ServerParts]) -> list[str]:
     """The sorted names of the servers that would promote a read replica."""
     return sorted(server.short_name for server in without_feature(servers, READ_REPLICAS))
+
+
+def group_of(member: Member) -> str:
+    """Return the start of the ID of a server's Raft group; empty if it announces none, or is not alive."""
+    return member.tags.get("build", "").partition(GROUP_MARK)[2] if member.status is MemberStatus.ALIVE else ""
+
+
+def other_cluster(own: Iterable[Member], theirs: Iterable[Member]) -> str:
+    """
+    Return why the servers of two pools are of different clusters; empty if nothing proves that.
+
+    A name and address in both pools is one machine, whose tags may be outdated in one of them.
+    """
+    own, theirs = [*filter(group_of, own)], [*filter(group_of, theirs)]
+    if {(one.name, one.address) for one in own} & {(one.name, one.address) for one in theirs}:
+        return ""
+    for other in theirs:
+        rivals = {group_of(one) for one in own if one.tags.get("dc") == other.tags.get("dc")}
+        if rivals and rivals.isdisjoint(map(group_of, theirs)):
+            return f"the address leads to server {other.name} of another cluster"
+    return ""
 
 
 def build_features(tags: Mapping[str, str]) -> list[str]:

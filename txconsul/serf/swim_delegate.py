@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from txconsul.serf.messages import BadSerfMessage, write, write_coordinate
+from txconsul.serf.members import Member
+from txconsul.serf.messages import BadSerfMessage, MemberStatus, write, write_coordinate
+from txconsul.serf.server_members import GROUP_MARK, other_cluster
 from txconsul.serf.tags import read_tags
 from txconsul.steps import Steps
 from txconsul.swim.delegate import SwimHooks
@@ -48,6 +51,15 @@ class SwimDelegate(SwimHooks):
         except BadSerfMessage:
             return False
         return old.get("role") == "consul" and bool(old.get("id")) and old["id"] == new.get("id")
+
+    def refuse_rejoin(self, nodes: Sequence[NodeState]) -> str:
+        mark, theirs = GROUP_MARK.encode(), []
+        for node in nodes:
+            if node.meta and mark in node.meta and node.state in (MemberState.ALIVE, MemberState.SUSPECT):
+                with suppress(BadSerfMessage):
+                    tags = read_tags(node.meta)
+                    theirs.append(Member(node.name, node.addr, node.port, tags, MemberStatus.ALIVE, node.vsn))
+        return other_cluster(self._node.members.servers(), theirs)
 
     def refuse_merge(self, nodes: Sequence[NodeState]) -> Steps[str]:
         return self._node.merge_refusal(

@@ -40,6 +40,10 @@ class SwimHooks:
         """Whether a claim to a member's name from another address may be a L{move<txconsul.swim.moves>}."""
         return False
 
+    def refuse_rejoin(self, nodes: Sequence[NodeState]) -> str:
+        """Why not to join a pool that was only looked at; empty to join it."""
+        return ""
+
     def refuse_merge(self, nodes: Sequence[NodeState]) -> Steps[str]:
         """Why to refuse merging with another pool; empty to accept it. A large pool needs steps."""
         yield from ()

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable, Iterable
 from random import Random
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -51,6 +52,16 @@ _COMPOUND_BYTES, _PART_BYTES = COMPOUND_OVERHEAD_BYTES
 MERGES_MAX = 64
 #: Seconds between two steps of a merge, so that each has a turn of its own.
 _MERGE_PAUSE = 0.001
+
+
+class _Exchange(NamedTuple):
+    """A push/pull that this node has started. See L{SwimNode.exchange}."""
+
+    number: int
+    to: Address
+    name: str
+    join: bool
+    is_look: bool
 
 
 class SwimNode:
@@ -104,7 +115,8 @@ class SwimNode:
         self.ping_address = self._prober.ping_address
         self.time_ping = self._prober.time_ping
         self._requests = 0
-        self._exchanges: dict[int, tuple[Address, bool]] = {}
+        #: By the numbers of their requests.
+        self._exchanges: dict[int, _Exchange] = {}
         #: The merges of large states that have not ended, and the time of the present step.
         self._merges: deque[Steps[None]] = deque()
         self._merge_time = now
@@ -169,16 +181,21 @@ class SwimNode:
         """How many messages about members are queued."""
         return len(self.membership.broadcasts)
 
-    def exchange(self, to: Address, now: float, *, join: bool, name: str = "") -> int:
+    def exchange(self, to: Address, now: float, *, join: bool, name: str = "", looks_first: bool = False) -> int:
         """
         Start a push/pull with the node at this address. A node joins a pool in this way.
 
         @param name: of that node, here and in the methods that send: see L{SendPacket}.
+        @param looks_first: begin with an empty state, and go on unless the delegate refuses the other node's. That
+            node would merge this one's state even if this one refused.
         @return: a number; L{Exchanged} reports the result with it.
         """
-        message = PushPull(join, self._states(), self.delegate.local_state(join))
+        if looks_first:
+            message = PushPull(False, [], b"")
+        else:
+            message = PushPull(join, self._states(), self.delegate.local_state(join))
         number = self.request(to, message, now + self.timing.stream_timeout, name=name)
-        self._exchanges[number] = (to, join)
+        self._exchanges[number] = _Exchange(number, to, name, join, looks_first)
         return number
 
     def change_meta(self, meta: bytes, now: float) -> None:
@@ -286,22 +303,27 @@ class SwimNode:
 
     def answered(self, number: int, response: StreamMessage, now: float) -> None:
         """Handle the response to a L{StreamRequest}."""
-        if number in self._exchanges:
-            to, join = self._exchanges.pop(number)
-            if type(response) is PushPull:
-                self._start_merge(response._replace(join=join), Exchanged(number, to, ""), now)
-            else:
+        if (exchange := self._exchanges.pop(number, None)) is not None:
+            result = Exchanged(exchange.number, exchange.to, "")
+            if type(response) is not PushPull:
                 problem = response.error if type(response) is ErrorMessage else f"unexpected response: {response}"
-                self.emit(Exchanged(number, to, problem))
+                self.emit(result._replace(problem=problem))
+            elif not exchange.is_look:
+                self._start_merge(response._replace(join=exchange.join), result, now)
+            elif problem := self.delegate.refuse_rejoin(response.nodes):
+                self.emit(LogLine(f"Not joining again: {problem}", True))
+                self.emit(result._replace(problem=problem))
+            else:
+                second = self.exchange(exchange.to, now, join=exchange.join, name=exchange.name)
+                self._exchanges[second] = exchange._replace(is_look=False)
         self._prober.on_stream_response(number, response)
         self.schedule_gossip(now)
 
     def failed(self, number: int, reason: str, now: float) -> None:
         """A L{StreamRequest} failed: no connection, no response in time, or an invalid response."""
         self._prober.on_stream_response(number, None)
-        if number in self._exchanges:
-            to, _ = self._exchanges.pop(number)
-            self.emit(Exchanged(number, to, reason))
+        if (exchange := self._exchanges.pop(number, None)) is not None:
+            self.emit(Exchanged(exchange.number, exchange.to, reason))
         self.schedule_gossip(now)
 
     # ---- gossip ----

@@ -55,6 +55,28 @@ class OtherClusterTests(TwoClustersTestCase):
         self.cluster.advance(90)
         self.assertEqual(len(self.new[1].ask("GET", "/v1/agent/members").json()), 2)
 
+    def test_failedServersAddress(self):
+        """A server of the new cluster gets the address of a failed old one. Gossip keeps the two pools apart."""
+        address = self.old[0].address
+        for server in self.old[:2]:
+            server.kill()
+        self.cluster.advance(20)
+        self.old[0].start("10.9.0.1")  # frees its address
+        self.old[0].kill()
+        self.new[1].kill()
+        self.new[1].start(address)
+        self.cluster.advance(40)
+        self.assertEqual(len(self.new[0].ask("GET", "/v1/agent/members").json()), 2)
+        self.assertTrue(self.lines("Not joining again: the address leads to server server"))
+
+    def test_partitionHeals(self):
+        """The harmless twin: after a long partition, the address leads to the same cluster."""
+        self.cluster.part(["server1"], ["server2", "server3"])
+        self.cluster.advance(120)
+        self.cluster.mend()
+        self.cluster.advance(15)
+        self.assertEqual([one["Status"] for one in self.old[0].ask("GET", "/v1/agent/members").json()], [1, 1, 1])
+
     def test_notAdded(self):
         """A server without a leader looks like one that was removed. The ID shows that it is not."""
         for server in self.old[:2]:

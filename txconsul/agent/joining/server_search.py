@@ -149,7 +149,7 @@ class ServerSearch(Service):
         alive = {member.address for member in lan.core.members if member.status is MemberStatus.ALIVE}
         others = [(host, port) for host, port in addresses if (addr_of(host), port) not in alive]
         for host, port in self._rng.sample(others, min(len(others), ADDRESSES_MAX)):
-            joining = lan.join(host, port, ignore_old=is_configured)
+            joining = lan.join(host, port, ignore_old=is_configured, is_automatic=True)
             if is_configured:
                 joining.addCallback(lambda _: self._joined())
             joining.addErrback(lambda failure: failure.trap(JoinFailed))

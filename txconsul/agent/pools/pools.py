@@ -50,7 +50,7 @@ from txconsul.serf.keyring_tag import RING_TAG, ring_digest
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.outputs import Event
-from txconsul.serf.server_members import server_of
+from txconsul.serf.server_members import GROUP_MARK, server_of
 from txconsul.serf.settings import Settings
 from txconsul.storage.disk_thread import Inline, Worker
 from txconsul.swim.keyring import Keyring
@@ -414,6 +414,10 @@ class Pools(ReportingMultiService):
         for pool in (self.lan, self.wan):
             if pool is not None:
                 self._change_tags(pool, pool.tags)
+
+    def announce_group(self, id: str) -> None:
+        """Add the ID of this server's Raft group to its tags. It is part of the build, so that it has Consul's tags."""
+        self.add_tags({"build": server_tags(self._configuration, self._node_id)["build"] + GROUP_MARK + id[:13]})
 
     def set_lan_tag(self, name: str, value: str) -> None:
         """Set a tag in the LAN pool, or remove it with an empty value."""

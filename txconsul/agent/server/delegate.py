@@ -169,6 +169,7 @@ class ServerDelegate(ReportingMultiService):
             stores.raft_files,
             stores.worker,
             self.port.raft,
+            pools.announce_group,
             self.server.consensus,
             self.server.store,
             group.parts,

@@ -1,7 +1,7 @@
 """
 The ID of a Raft group. Two different IDs prove that servers or files are of different groups. Equal ones prove nothing.
 
-Each server keeps it in C{raft/group-id}, and sends it with its Raft requests. Consul and 0.5.0 ignore both.
+Each server keeps it in C{raft/group-id}, and sends it with its Raft requests and tags. Consul and 0.5.0 ignore it.
 docs/internals/protections.md says why one group does not get two IDs.
 """
 
@@ -50,6 +50,7 @@ class GroupID(Service):
         files: NamedFiles,
         worker: Worker,
         transport: RaftTransport,
+        announce: Callable[[str], object],
         consensus: Consensus,
         store: Store,
         servers: Callable[[], Iterable[ServerParts]],
@@ -60,20 +61,23 @@ class GroupID(Service):
         Read the file. This blocks.
 
         @param files: those in C{raft/}. C{worker} writes them.
+        @param announce: passes the ID to gossip.
         @param servers: returns the servers that gossip knows.
         """
         self._files, self._worker = files, worker
-        self._transport = transport
+        self._transport, self._announce = transport, announce
         self._consensus, self._store, self._clock = consensus, store, clock
         self._servers = servers
         self._forwarder = forwarder
         self._log = ThrottledLog(self._clock, "txconsul.raft")
         self._choosing: Deferred[None] | None = None
-        self._use(decode_group_id(files.read(GROUP_ID_NAME)))
+        if stored := decode_group_id(files.read(GROUP_ID_NAME)):
+            self._use(stored)
 
     def _use(self, id: str) -> None:
         self._consensus.group_id = id
         self._transport.set_group(id)
+        self._announce(id)
 
     def _adopt(self, id: str) -> None:
         self._use(id)
