@@ -107,8 +107,8 @@ class OwnClusterTests(TwoClustersTestCase):
     """A follower of the old cluster is off while the new cluster's snapshot is restored there."""
 
     def restore_without_follower(self):
-        self.id, leader = id_of(self.old[0]), self.leader_of(self.old)
-        self.assertNotIn(self.id, ("", id_of(self.new[0])))
+        self.group_id, leader = id_of(self.old[0]), self.leader_of(self.old)
+        self.assertNotIn(self.group_id, ("", id_of(self.new[0])))
         self.off, self.on = (server for server in self.old if server is not leader)
         self.off.kill()
         self.assertEqual(leader.ask("PUT", "/v1/snapshot", self.new[0].ask("GET", "/v1/snapshot").body).status, 200)
@@ -119,7 +119,7 @@ class OwnClusterTests(TwoClustersTestCase):
         self.off.configuration["retry_join"] = [server.name for server in self.old]
         self.off.start()
         self.cluster.advance(30)
-        self.assertEqual({(id_of(server), self.colour(server)) for server in self.old}, {(self.id, "green")})
+        self.assertEqual({(id_of(server), self.colour(server)) for server in self.old}, {(self.group_id, "green")})
 
     def test_restore(self):
         """The group keeps its ID."""
@@ -129,7 +129,7 @@ class OwnClusterTests(TwoClustersTestCase):
     def test_leaderWithoutID(self):
         """A server that an older leader has added has none. When it leads, it takes the ID of the others."""
         leader = self.restore_without_follower()
-        for server, id in ((leader, ""), (self.on, self.id)):
+        for server, id in ((leader, ""), (self.on, self.group_id)):
             server.agent.server.consensus.group_id = id
         leader.agent.server.duties.restart()
         self.cluster.advance(5)
