@@ -7,7 +7,10 @@ L{ASSIGNED}. That says less, since a snapshot from before gets another one when 
 
 from __future__ import annotations
 
-from txconsul.state.store import Store
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from txconsul.state.store import Store
 
 ORIGIN_KEY = "txconsul-origin"
 ASSIGNED = "assigned-"

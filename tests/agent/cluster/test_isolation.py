@@ -15,6 +15,7 @@ from tests.agent.cluster.secured import ROOT, ask
 from tests.api.route_samples import AGENT_DATA, DATA, RULES, SAMPLES, path, signing_variables
 from txconsul.grpc.client import SingleCall
 from txconsul.records.acl.builtin_policies import ANONYMOUS
+from txconsul.rpc.suspicion import PROBES_MAX
 from txconsul.xds.envoy_protobuf import LISTENER
 
 #: Beginnings of the targets whose writes only the primary datacenter accepts.
@@ -271,7 +272,7 @@ class CachedTokenTests(FederationTestCase):
             _, seconds = self.timed(self.write, agent, "GET", "kv/a", b"", self.token["SecretID"])
             self.assertLess(seconds, 0.1)
             self.cluster.advance(0.3)
-        statuses = [self.cluster.result(response, NOTICE_SECONDS).status for response in waiting]
+        statuses = [self.cluster.result(response, NOTICE_SECONDS + PROBES_MAX).status for response in waiting]
         self.assertEqual(statuses, [403, 500] * 60)
 
     def test_waitsOnce(self):

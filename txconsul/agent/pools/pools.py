@@ -417,7 +417,8 @@ class Pools(ReportingMultiService):
 
     def announce_group(self, id: str) -> None:
         """Add the ID of this server's Raft group to its tags. It is part of the build, so that it has Consul's tags."""
-        self.add_tags({"build": server_tags(self._configuration, self._node_id)["build"] + GROUP_MARK + id[:13]})
+        if all(pool is None or pool.node is None or not pool.node.is_leaving for pool in (self.lan, self.wan)):
+            self.add_tags({"build": self.lan.tags["build"] + GROUP_MARK + id[:13]})
 
     def set_lan_tag(self, name: str, value: str) -> None:
         """Set a tag in the LAN pool, or remove it with an empty value."""
