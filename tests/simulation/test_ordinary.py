@@ -1,0 +1,182 @@
+"""Ordinary life without faults, and planted errors that its rules must find."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from simulation.invariants import InvariantViolated
+from simulation.ordinary import slowness
+from simulation.ordinary.operator import OrdinarySetup
+from simulation.ordinary.steps import STEPS
+from simulation.ordinary.world import OrdinaryWorld
+from simulation.seeds import simulate
+from tests import long_search, planted_error, seeds, slow
+from tests.simulation.planted_errors import PlantedErrorCase
+from txconsul.agent.joining.server_search import ServerSearch
+from txconsul.agent.server.raft_data.checks import RaftData
+from txconsul.agent.server.separate_clusters import SeparateClusters
+from txconsul.errors import Corrupt
+from txconsul.load import Load
+from txconsul.raft.slow_disk import DiskAction, DiskWatch
+from txconsul.rpc import suspicion
+from txconsul.serf import swim_delegate
+
+SINGLE, THREE = OrdinarySetup("open", (1,)), OrdinarySetup("open", (3,))
+FEDERATED, SECURED = OrdinarySetup("acls", (1, 1)), OrdinarySetup("secured", (1,))
+#: Small worlds that have each step between them.
+SAMPLE = {
+    "single": (
+        SINGLE,
+        "write_much replace_at_once restart_one restart_in_turn move_data_directory put_back_copy restore_snapshot"
+        " recover_with_peers_file switch_all_off_for_weeks rebuild_or_rename use_read_replica restore_single_server",
+    ),
+    "three": (
+        THREE,
+        "restart_at_other_addresses transfer_leadership delete_raft_folder empty_each_server change_role"
+        " switch_one_off_for_weeks recover_alone shrink grow",
+    ),
+    "neighbours": (
+        SINGLE,
+        "practise_restore take_over_neighbour found_neighbour move_to_new_cluster move_to_old_addresses"
+        " return_beside_neighbour",
+    ),
+    "slow": (THREE, "slow_disks slow_links slow_client_link give_up_during_restart restart_application"),
+    "federated": (FEDERATED, "slow_wan accept_empty_primary replace_secondary promote_secondary"),
+    "secured": (SECURED, "replace_one_by_one rotate_secrets restore_on_new_servers restart_all"),
+}
+
+
+class OrdinaryTests(SynchronousTestCase):
+    """No rule is violated in any world."""
+
+    def assertPasses(self, name, *rules):
+        """A world of the sample violates no rule, and these rules have applied."""
+        setup, steps = SAMPLE[name]
+        world = OrdinaryWorld(1, setup=setup, steps=steps.split())
+        try:
+            world.run()
+        except InvariantViolated as violation:
+            self.fail("\n".join([f"{violation} ({violation.invariant})", world.faults, *world.transcript.last(12)]))
+        for rule in ("agents_start", "no_repair_is_needed", *rules):
+            self.assertGreater(world.checked[rule], 0, rule)
+
+    def test_sampleIsComplete(self):
+        """Each step is in a world of the sample that can have it."""
+        fitting = {name for setup, steps in SAMPLE.values() for name in steps.split() if STEPS[name].fits(setup)}
+        self.assertEqual(fitting, set(STEPS))
+
+    @slow
+    def test_single(self):
+        """A single server is replaced, restarted, moved and restored."""
+        self.assertPasses("single")
+
+    @slow
+    def test_three(self):
+        """Three servers change their addresses, data and roles."""
+        self.assertPasses("three")
+
+    @slow
+    def test_neighbours(self):
+        """Other clusters come and go."""
+        self.assertPasses("neighbours", "clusters_stay_apart")
+
+    @slow
+    def test_slow(self):
+        """Disks and links are slow, and clients give up."""
+        self.assertPasses("slow", "patient_clients_succeed", "leader_stays", "idle_agents_are_not_overloaded")
+
+    @slow
+    def test_federated(self):
+        """Two datacenters with ACLs are replaced, and change their roles."""
+        self.assertPasses("federated", "patient_clients_succeed")
+
+    @slow
+    def test_secured(self):
+        """A secured server is replaced, and restored on a new machine."""
+        self.assertPasses("secured")
+
+    @long_search
+    def test_seeds(self):
+        """Worlds whose seeds choose the setup and the steps."""
+        for seed in seeds("ordinary", 5):
+            report = simulate(seed, kind="ordinary")
+            if report is not None:
+                self.fail("\n" + report)
+
+
+@planted_error
+class MistakeTests(PlantedErrorCase):
+    """Each rule finds a protection that acts in a harmless situation."""
+
+    def assertFinds(self, rule, setup, steps):
+        """One of a few worlds violates a rule."""
+        found = []
+        for seed in range(6):
+            try:
+                OrdinaryWorld(seed, setup=setup, steps=steps.split()).run()
+            except InvariantViolated as violation:
+                if violation.invariant == rule:
+                    return
+                found.append(violation.invariant)
+        self.fail(f"{rule} was not violated, but {found}")
+
+    def test_snapshotOfFormerServers(self):
+        """A server that refuses a snapshot without a present server. It must have got that from its leader."""
+
+        def check(data, node_id, stored_id, progress):
+            servers = {server.id for server in data.snapshot.configuration.servers}
+            if servers and progress.group and servers.isdisjoint(progress.group):
+                raise Corrupt("this snapshot has other servers")
+
+        self.patch(RaftData, "check", check)
+        self.assertFinds("agents_start", SINGLE, "write_much replace_at_once")
+
+    def test_returningServerRefused(self):
+        """A leader that takes each server that it has added before for a separate cluster."""
+        added = set()
+
+        def may_add(clusters, server):
+            is_new = server.id not in added
+            added.add(server.id)
+            return is_new
+
+        self.patch(SeparateClusters, "may_add", may_add)
+        self.assertFinds("no_repair_is_needed", SINGLE, "grow restart_at_other_addresses")
+
+    def test_lastServerJoinsNewCluster(self):
+        """Servers that join whatever their DNS name leads to, and leaders that add them."""
+        search = ServerSearch._search
+
+        def search_everywhere(searching):
+            searching._has_cluster = lambda: False
+            search(searching)
+
+        self.patch(ServerSearch, "_search", search_everywhere)
+        self.patch(swim_delegate, "other_cluster", lambda own, theirs: "")
+        self.patch(SeparateClusters, "may_add", lambda clusters, server: True)
+        self.assertFinds("clusters_stay_apart", THREE, "move_to_new_cluster")
+
+    def test_lateReplyIsFailure(self):
+        """Agents that give up a datacenter as soon as they suspect its servers."""
+        self.patch(suspicion, "PROBES_MAX", 0)
+        self.patch(suspicion, "ROUND_TRIP_MAX", 0.0)
+        self.patch(slowness, "WAN_ROUND_TRIPS", (4.0,))
+        self.assertFinds("patient_clients_succeed", FEDERATED, "slow_wan")
+
+    def test_handoverToEqualDisk(self):
+        """A leader that hands over whenever its followers have finished first."""
+
+        def check(disk, majority, best, now, *, is_full):
+            return DiskAction.HAND_OVER if majority > disk._log.durable else None
+
+        def add_tolerant(clients, machine, request):
+            clients.add(machine, request, slowness.PATIENT_INTERVAL, slowness.PATIENT_SECONDS)
+
+        self.patch(DiskWatch, "check", check)
+        self.patch(slowness._Clients, "add_patient", add_tolerant)  # they would notice it first
+        self.assertFinds("leader_stays", THREE, "slow_disks")
+
+    def test_outageIsOverload(self):
+        """Agents that count as busy whenever clients give up."""
+        self.patch(Load, "is_busy", lambda load, datacenter="": True)
+        self.assertFinds("idle_agents_are_not_overloaded", SINGLE, "give_up_during_restart")
