@@ -83,6 +83,13 @@ class LocalTests(SynchronousTestCase):
         router.lan_changed(A, False, 2.0)
         self.assertIs(router.at(A.address), heir)
 
+    def test_outdatedClaim(self) -> None:
+        """A server is still found at its address after gossip has corrected another one that had it before."""
+        router = knowing(A)
+        router.lan_changed(Known("h", A.address), True, 1.0)
+        router.lan_changed(Known("h", B.address), True, 2.0)
+        self.assertIs(router.at(A.address), A)
+
 
 class DistantTests(SynchronousTestCase):
     """Servers of other datacenters."""

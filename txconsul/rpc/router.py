@@ -175,6 +175,9 @@ class Router:
         known = next((present for present in self._local.servers if present.name == server.name), None)
         if known is not None and self._by_address.get(known.address) is known:
             del self._by_address[known.address]
+            for other in self._local.servers:  # gossip may have named two servers for one address
+                if other is not known and other.address == known.address:
+                    self._by_address[other.address] = other
         if known is not None:
             self.clear_suspicion(known)
             self._drop_alternative(known)
