@@ -49,7 +49,6 @@ class Applier:
         acknowledged write then, whatever is committed meanwhile.
     @ivar obstacle: why this program cannot apply the entry after L{applied}; empty if it can.
     @ivar blocked_at: since when there is an obstacle.
-    @ivar on_restored: called when a snapshot has replaced the state.
     """
 
     log = Logger()
@@ -63,11 +62,13 @@ class Applier:
         failed: Callable[[str, Failure], object],
         blocked: Callable[[], object],
         waited: Callable[[float], object],
+        replaced: Callable[[], object],
     ) -> None:
         """
         @param moved: called after each batch, when L{applied} has increased.
         @param blocked: called when there is an L{obstacle}.
         @param waited: called with the seconds that a batch has waited, when the machine gets it.
+        @param replaced: called when a snapshot has replaced the state.
         @param failed: called with the failed operation and the failure.
         """
         self._log_store = log_store
@@ -77,6 +78,7 @@ class Applier:
         self._failed = failed
         self._blocked = blocked
         self._waited = waited
+        self._replaced = replaced
         self._committed_at: float | None = None
         self._pending: deque[_Proposal] = deque()
         self._soon: IDelayedCall | None = None
@@ -90,7 +92,6 @@ class Applier:
         self._logged_at: float | None = None
         self._started_at = 0.0
         self._started_at_index = 0
-        self.on_restored: Callable[[], object] = lambda: None
         self.keeps_state = False
         self.applied = 0
         self.committed = 0
@@ -163,7 +164,7 @@ class Applier:
         pending = self._pending
         while pending and pending[0][0] <= index:
             pending.popleft()[4].errback(LeadershipLost())
-        self.on_restored()
+        self._replaced()
         self.resume()
 
     def resume(self) -> None:

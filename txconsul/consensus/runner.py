@@ -123,10 +123,10 @@ class RaftRunner(ConsensusStatus):
             self._fail,
             self._on_obstacle,
             self._measures.record_wait,
+            lambda: self._observers.notify(lambda observer: observer.state_replaced()),
         )
         self._reads = ReadBarriers(self._applier, clock)
-        self._observers = observers = Observers()
-        self._applier.on_restored = lambda: observers.notify(lambda observer: observer.state_replaced())
+        self._observers = Observers()
         self._driver: Driver | None = None
         self._stopped = False
         self._caught_up = self.has_bootstrapped = False
