@@ -11,6 +11,7 @@ import base64
 import http.client
 import json
 import os
+import signal
 import socket
 import uuid
 from collections.abc import Mapping, Sequence
@@ -183,7 +184,7 @@ class Federation:
 
     def restart(self, server: Agent, **changes: object) -> None:
         """Stop a server with SIGTERM, start it with these settings, and wait until it listens."""
-        server.process.popen.terminate()
+        server.process.popen.send_signal(signal.SIGTERM)
         server.process.wait()
         server.start(**changes)
         self._processes.append((server.name, server.process))
