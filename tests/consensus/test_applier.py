@@ -42,7 +42,7 @@ class BudgetTests(SynchronousTestCase):
         clock, log = Clock(), MemoryLogStore(MemoryDisk())
         log.append([Entry(index=index, term=1, type=EntryType.COMMAND, data=b"x") for index in range(1, ENTRIES + 1)])
         machine: Any = SlowMachine(clock, entry_seconds, waking_seconds)
-        applier = Applier(log, machine, clock, lambda: None, lambda _, reason: reason.raiseException(), list, float)
+        applier = Applier(log, machine, clock, list, lambda _, reason: reason.raiseException(), list, float, list)
         for index in range(1, ENTRIES + 1) if proposed else ():
             applier.add_proposals(index, EntryType.COMMAND, [b"x"], [object()], [Deferred()])
         applier.commit(ENTRIES)
