@@ -5,7 +5,8 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.cli.api_client import APIRequest
-from txconsul.cli.transport import encode_request
+from txconsul.cli.transport import encode_request, proxy_hint
+from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.http.errors import TransportFailed
 
 
@@ -25,3 +26,20 @@ class RequestTests(SynchronousTestCase):
         """A token cannot add a header, and is not shown."""
         for token in "secret\r\nA: b", "secret\n", "secret\N{SNOWMAN}":
             self.assertNotIn("secret", str(self.assertRaises(TransportFailed, encode, "GET", None, Token=token)))
+
+
+class ProxyHintTests(SynchronousTestCase):
+    def test_table(self):
+        """The error names the variable only if Consul's command would have used it."""
+        far, proxy = ClientSettings(address="agent.example:8500"), {"HTTP_PROXY": "proxy.example:3128"}
+        for settings, environment, name in (
+            (far, proxy, "HTTP_PROXY"),
+            (far._replace(scheme="https"), {"https_proxy": "socks5://proxy.example"}, "HTTPS_PROXY"),
+            (far._replace(scheme="https"), proxy, ""),
+            (far, {}, ""),
+            (far, proxy | {"NO_PROXY": ".example"}, ""),
+            (far._replace(address="agent.example:port"), proxy, ""),
+            (far._replace(address="/run/agent.sock", unix=True), proxy, ""),
+            (ClientSettings(), proxy, ""),
+        ):
+            self.assertEqual(proxy_hint(settings, environment).partition("ignores ")[2].partition(",")[0], name)

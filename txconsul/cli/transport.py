@@ -7,10 +7,11 @@ Responses have no time limit, but a L{Watchdog} notices a paused agent.
 
 from __future__ import annotations
 
+import os
 import select
 import socket
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
@@ -64,6 +65,24 @@ def encode_request(request: APIRequest, host: str) -> Iterator[bytes]:
         yield b"0\r\n\r\n"
 
 
+def proxy_hint(settings: ClientSettings, environment: Mapping[str, str]) -> str:
+    """Return a sentence for a failed connection if Consul's command would have used a proxy; otherwise nothing."""
+    from urllib.parse import urlsplit  # only after a failure, so that commands start quickly
+
+    from txconsul.net.http.proxy_settings import proxy_for
+
+    try:
+        url = urlsplit(f"{settings.scheme}://{settings.address}")
+        if settings.unix or url.port == 0:
+            return ""
+    except ValueError:  # the address is the problem
+        return ""
+    with suppress(ValueError):  # Consul also uses kinds of proxies that are refused there
+        if proxy_for(url, environment) is None:
+            return ""
+    return f"This command ignores {settings.scheme.upper()}_PROXY, and needs a direct connection or a tunnel"
+
+
 def _receive(sock: socket.socket, reader: ResponseReader) -> None:
     """Wait for more of a response. @raise TransportFailed: it is malformed or cut off."""
     if sys.platform == "win32":
@@ -109,7 +128,12 @@ class _Sockets:
             if not select.select([sock], [], [], 0)[0]:
                 return sock
             sock.close()
-        return self._dialer.dial()
+        try:
+            return self._dialer.dial()
+        except TransportFailed as error:
+            if hint := proxy_hint(self._dialer.settings, os.environ):
+                raise TransportFailed(f"{error}. {hint}") from None
+            raise
 
     def give_back(self, sock: socket.socket) -> None:
         """Keep a connection whose response was read to the end."""
