@@ -28,18 +28,19 @@ class AgentWatchTests(ProcessTestCase):
         ]
 
     def test_restart(self) -> None:
-        """The handler gets each change once, also over a restart."""
+        """The handler gets each change once, and the present value after a restart."""
         process = self.started(watches=self.watches("a"), log_level="debug")
         process.wait_for("output=null")
         self.put("a", b"1")
         process.wait_for("output=.*MQ==")
         self.stopped(process)
         process = self.started(watches=self.watches("a"), log_level="debug")
+        process.wait_for("output=.*MQ==")
         self.put("a", b"2")
         process.wait_for("output=.*Mg==")
         lines = (self.directory / "a").read_text().splitlines()
         values = [json.loads(line) and json.loads(line)["Value"] for line in lines]
-        self.assertEqual(values, [None, "MQ==", "Mg=="])
+        self.assertEqual(values, [None, "MQ==", "MQ==", "Mg=="])
         self.stopped(process)
 
     def test_reload(self) -> None:

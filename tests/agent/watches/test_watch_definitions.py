@@ -52,6 +52,11 @@ class ConfiguredTests(SynchronousTestCase):
             ({"args": [7]}, "Watch args must be a list of strings"),
             ({"args": 7}, "Watch args must be a list of strings"),
             ({"args": []}, "Watch args must name a program"),
+            ({"args": ["a"], "repeat_at_start": "no"}, "Expecting repeat_at_start to be a boolean"),
+            (
+                {"type": "event", "args": ["a"], "repeat_at_start": True},
+                "Events are never repeated: remove repeat_at_start from the watch",
+            ),
             (
                 {"args": ["a"], "token": "secret", "colour": "red"},
                 'Failed to parse watch ({"args": ["a"], "colour": "red", "type": "nodes"}): '

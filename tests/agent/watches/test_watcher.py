@@ -20,6 +20,7 @@ from txconsul.watches.change_detection import Cursor, WatchUpdate
 
 KEY = {"type": "key", "key": "a b", "token": "t", "datacenter": "dc2", "args": ["x"]}
 SERVICES = {"type": "services", "args": ["x"]}
+ONLY_CHANGES = {**SERVICES, "repeat_at_start": False}
 
 
 def says(body: Any, index: int = 5, status: int = 200) -> HTTPResponse:
@@ -123,16 +124,40 @@ class WatcherTests(WatchingCase):
         self.asked[1][1].callback(says({"a": []}, 6))
         self.assertEqual((len(self.changes), self.targets()[2:]), (1, [b"/v1/catalog/services?index=6&wait=5m"]))
 
-    def test_restart(self) -> None:
-        """A change whose handler succeeded is not reported again after a restart."""
-        self.watch(SERVICES)
+    def handle_and_restart(self, before: dict[str, Any], data: object, after: dict[str, Any]) -> None:
+        """Let the handler of a watch succeed, and restart with another definition."""
+        self.watch(before)
         self.watchers.startService()
-        self.asked[0][1].callback(says({"a": []}, 5))
+        self.asked[0][1].callback(says(data, 5))
         self.changes[0][1].callback(True)
         self.watchers.stopService()
         self.begin()
-        self.watch(SERVICES)
+        self.watch(after)
         self.watchers.startService()
+
+    def test_restart(self) -> None:
+        """After a restart, the handler runs once. A reload or a lost connection does not run it again."""
+        self.handle_and_restart(SERVICES, {"a": []}, SERVICES)
+        self.asked[-1][1].callback(says({"a": []}, 5))
+        self.changes[1][1].callback(True)
+        self.watch(SERVICES)
+        self.asked[-1][1].callback(says("No cluster leader", status=500))
+        self.clock.advance(5)
+        self.asked[-1][1].callback(says({"a": []}, 6))
+        self.assertEqual([change.data for change, _ in self.changes], [{"a": []}] * 2)
+
+    def test_restartWithEvents(self) -> None:
+        """After a restart, only new events run the handler."""
+        events = {"type": "event", "args": ["x"]}
+        self.handle_and_restart(events, [{"ID": "old"}], events)
+        self.asked[-1][1].callback(says([{"ID": "old"}], 5))
+        self.assertEqual(len(self.changes), 1)
+        self.asked[-1][1].callback(says([{"ID": "old"}, {"ID": "new"}], 6))
+        self.assertEqual([event["ID"] for event in self.changes[1][0].data], ["new"])  # type: ignore[attr-defined]
+
+    def test_restartWithoutRepeating(self) -> None:
+        """C{repeat_at_start = false} repeats nothing, not even what was handled before the field was added."""
+        self.handle_and_restart(SERVICES, {"a": []}, ONLY_CHANGES)
         self.asked[-1][1].callback(says({"a": []}, 9))
         self.assertEqual(len(self.changes), 1)
         self.asked[-1][1].callback(says({"b": []}, 10))
@@ -140,7 +165,7 @@ class WatcherTests(WatchingCase):
 
     def test_failedHandler(self) -> None:
         """A change whose handler failed is reported again after a restart, but not before."""
-        self.watch(SERVICES)
+        self.watch(ONLY_CHANGES)
         self.watchers.startService()
         self.asked[0][1].callback(says({"a": []}, 5))
         self.changes[0][1].callback(False)
@@ -148,7 +173,7 @@ class WatcherTests(WatchingCase):
         self.assertEqual(len(self.changes), 1)
         self.watchers.stopService()
         self.begin()
-        self.watch(SERVICES)
+        self.watch(ONLY_CHANGES)
         self.watchers.startService()
         self.asked[-1][1].callback(says({"a": []}, 9))
         self.assertEqual(len(self.changes), 2)

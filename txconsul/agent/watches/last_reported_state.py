@@ -1,5 +1,6 @@
 """
-Store the last reported state of each watch in the data directory, so that a restart does not run the handlers again.
+Store the last reported state of each watch in the data directory. A restart then repeats no event, and no data for a
+watch with C{repeat_at_start = false}.
 """
 
 from __future__ import annotations

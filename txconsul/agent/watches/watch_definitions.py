@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 #: Types with secret data. A configured watch has no access control.
 _SECRET = "connect_"
+_REPEAT = "repeat_at_start"
 
 
 @dataclass(frozen=True)
@@ -25,12 +26,14 @@ class ConfiguredWatch:
     @ivar key: identifies the watch by its configuration, also after a restart.
     @ivar program: the command, unless the plan has an HTTP handler.
     @ivar shell: C{program} is a single string for a shell.
+    @ivar repeat_at_start: after a start of the agent, the handler gets data that it has had before. Never for events.
     """
 
     key: str
     plan: Plan
     program: tuple[str, ...] = ()
     shell: bool = False
+    repeat_at_start: bool = False
 
 
 def configured_watches(values: Iterable[Mapping[str, object]]) -> list[ConfiguredWatch]:
@@ -42,12 +45,27 @@ def configured_watches(values: Iterable[Mapping[str, object]]) -> list[Configure
     watches: list[ConfiguredWatch] = []
     keys: set[str] = set()
     for value in values:
-        key = _hash_definition(value)
+        # The field is no part of the key, so a watch keeps its cursor when the field is added.
+        definition = {name: item for name, item in value.items() if name != _REPEAT}
+        key = _hash_definition(definition)
         while key in keys:  # an identical watch
             key += "+"
         keys.add(key)
-        watches.append(_parse_watch(key, value))
+        watch = _parse_watch(key, definition)
+        watches.append(replace(watch, repeat_at_start=_repeats_at_start(watch.plan, value.get(_REPEAT))))
     return watches
+
+
+def _repeats_at_start(plan: Plan, value: object) -> bool:
+    from txconsul.watches.plan import BadWatch
+
+    if value is None:
+        return not plan.is_events
+    if not isinstance(value, bool):
+        raise BadWatch(f"Expecting {_REPEAT} to be a boolean")
+    if value and plan.is_events:
+        raise BadWatch(f"Events are never repeated: remove {_REPEAT} from the watch")
+    return value
 
 
 def _hash_definition(values: Mapping[str, object]) -> str:

@@ -20,7 +20,7 @@ from txconsul.following import Incomplete, ServersBack, follow
 from txconsul.http.request import Request
 from txconsul.http.response import HTTPResponse
 from txconsul.metrics.jobs import Job
-from txconsul.watches.change_detection import RETRY, ChangeDetector, WatchUpdate
+from txconsul.watches.change_detection import RETRY, ChangeDetector, Cursor, WatchUpdate
 
 #: How long a query waits for a change. C{default_query_time} may be longer than the job may take.
 _WAIT = "5m"
@@ -53,7 +53,7 @@ class Watcher:
         self._handler = handler
         self._cursors = cursors
         self._clock = clock
-        self._progress = ChangeDetector(watch.plan, cursors.find(watch.key))
+        self._progress = ChangeDetector(watch.plan, Cursor() if watch.repeat_at_start else cursors.find(watch.key))
         self._task: Deferred[None] | None = None
         self._is_handled = True
         self.job = Job("watch", clock.seconds)
