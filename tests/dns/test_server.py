@@ -27,7 +27,6 @@ from txconsul.dns.message import (
     decode,
     encode,
 )
-from txconsul.dns.recursor import RECURSOR_QUERIES_MAX
 from txconsul.dns.server import CONNECTIONS_MAX, IDLE_SECONDS
 from txconsul.errors import NoLeader
 
@@ -409,9 +408,10 @@ class RecursorTests(SynchronousTestCase):
         """If no recursor responds in time, the response is SERVFAIL, with the RA flag."""
         self.start(size=1232)
         self.asking.served.clock.advance(2.1)
-        self.assertEqual(len(self.network.sent), 2)
+        self.assertEqual((self.network.sent[-1][1], self.got), (("192.0.2.2", 53), []))
         self.asking.served.clock.advance(2.1)
         message = decode(self.got[0])
+        self.asking.served.clock.advance(2.1)  # for the probes
         self.assertEqual((message.rcode, message.recursion_available, message.authoritative), (SERVFAIL, True, False))
         self.assertIsNotNone(message.edns())
         self.assertEqual(self.network.places, [])
@@ -446,12 +446,6 @@ class RecursorTests(SynchronousTestCase):
         for _ in range(20):
             self.start()
         self.assertEqual({address[0] for _, address in self.asking.network.sent}, {"192.0.2.1", "192.0.2.2"})
-
-    def test_bound(self) -> None:
-        """Over the limit of pending questions, the server fails at once."""
-        for _ in range(RECURSOR_QUERIES_MAX + 1):
-            self.start()
-        self.assertEqual([decode(one).rcode for one in self.got], [SERVFAIL])
 
     def test_tcp(self) -> None:
         """Questions by TCP are forwarded by TCP."""

@@ -19,8 +19,10 @@ from txconsul.dns.message import (
     ANY,
     CNAME,
     NOERROR,
+    NS,
     NXDOMAIN,
     SERVFAIL,
+    SOA,
     SRV,
     TXT,
     A,
@@ -50,10 +52,12 @@ _SRV_BYTES = 19
 _NODE_TYPES = frozenset({ANY, A, AAAA, TXT})
 #: For these query types, a host name is resolved to its addresses of both families.
 _BOTH_FAMILIES = frozenset({ANY, SRV})
+#: The type of a record that stands for those of a host name of another domain, until all such names are resolved.
+_UNRESOLVED = -1
 
 
-#: Resolves a host name with other DNS servers; see L{Recursor.resolve<txconsul.dns.recursor.Recursor.resolve>}.
-Resolve = Callable[[Name, Sequence[int]], Awaitable[list[ResourceRecord]]]
+#: Resolves host names with other DNS servers; see L{Recursor.resolve<txconsul.dns.recursor.Recursor.resolve>}.
+Resolve = Callable[[Sequence[Name], Sequence[int]], Awaitable[dict[Name, list[ResourceRecord]]]]
 
 
 class _NoSuchName(Exception):
@@ -78,7 +82,7 @@ class AnswerContext(NamedTuple):
 
 class AnswerRecords(msgspec.Struct):
     """
-    Finds and collects the records for one question.
+    Finds and collects the records for one question. They are complete after L{resolve_host_names}.
 
     @ivar domain: as it is written in the question.
     @ivar room: in the response.
@@ -127,6 +131,16 @@ class AnswerRecords(msgspec.Struct):
             drop_frames(error)
             return SERVFAIL
         return NOERROR if exists else NXDOMAIN
+
+    async def resolve_host_names(self, resolve: Resolve) -> None:
+        """Resolve all host names of other domains together, and put their records in their places."""
+        sections = self.answer, self.additional
+        names = [record.name for section in sections for record in section if record.type == _UNRESOLVED]
+        if not names:
+            return
+        found = await resolve(names, _address_types(ANY if self.kind in (NS, SOA) else self.kind))
+        for section in sections:
+            section[:] = [one for old in section for one in (found[old.name] if old.type == _UNRESOLVED else (old,))]
 
     async def _look_up(self, lookup: ParsedName) -> bool:
         """
@@ -321,16 +335,16 @@ class AnswerRecords(msgspec.Struct):
     async def _resolve_alias(self, target: Name, kind: int) -> list[ResourceRecord]:
         """
         The CNAME chain of a host name and the records at its end, with their own TTLs; empty if it cannot be resolved.
+        The part of the chain in another domain is left to L{resolve_host_names}.
 
         @param kind: the query type.
         """
-        kinds = (A, AAAA) if kind in _BOTH_FAMILIES else (kind,)
         split = self.context.zone.split(target)
         if split is None:
             if self.context.resolve is None:
                 return []
             self.lookups.is_cacheable = False
-            return await self.context.resolve(target, kinds)
+            return [ResourceRecord(target, _UNRESOLVED, 0, ())]
         aliases = (*self.aliases, lower_name(self.question.name))
         if lower_name(target) in aliases or len(aliases) > ALIASES_MAX:
             self.context.log.error(
@@ -340,7 +354,13 @@ class AnswerRecords(msgspec.Struct):
         question = Question(target, ANY if kind in _BOTH_FAMILIES else kind)
         inner = AnswerRecords(self.context, question, split[1], self.lookups, self.room, aliases=aliases)
         await inner.find(split[0], parse(split[0], False))
-        return [record for record in inner.answer if record.type == CNAME or record.type in kinds]
+        kinds = (CNAME, _UNRESOLVED, *_address_types(kind))
+        return [record for record in inner.answer if record.type in kinds]
+
+
+def _address_types(kind: int) -> tuple[int, ...]:
+    """Return the types to which a host name is resolved for a query type."""
+    return (A, AAAA) if kind in _BOTH_FAMILIES else (kind,)
 
 
 def datacenter_of(settings: DNSSettings, lookup: ParsedName) -> str:

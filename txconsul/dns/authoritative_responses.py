@@ -215,6 +215,8 @@ class Responder:
             if message.rcode in (NOERROR, NXDOMAIN) and not records.answer:
                 # Resolvers cache negative responses only with an SOA record (RFC 2308 5).
                 message.authority.append(self._soa_record(question.name))
+        if self._resolve is not None:
+            await records.resolve_host_names(self._resolve)
         _add_edns(form, message, subject.lookup is None or subject.lookup.kind != "query")
         return DNSReply(message)
 

@@ -24,6 +24,7 @@ from txconsul.dns.message import (
     decode_question,
     read_options,
 )
+from txconsul.dns.pending_queries import QueryGroup
 
 #: Forms that are remembered. Each client subnet makes one.
 FORMS_MAX = 1024
@@ -60,6 +61,8 @@ class DNSQuery(msgspec.Struct):
     @ivar question: its encoded name, type and class.
     @ivar client_address: empty if it is unknown.
     @ivar started: when it was received, for the metrics.
+    @ivar group: in which it counts while it waits for a server.
+    @ivar is_forwarded: whether it was passed to the recursors.
     """
 
     packet: bytes
@@ -68,6 +71,8 @@ class DNSQuery(msgspec.Struct):
     client_address: str
     started: float
     _decoded: Question | None = None
+    group: QueryGroup | None = None
+    is_forwarded: bool = False
 
     @property
     def decoded(self) -> Question:

@@ -41,7 +41,7 @@ from txconsul.dns.message import (
     read_id,
     read_rcode,
 )
-from txconsul.dns.pending_queries import FLOODING_QUERIES_MAX, PendingQueries, QueryGroup, group_of
+from txconsul.dns.pending_queries import FLOODING_QUERIES_MAX, PendingQueries, group_of
 from txconsul.dns.queries import DNSQuery, form_of, is_supported, split_query
 from txconsul.dns.query_metrics import QueryMetrics
 from txconsul.dns.recursor import Recursor
@@ -212,9 +212,10 @@ class DNSServer:
             return self._on_failure(Failure(), query)
         if isinstance(response, bytes):
             return self._finish(response, query)
-        group = group_of(query.question, query.client_address, entry is not None)
-        self._pending.add(group)
-        return response.addBoth(self._on_waited, query, group)
+        if not query.is_forwarded:
+            query.group = group_of(query.question, query.client_address, entry is not None)
+            self._pending.add(query.group)
+        return response.addBoth(self._on_waited, query)
 
     def _refuses(self, question: bytes, client_address: str, entry: CachedQuestion | None) -> bool:
         """Return whether too many queries like this one wait, and report it if so."""
@@ -223,8 +224,13 @@ class DNSServer:
             self._load.report(DNS, "pending_queries", client_address)
         return is_full
 
-    def _on_waited(self, response: bytes | Failure, query: DNSQuery, group: QueryGroup) -> bytes:
-        self._pending.remove(group)
+    def _stop_counting(self, query: DNSQuery) -> None:
+        if query.group is not None:
+            self._pending.remove(query.group)
+            query.group = None
+
+    def _on_waited(self, response: bytes | Failure, query: DNSQuery) -> bytes:
+        self._stop_counting(query)
         return self._finish(response, query) if isinstance(response, bytes) else self._on_failure(response, query)
 
     def _finish(self, response: bytes, query: DNSQuery) -> bytes:
@@ -341,6 +347,8 @@ class DNSServer:
         reply = await responder.answer(query.decoded, query.form, subject, lookups)
         if reply.forward and recursor is not None:
             lookups.is_cacheable = False
+            query.is_forwarded = True
+            self._stop_counting(query)  # the recursor has its own bounds, which a silent zone cannot use up
             forwarded = await recursor.forward(query.packet, query.decoded, query.form.udp)
             if forwarded is not None and not (reply.name_exists and read_rcode(forwarded) == NXDOMAIN):
                 return forwarded[2:]
