@@ -7,6 +7,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 #: A resource and a name, which is empty for cluster-wide resources.
 Permission = tuple[str, str]
 #: Rows by table and key.
@@ -41,7 +43,7 @@ def violations(caller: Caller, before: State, after: State) -> Iterator[str]:
     """The changes that the caller has no permission for."""
     for place in changed(before, after):
         table, key = place
-        if _follows(caller, table, key, before, after):
+        if _follows(caller, table, key, before, after) or _reported(caller, table, key, before, after):
             continue
         needed = set()
         for state in (before, after):
@@ -100,6 +102,15 @@ def _deregistered(caller: Caller, table: str, key: Any, before: State, after: St
     return caller.method == "Catalog.Deregister" or _may_have_lost_node(caller, key[0], after)
 
 
+def _reported(caller: Caller, table: str, key: Any, before: State, after: State) -> bool:
+    """Exception: C{node:write} sets the result of the node's checks. Each write gives a check its service's name."""
+    old, new = before.get((table, key)), after.get((table, key))
+    if caller.method != "Health.ReportStatus" or table != "checks" or old is None or new is None:
+        return False
+    result = {name: getattr(new, name) for name in ("status", "output", "modify_index", "service_name", "service_tags")}
+    return replace(old, **result) == new and _needed("nodes", key[0], before) <= caller.permissions
+
+
 def _may_have_lost_node(caller: Caller, node: str, after: State) -> bool:
     """Whether a node was deleted. A transaction with several operations on nodes can create it again."""
     operations = caller.request.ops if caller.method == "Txn.Apply" else ()
@@ -123,6 +134,7 @@ def _follows(caller: Caller, table: str, key: Any, before: State, after: State) 
             return not is_named and any(
                 _needed(*check, before) <= caller.permissions
                 or check not in after
+                or _reported(caller, *check, before, after)
                 or (before[check] != after[check] and _follows(caller, *check, before, after))
                 for check in checks
             )

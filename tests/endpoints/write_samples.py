@@ -117,6 +117,19 @@ class Samples:
             peer_name=self.peer(),
         )
 
+    def check_status(self) -> dict[str, Any]:
+        """The fields of a result, mostly for a stored check and its instance."""
+        check = self.pick(self.check(self.pick(*NODES)), *self.rows("checks"))
+        service = self.state.get(("services", (check.node.lower(), check.service_id.lower())), NodeService())
+        return {
+            "node": self.pick(check.node, check.node, check.node.swapcase()),
+            "check_id": check.check_id,
+            "status": self.pick("passing", "critical"),
+            "output": str(self.number()),
+            **{f"service_{name}": getattr(service, name) for name in ("id", "address", "port")},
+            "service_name": service.service,
+        }
+
     def registration(self) -> dict[str, Any]:
         """The fields of a registration."""
         node = self.node()
@@ -278,6 +291,7 @@ FIELDS: dict[str, Callable[[Samples], dict[str, Any]]] = {
     },
     "Coordinate.Update": lambda s: {"node": s.pick(*NODES), "coord": replace(ORIGIN, height=s.number() / 1e6)},
     "FederationState.Apply": lambda s: {"op": s.pick("upsert", "delete"), "state": FederationState(datacenter="dc9")},
+    "Health.ReportStatus": Samples.check_status,
     "Intention.Apply": Samples.intention,
     "Internal.AssignManualServiceVIPs": lambda s: {
         "service": s.pick(*SERVICES),

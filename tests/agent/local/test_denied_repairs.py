@@ -2,13 +2,14 @@
 
 from unittest.mock import Mock
 
-from twisted.internet.defer import Deferred, fail, maybeDeferred
+from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from txconsul.agent.local import antientropy
 from txconsul.agent.local.antientropy import AntiEntropy
-from txconsul.errors import InvalidRequest, NoLeader, PermissionDenied
+from txconsul.errors import Conflict, InvalidRequest, NoLeader, PermissionDenied, TooManyRequests
+from txconsul.records.catalog.check_status import NO_SUCH_CHECK, OUTDATED, WRITTEN
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.catalog.services import NodeService
 
@@ -20,7 +21,7 @@ class DenialTests(SynchronousTestCase):
         """Only a denial is handled as one. Other errors fail the synchronization, so that it is repeated."""
         self.patch(antientropy, "repairs", lambda *arguments: [[Mock()]])
         for error in (InvalidRequest(), NoLeader()):
-            syncer = Mock(_send_repair=Mock(return_value=fail(error)), _failures_of=Mock(return_value=()))
+            syncer = Mock(_send_repair=Mock(return_value=fail(error)), _results_of=Mock(return_value=()))
             self.failureResultOf(Deferred.fromCoroutine(AntiEntropy._sync(syncer, False)), type(error))
             syncer._handle_denial.assert_not_called()
 
@@ -31,6 +32,20 @@ class DenialTests(SynchronousTestCase):
             done = Deferred.fromCoroutine(AntiEntropy._withdraw(syncer, {"web": PermissionDenied()}))
             self.failureResultOf(done, NoLeader) if is_raised else self.successResultOf(done)
             self.assertEqual(syncer._log.error.called, not is_raised)
+
+    def test_report(self):
+        """A result counts as unreported only if a retry would not help, since its service may then be withdrawn."""
+        self.patch(antientropy, "status_request", Mock())
+
+        def report(response):
+            return Deferred.fromCoroutine(AntiEntropy._report(Mock(_send=Mock(return_value=response)), Mock()))
+
+        self.assertIs(self.successResultOf(report(succeed(WRITTEN))), True)
+        for response in (succeed(NO_SUCH_CHECK), fail(PermissionDenied()), fail(InvalidRequest("can't find method"))):
+            self.assertIs(self.successResultOf(report(response)), False)
+        self.failureResultOf(report(succeed(OUTDATED)), Conflict)
+        for error in (NoLeader, TooManyRequests):
+            self.failureResultOf(report(fail(error())), error)
 
     def test_customizations(self):
         """A proxy is registered without its customizations only if the token lacks C{mesh:write}."""

@@ -4,7 +4,11 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
+from twisted.internet.defer import fail
+
 from tests.agent.cluster.secured import ROOT, LoggingTestCase, acl, ask
+from txconsul.agent.local.antientropy import AntiEntropy
+from txconsul.errors import UnknownMethod
 from txconsul.testing.memory_agent import BEGAN_UTC
 
 RULES = 'service_prefix "db" { policy = "write" }'
@@ -53,8 +57,32 @@ class FailingWithoutTokenTests(LoggingTestCase):
         rows = ask(self.server, "GET", f"health/{path}").json()
         return [sorted(check["Status"] for check in row["Checks"] if check["CheckID"] != "serfHealth") for row in rows]
 
+    def use_older_servers(self):
+        """Let the servers lack the method that reports only a status."""
+        send = AntiEntropy._send
+
+        def older(syncer, method, request, token):
+            return (
+                fail(UnknownMethod(method)) if method == "Health.ReportStatus" else send(syncer, method, request, token)
+            )
+
+        self.patch(AntiEntropy, "_send", older)
+
     def test_deleted(self):
+        """The catalog follows its check, also over full comparisons."""
+        self.register(self.lease)
+        self.delete(self.lease)
+        for verb, status in (("fail", "critical"), ("warn", "warning"), ("fail", "critical"), ("pass", "passing")):
+            self.put(f"check/{verb}/service:db?note={verb}")
+            self.assertEqual(self.statuses(), [[status]])
+            self.cluster.advance(35)
+            (check,) = ask(self.server, "GET", "health/checks/db").json()
+            self.assertEqual((check["Status"], check["Output"]), (status, verb))
+        self.assertEqual(self.lines(REMOVED), [])
+
+    def test_olderServers(self):
         """It stays while it passes, and leaves when it fails. It comes back with a new token."""
+        self.use_older_servers()
         self.register(self.lease)
         self.delete(self.lease)
         self.cluster.advance(130)
@@ -75,10 +103,21 @@ class FailingWithoutTokenTests(LoggingTestCase):
         self.register(token, Check={**PASSING, "TTL": "80s"})
         self.assertEqual(self.statuses(), [["passing"]])
         self.cluster.advance(80)
+        self.assertEqual(self.statuses(), [["critical"]])
+
+    def test_checkNotInCatalog(self):
+        """It leaves if the catalog lacks the check that fails."""
+        self.register(self.lease)
+        self.delete(self.lease)
+        self.put("check/register", {"Name": "new", "ServiceID": "db", **PASSING}, self.lease["SecretID"])
+        self.put("check/warn/new")
+        self.assertEqual(self.statuses(), [["passing"]])
+        self.put("check/fail/new")
         self.assertEqual(self.statuses(), [])
 
     def test_narrowed(self):
         """It comes back with all its checks in their present state, seconds after the token works again."""
+        self.use_older_servers()
         self.register(self.lease)
         self.put("check/register", {"Name": "other", "ServiceID": "db", **PASSING})
         self.set_rules("")
@@ -90,14 +129,18 @@ class FailingWithoutTokenTests(LoggingTestCase):
         self.assertEqual(self.statuses(), [["critical", "warning"]])
 
     def test_sidecar(self):
-        """The sidecar leaves with its service, and comes back with it."""
+        """The sidecar fails and passes with its service. It also leaves the catalog with it, and comes back with it."""
         alias = {"Name": "alias", "AliasService": "db"}
         self.register(self.lease, Connect={"SidecarService": {"Checks": [alias]}})
         self.assertEqual(self.statuses("connect/db"), [["passing"]])
         self.set_rules("")
-        self.put("check/fail/service:db")
+        for verb, status in (("fail", "critical"), ("pass", "passing")):
+            self.put(f"check/{verb}/service:db")
+            self.assertEqual((self.statuses(), self.statuses("connect/db")), ([[status]], [[status]]))
+        self.put("service/maintenance/db?enable=true", secret=self.lease["SecretID"])
         self.assertEqual((self.statuses(), self.statuses("connect/db")), ([], []))
-        self.put("check/pass/service:db")
+        self.put("service/maintenance/db?enable=false")
+        self.assertEqual((self.statuses(), self.statuses("connect/db")), ([], []))
         self.set_rules(RULES)
         self.cluster.advance(3)
         self.assertEqual((self.statuses(), self.statuses("connect/db")), ([["passing"]], [["passing"]]))
@@ -121,8 +164,19 @@ class FailingWithoutTokenTests(LoggingTestCase):
             self.put(f"check/{verb}/of-node")
             self.assertEqual(self.statuses(), [[status, status]])
 
+    def test_recoveryWithOtherTokens(self):
+        """Such checks also pass again if their token ends while they fail."""
+        other = self.token(RULES + ' node "client1" { policy = "write" }')
+        self.register(self.lease, Check=None)
+        self.put("check/register", {"Name": "of-service", "ServiceID": "db", "TTL": "1h"}, other["SecretID"])
+        self.put("check/register", {"Name": "of-node", "TTL": "1h"}, other["SecretID"])
+        self.delete(other)
+        self.put("check/pass/of-service")
+        self.put("check/pass/of-node")
+        self.assertEqual(self.statuses(), [["passing", "passing"]])
+
     def test_restart(self):
-        """After a restart, the initial status removes nothing. The first result does, if it is critical."""
+        """After a restart, the initial status changes nothing. The first result does, if it is critical."""
         rules = 'node "client1" { policy = "write" } service_prefix "" { policy = "read" }'
         check = {"tcp": f"{self.server.address}:8500", "interval": "10s"}
         service = {"name": "db", "token": self.lease["SecretID"], "check": check}
@@ -135,7 +189,7 @@ class FailingWithoutTokenTests(LoggingTestCase):
         check["tcp"] = f"{self.server.address}:9"
         self.start_client(rules)
         self.cluster.advance(12)
-        self.assertEqual(self.statuses(), [])
+        self.assertEqual(self.statuses(), [["critical"]])
 
     def test_noTokenWorks(self):
         """If the agent's token may not remove it either, the log says so."""

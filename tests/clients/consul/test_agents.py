@@ -83,6 +83,7 @@ _OURS = frozenset(
         "Health.Changes",
         "Health.Failing",
         "Health.NotRun",
+        "Health.ReportStatus",
         "Health.ShareChecks",
         "Invitation.Create",
         "Invitation.Delete",

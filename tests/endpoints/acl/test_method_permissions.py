@@ -83,7 +83,7 @@ NAMED = {
     ("service:write:x", "service_name"): "Peering.TrustBundleListByService",
     ("service:write:x", "service"): "ConnectCA.Leaf",
     ("node:read:x", "node"): "Coordinate.Node",
-    ("node:write:x", "node"): "Health.ShareChecks Operator.ReportProblems Operator.ReportPresence",
+    ("node:write:x", "node"): "Health.ReportStatus Health.ShareChecks Operator.ReportProblems Operator.ReportPresence",
     ("event:write:x", "name"): "Internal.EventFire",
 }
 INTENTIONS_IN_ENTRIES = SystemMetadataEntry(key=FORMAT, value=FORMAT_OF_ENTRIES)

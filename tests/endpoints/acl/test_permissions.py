@@ -36,6 +36,7 @@ from txconsul.records.agent import (
     TokenRequest,
     UpdateCheckRequest,
 )
+from txconsul.records.catalog.check_status import CheckStatusRequest
 from txconsul.records.catalog.coordinates import Coordinate, CoordinateBatch, CoordinateUpdateRequest
 from txconsul.records.catalog.dns_lookups import NameSuffixRequest, ReverseLookupRequest
 from txconsul.records.catalog.external_checks import ShareRequest
@@ -181,6 +182,7 @@ REQUESTS: dict[str, Any] = {
     "Health.Changes": FailingRequest(datacenter="dc1", node="hush-node"),
     "Health.NodeChecks": _NODE,
     "Health.NotRun": FailingRequest(datacenter="dc1", node="hush-node"),
+    "Health.ReportStatus": CheckStatusRequest(datacenter="dc1", node="hush-node", status="passing"),
     "Health.ShareChecks": ShareRequest(datacenter="dc1", node="hush-node"),
     "Health.ServiceChecks": _OF_SERVICE,
     "Health.ServiceNodes": _OF_SERVICE,
@@ -454,6 +456,7 @@ class RightsTests(SynchronousTestCase):
 
 #: Methods that write, or return nothing with a name used here, or need a complete agent.
 _WITHOUT_WORDS = (
+    "Health.ReportStatus",
     "Health.ShareChecks",
     "ACL.",
     *("Agent.ConnectAuthorize", "Agent.D", "Agent.E", "Agent.F", "Agent.H", "Agent.J", "Agent.L", "Agent.Ma"),

@@ -27,6 +27,7 @@ from txconsul.records.catalog.services import NodeService
 from txconsul.records.command import IGNORABLE, Command
 from txconsul.records.health import HealthCheck
 from txconsul.records.query import Context
+from txconsul.records.txn import TxnRequest
 from txconsul.state.commands import encode_command
 from txconsul.testing import MemoryCluster
 
@@ -76,6 +77,7 @@ WEIGHTS = {
     "Catalog.Register": 40,
     "Txn.Apply": 40,
     "Catalog.Deregister": 10,
+    "Health.ReportStatus": 8,
     "Session.Apply": 8,
     "KVS.Apply": 4,
     "PreparedQuery.Apply": 8,
@@ -201,6 +203,9 @@ class Datacenter:
             return self._callers.pop(id(record))[1]
         if self._waiting is None or command in BACKGROUND:
             return None
+        updates_checks = isinstance(record, TxnRequest) and all(op.check for op in record.ops or ())
+        if updates_checks and self._waiting.method not in ("Txn.Apply", "Catalog.Register", "Health.ReportStatus"):
+            return None  # the leader and anti-entropy also do this by themselves
         is_peering = Command(command).name.startswith("PEERING")
         return self._waiting if is_peering == self._waiting.method.startswith("Peering.") else None
 

@@ -5,7 +5,8 @@ L{AntiEntropy} compares everything at the start and at intervals that grow with 
 immediately, and retries what failed. L{txconsul.agent.local.catalog_diff} finds the differences.
 
 If the servers deny a critical result only because of the check's own token, the agent uses the service's token instead,
-or its own token for a check of the node.
+or its own token for a check of the node. If that does not help, it reports only the result, with its own token. If the
+servers do not take that either, it withdraws a failing service from the catalog.
 
 Source: Consul's documentation of anti-entropy.
 """
@@ -26,15 +27,18 @@ from twisted.python.failure import Failure
 
 from txconsul.agent.local.catalog_diff import (
     KINDS,
+    REPAIRS_AT_ONCE,
     Repair,
     awaits_address,
     compare,
     conflicting_rows,
+    denied_results,
     describe,
+    has_lost_destination,
     kind_of,
     repairs,
     same_node,
-    unreported_failures,
+    status_request,
 )
 from txconsul.agent.local.local_state import EVERYTHING, LocalService, LocalState
 from txconsul.agent.timers import cancel
@@ -43,15 +47,16 @@ from txconsul.backoff import Backoff, spread_seconds
 from txconsul.door.overload.importance import ANTI_ENTROPY
 from txconsul.driver import TimeSlicer
 from txconsul.endpoints.mesh.envoy_customizations import of_service, without_customizations
-from txconsul.errors import PermissionDenied, RequestRefused
+from txconsul.errors import Conflict, PermissionDenied, RequestRefused, TooManyRequests
 from txconsul.interfaces import ICaller
 from txconsul.metrics.jobs import Job
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.catalog.check_status import OUTDATED, WRITTEN
 from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
 from txconsul.records.catalog.requests import NodeSpecificRequest
 from txconsul.records.catalog.services import NodeService
-from txconsul.records.health import HealthCheck
+from txconsul.records.health import CRITICAL, HealthCheck
 from txconsul.records.query import Context
 
 #: Maximum seconds for which the response to a change waits for the catalog.
@@ -295,13 +300,13 @@ class AntiEntropy(Service):
             # With concurrent requests, the leader needs only one disk sync.
             responses = DeferredList([self._send_repair(repair) for repair in batch], consumeErrors=True)
             failed: Failure | None = None
-            failing: dict[str, PermissionDenied] = {}
+            results: list[tuple[HealthCheck, PermissionDenied]] = []
             for repair, (succeeded, response) in zip(batch, await responses, strict=True):
                 if succeeded:
                     self._mark_done(repair)
                 elif isinstance(response.value, PermissionDenied):
                     self._handle_denial(repair, response.value)
-                    failing |= dict.fromkeys(self._failures_of(repair), response.value)
+                    results += [(check, response.value) for check in self._results_of(repair)]
                     if isinstance(repair.request, RegisterRequest) and (
                         is_full or self._withdrawn_service(repair) is None
                     ):
@@ -312,8 +317,8 @@ class AntiEntropy(Service):
                     failed = response
             if failed is not None:
                 failed.raiseException()
-            if failing and not self._name_is_taken:
-                await self._withdraw(failing)
+            if results and not self._name_is_taken:
+                await self._report_or_withdraw(results)
         if node is not self._node:  # the node has changed in the meantime, so the data that was sent is outdated
             self._local.node_in_sync = False
         if denied:
@@ -360,13 +365,45 @@ class AntiEntropy(Service):
                 self._log.info("{text}", text=describe(removal))
                 self._compare_again = True
 
-    def _failures_of(self, denied: Repair) -> list[str]:
-        """Return the services whose failure a denied request should have reported."""
-        failing = unreported_failures(self._local, denied, self._tokens or AgentTokens())
+    def _results_of(self, denied: Repair) -> list[HealthCheck]:
+        """Return the checks whose results a denied request should have reported."""
+        results = denied_results(self._local, denied, self._tokens or AgentTokens())
         checks = denied.request.checks if isinstance(denied.request, RegisterRequest) else None
         entries = [self._local.checks.get(check.check_id) for check in checks or ()]
         self._changed |= any(entry is not None and not entry.in_sync and not entry.deleted for entry in entries)
-        return sorted(failing)
+        return results
+
+    async def _report_or_withdraw(self, results: list[tuple[HealthCheck, PermissionDenied]]) -> None:
+        """Report denied results with the agent's token. Withdraw the services whose failure stays unreported."""
+        local = self._local
+        failing: dict[str, PermissionDenied] = {}
+        reportable = [result for result in results if not has_lost_destination(local, result[0].service_id)]
+        for start in range(0, len(reportable), REPAIRS_AT_ONCE):
+            batch = reportable[start : start + REPAIRS_AT_ONCE]
+            reports = [Deferred.fromCoroutine(self._report(check)) for check, _ in batch]
+            responses: list[tuple[bool, Any]] = await DeferredList(reports, consumeErrors=True)
+            for (check, error), (succeeded, response) in zip(batch, responses, strict=True):
+                if not succeeded:
+                    response.raiseException()
+                if not response and check.status == CRITICAL and check.service_id:
+                    failing[check.service_id] = error
+        failing |= {c.service_id: error for c, error in results if has_lost_destination(local, c.service_id, failing)}
+        await self._withdraw(failing)
+
+    async def _report(self, check: HealthCheck) -> bool:
+        """Send only the result of a check. Return whether the servers took it, or raise if a retry may help."""
+        request = status_request(self._local, self._node, check)
+        try:
+            outcome = await self._send("Health.ReportStatus", request, self._agent_token)
+        except TooManyRequests:
+            raise
+        except RequestRefused:  # also from servers that lack the method
+            return False
+        if outcome == OUTDATED:
+            raise Conflict("another write has changed a check")
+        if outcome == WRITTEN:
+            self._log.info("Synced only the status of a check, with the agent's token: check={id}", id=check.check_id)
+        return bool(outcome == WRITTEN)
 
     async def _withdraw(self, failing: dict[str, PermissionDenied]) -> None:
         """Remove failing instances with the agent's token, or they would stay in the catalog as passing."""

@@ -6,7 +6,7 @@ Source: Consul's documentation of anti-entropy.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from itertools import chain, islice
 from typing import NamedTuple, TypeVar
 
@@ -23,6 +23,7 @@ from txconsul.agent.local.local_state import (
 from txconsul.agent.tokens.agent_tokens import AgentTokens
 from txconsul.codec import json
 from txconsul.door.long_reads import in_steps
+from txconsul.records.catalog.check_status import CheckStatusRequest
 from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest
 from txconsul.records.catalog.services import SERVERS_SERVICE, NodeService, with_default_port
 from txconsul.records.health import CRITICAL, SERF_HEALTH, HealthCheck
@@ -353,27 +354,51 @@ def _remove_check(local: LocalState, node: RegisterRequest, id: str, entry: Loca
     return Repair("Catalog.Deregister", request, token, done, entry.only_in_catalog)
 
 
-def unreported_failures(local: LocalState, denied: Repair, tokens: AgentTokens) -> set[str]:
+def denied_results(local: LocalState, denied: Repair, tokens: AgentTokens) -> list[HealthCheck]:
     """
-    Handle the critical checks of a denied registration. Return the IDs of the services that must leave the catalog.
+    Handle the checks of a denied registration. Return those whose results the agent must report with its own token.
 
-    A check that has a token of its own is first sent again with that of its service, or of the agent. The initial
-    status of a check is no failure: after a restart, it would remove healthy instances.
+    A critical check that has a token of its own is first sent again with that of its service, or of the agent. The
+    initial status of a check is no result: after a restart, it would take healthy instances out of discovery.
     """
-    failing = set()
+    results = []
     for sent in denied.request.checks or () if isinstance(denied.request, RegisterRequest) else ():
         entry = local.checks.get(sent.check_id)
-        if entry is None or entry.deleted or entry.check.status != CRITICAL:
+        if entry is None or entry.deleted:
             continue
         if not (entry.has_result or entry.check.output or entry.check.type == "maintenance"):
             entry.awaits_result = True
             continue
         owner = local.services.get(entry.check.service_id)
-        if denied.token != (tokens.agent if owner is None else registration_token(owner, tokens)):
+        owners_token = tokens.agent if owner is None else registration_token(owner, tokens)
+        if entry.check.status == CRITICAL and denied.token != owners_token:
             entry.uses_owners_token, entry.in_sync = True, False
-        elif owner is not None and not owner.withdrawn:
-            failing.add(owner.service.id)
-    return failing
+        elif owner is None or not owner.withdrawn:
+            results.append(entry.check)
+    return results
+
+
+def status_request(local: LocalState, node: RegisterRequest, check: HealthCheck) -> CheckStatusRequest:
+    """Return the request that reports only the result of a check."""
+    service = with_default_port(local.service(check.service_id) or NodeService())
+    return CheckStatusRequest(
+        datacenter=node.datacenter,
+        node=node.node,
+        check_id=check.check_id,
+        status=check.status,
+        output=check.output,
+        service_id=check.service_id,
+        service_name=service.service,
+        service_address=service.address,
+        service_port=service.port,
+    )
+
+
+def has_lost_destination(local: LocalState, service_id: str, leaving: Container[str] = ()) -> bool:
+    """Return whether a service is the sidecar of one that is withdrawn, or is among those that are leaving."""
+    service = local.service(service_id)
+    destination = None if service is None else local.services.get(service.proxy.destination_service_id)
+    return destination is not None and (destination.withdrawn or destination.service.id in leaving)
 
 
 def conflicting_rows(

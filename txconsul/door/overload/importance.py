@@ -20,7 +20,8 @@ _IMPORTANCE = {
     "ConnectCA.Roots": MAINTENANCE,
 }
 _ANTI_ENTROPY_METHODS = frozenset(
-    {"Catalog.Register", "Catalog.Deregister", "Catalog.NodeServices", "Catalog.NodeServiceList", "Health.NodeChecks"}
+    {"Catalog.Register", "Catalog.Deregister", "Catalog.NodeServices", "Catalog.NodeServiceList"}
+    | {"Health.NodeChecks", "Health.ReportStatus"}
 )
 
 
