@@ -96,6 +96,22 @@ class SnapshotTests(PoolCase):
         self.assertEqual({event.name for event in heard if isinstance(event, UserEventReceived)}, {"new"})
 
     @inlineCallbacks
+    def test_ignoredEvents(self) -> Any:
+        """Events that the first join has ignored are not delivered after a restart either."""
+        one = yield self.open("a")
+        one.fire("old", b"", coalesce=False)
+        two = yield self.open("b", snapshot=self.path)
+        yield two.join(*one.address, ignore_old=True)
+        yield two.stopService()
+        again = yield self.open("b", snapshot=self.path)
+        heard: list[Any] = []
+        again.on_event = heard.append
+        yield again.join(*one.address)
+        one.fire("new", b"", coalesce=False)
+        yield eventually(lambda: any(isinstance(event, UserEventReceived) for event in heard))
+        self.assertEqual([event.name for event in heard if isinstance(event, UserEventReceived)], ["new"])
+
+    @inlineCallbacks
     def test_left(self) -> Any:
         """A node that left does not rejoin, unless this is configured."""
         one, two = yield self.pair()

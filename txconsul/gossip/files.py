@@ -78,6 +78,11 @@ class SnapshotFile:
         if lines:
             self._append(lines)
 
+    def skip_events(self, l_time: int) -> None:
+        """Write that user events up to this time are old."""
+        if lines := self.state.skip_events(l_time):
+            self._append(lines)
+
     def leave(self) -> None:
         """Write at once that the node leaves."""
         self._append(self.state.leave())

@@ -474,6 +474,8 @@ class GossipPool(Service):
             self.on_event(ended)
 
     def _on_joined(self, ended: serf.Joined) -> None:
+        if self._snapshot is not None:  # or a restart would deliver the events that this join has ignored
+            self._snapshot.skip_events(self.core.last_ignored_event())
         joined = self._joins.pop(ended.number, None)
         if joined is None:
             return

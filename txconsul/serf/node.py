@@ -212,6 +212,10 @@ class SerfNode:
         """The Lamport times of the member, event and query clocks."""
         return self._intents.clock.time, self._user_events.seen.clock.time, self._queries.seen.clock.time
 
+    def last_ignored_event(self) -> int:
+        """Return the Lamport time up to which user events count as old, and are not reported."""
+        return self._user_events.seen.minimum - 1
+
     def restore_clocks(self, l_time: int, event_l_time: int, query_l_time: int) -> None:
         """Continue with the clocks of an earlier run, so that old events are not reported again."""
         self._intents.clock.witness(l_time)

@@ -162,6 +162,10 @@ class Snapshot:
             return b""
         return self._count_bytes(self._advance_clock(_CLOCK, l_time) + self._advance_clock(_QUERY_CLOCK, query_l_time))
 
+    def skip_events(self, l_time: int) -> bytes:
+        """Record that user events up to this time are old, although they were not received."""
+        return b"" if self._left else self._count_bytes(self._advance_clock(_EVENT_CLOCK, l_time))
+
     def leave(self) -> bytes:
         """Record that this node leaves. It will not rejoin after a restart, unless C{rejoin_after_leave} is set."""
         if self._left:
