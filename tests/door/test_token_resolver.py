@@ -30,7 +30,7 @@ from txconsul.records.catalog.nodes import DeregisterRequest
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.command import Command
 from txconsul.records.kv.keys import KeyRequest
-from txconsul.records.query import Context, Relayed
+from txconsul.records.query import Context, FromAgent, Relayed
 
 
 class TokensTests(SynchronousTestCase):
@@ -185,7 +185,7 @@ class TokensTests(SynchronousTestCase):
             logout = ACLLogoutRequest(datacenter="dc2", token=secret)
             served.door.call("ACL.Logout", logout, Context(token=secret))
         self.assertEqual([context.token for _, context in sent], ["boss"] * 3 + [""] * 3)
-        self.assertEqual(sent[3], (KeyRequest(datacenter="dc2", key=b"a"), Context(source="s")))
+        self.assertEqual(sent[3], (KeyRequest(datacenter="dc2", key=b"a"), FromAgent(source="s")))
         self.assertEqual([request.token for request, _ in (sent[2], sent[5])], ["boss", ""])
 
 
