@@ -1,4 +1,4 @@
-"""A reload or a repeated registration keeps the running state of an unchanged check."""
+"""A reload or a repeated registration keeps the state of an unchanged check. Only a reload keeps its times."""
 
 from __future__ import annotations
 
@@ -30,31 +30,6 @@ class RunningState(ABC):
     def define(self, service: dict[str, Any]) -> None:
         """Define the only service."""
 
-    def test_ttlDeadline(self: Any) -> None:
-        """A TTL does not restart, also if the service or the check's notes change; unless the TTL changes."""
-        for ttl, status in (("10s", CRITICAL), ("11s", PASSING)):
-            self.define({"name": "web", "check": {"id": "c", "ttl": "10s"}})
-            self.own.update_check("c", PASSING, "")
-            self.agent.clock.advance(9)
-            self.define({"name": "web", "tags": ["new"], "check": {"id": "c", "ttl": ttl, "notes": "new"}})
-            check = self.own.checks()["c"]
-            self.assertEqual((check.status, check.notes, check.service_tags), (PASSING, "new", ("new",)))
-            self.agent.clock.advance(1)
-            self.assertEqual(self.own.checks()["c"].status, status)
-
-    def test_storedState(self: Any) -> None:
-        """The stored state stays, with its deadline."""
-        service = {"name": "web", "check": {"id": "c", "ttl": "10m"}}
-        self.define(service)
-        self.own.update_check("c", PASSING, "")
-        self.agent.wall += 500
-        self.define(service)
-        for seconds, status in ((599, PASSING), (599, PASSING), (601, CRITICAL)):
-            restarted = LocalAgent(self.directory)
-            restarted.wall += seconds
-            restarted.registrations.loader.load([service], ())
-            self.assertEqual(restarted.registrations.checks()["c"].status, status)
-
     def test_failureCount(self: Any) -> None:
         """Failures in a row are still counted."""
         check = {"id": "c", "args": ["true"], "interval": "1s", "failures_before_critical": 3}
@@ -76,14 +51,6 @@ class RunningState(ABC):
         self.define(service)
         self.assertEqual(self.own.checks(), before)
 
-    def test_criticalSince(self: Any) -> None:
-        """The time until a critical service is deregistered does not restart."""
-        service = {"name": "web", "check": {"ttl": "1s", "deregister_critical_service_after": "80s"}}
-        for _ in range(3):
-            self.define(service)
-            self.agent.clock.advance(30)
-        self.assertEqual(self.own.services(), {})
-
 
 class ReloadTests(RunningState, SynchronousTestCase):
     """The service is in a configuration file."""
@@ -91,6 +58,39 @@ class ReloadTests(RunningState, SynchronousTestCase):
     def define(self, service: dict[str, Any]) -> None:
         """Reload."""
         self.own.loader.reload([service], [])
+
+    def test_ttlDeadline(self) -> None:
+        """A TTL does not restart, also if the service or the check's notes change; unless the TTL changes."""
+        for ttl, status in (("10s", CRITICAL), ("11s", PASSING)):
+            self.define({"name": "web", "check": {"id": "c", "ttl": "10s"}})
+            self.own.update_check("c", PASSING, "")
+            self.agent.clock.advance(9)
+            self.define({"name": "web", "tags": ["new"], "check": {"id": "c", "ttl": ttl, "notes": "new"}})
+            check = self.own.checks()["c"]
+            self.assertEqual((check.status, check.notes, check.service_tags), (PASSING, "new", ("new",)))
+            self.agent.clock.advance(1)
+            self.assertEqual(self.own.checks()["c"].status, status)
+
+    def test_storedState(self) -> None:
+        """The stored state stays, with its deadline."""
+        service = {"name": "web", "check": {"id": "c", "ttl": "10m"}}
+        self.define(service)
+        self.own.update_check("c", PASSING, "")
+        self.agent.wall += 500
+        self.define(service)
+        for seconds, status in ((599, PASSING), (599, PASSING), (601, CRITICAL)):
+            restarted = LocalAgent(self.directory)
+            restarted.wall += seconds
+            restarted.registrations.loader.load([service], ())
+            self.assertEqual(restarted.registrations.checks()["c"].status, status)
+
+    def test_criticalSince(self) -> None:
+        """The time until a critical service is deregistered does not restart."""
+        service = {"name": "web", "check": {"ttl": "1s", "deregister_critical_service_after": "80s"}}
+        for _ in range(3):
+            self.define(service)
+            self.agent.clock.advance(30)
+        self.assertEqual(self.own.services(), {})
 
 
 class RegistrationTests(RunningState, SynchronousTestCase):
@@ -100,15 +100,28 @@ class RegistrationTests(RunningState, SynchronousTestCase):
         """Register, and replace the checks."""
         self.own.register_service(from_configuration(ServiceDefinition, service), "", True)
 
-    def test_afterRestart(self) -> None:
-        """A restored check is the same as the one that was registered."""
+    def test_ttlDeadline(self) -> None:
+        """The TTL starts anew, also in the stored state, and the status stays."""
         service = {"name": "web", "check": {"id": "c", "ttl": "10s"}}
         self.define(service)
-        self.own.update_check("c", PASSING, "")
-        restarted = LocalAgent(self.directory)
-        restarted.wall += 9
-        self.own = restarted.registrations
-        self.own.loader.load((), ())
+        self.own.update_check("c", PASSING, "fine")
+        self.agent.clock.advance(9)
+        self.agent.wall += 9
         self.define(service)
-        restarted.clock.advance(1)
-        self.assertEqual(self.own.checks()["c"].status, CRITICAL)
+        restarted = LocalAgent(self.directory)
+        restarted.wall += 18
+        restarted.registrations.loader.load((), ())
+        self.assertEqual(restarted.registrations.checks()["c"].status, PASSING)
+        for seconds, status in ((9, PASSING), (1, CRITICAL)):
+            self.agent.clock.advance(seconds)
+            self.assertEqual(self.own.checks()["c"].status, status)
+
+    def test_criticalSince(self) -> None:
+        """The time until a critical service is deregistered starts anew."""
+        service = {"name": "web", "check": {"ttl": "1s", "deregister_critical_service_after": "80s"}}
+        for _ in range(3):
+            self.define(service)
+            self.agent.clock.pump([30, 30])
+            self.assertEqual(list(self.own.services()), ["web"])
+        self.agent.clock.advance(30)
+        self.assertEqual(self.own.services(), {})

@@ -248,6 +248,12 @@ class LocalState:
             entry.critical_since = now if since is None else since
         self._notify(check.service_id)
 
+    def restart_critical_time(self, id: str, now: float) -> None:
+        """Count the time of a critical check from now on."""
+        entry = self.checks[id]
+        if entry.critical_since is not None:
+            entry.critical_since = now
+
     def check_started(self, id: str) -> None:
         """Note that a check runs with a new definition, so its present output does not explain its next failure."""
         entry = self.checks[id]

@@ -174,7 +174,7 @@ class RegistrationTable:
                 service_id=service.id,
                 type=kind_of(check_type),
             )
-            self.store_check(RegisteredCheck(check, check_type, token, configured))
+            self._register_check(RegisteredCheck(check, check_type, token, configured))
         if replace_checks:
             wanted_ids = {*ids, maintenance_id(service.id)}
             for check in list(self._local.checks_of(service.id)):
@@ -280,7 +280,22 @@ class RegistrationTable:
             service_id=definition.service_id,
             type=type,
         )
-        self.store_check(RegisteredCheck(check, check_type, token, configured))
+        self._register_check(RegisteredCheck(check, check_type, token, configured))
+
+    def _register_check(self, registered: RegisteredCheck) -> None:
+        """
+        Add or replace a check. A registration by the API starts its TTL and its time in the critical state anew, since
+        its application may have been restarted. A reload does not.
+        """
+        id = registered.check.check_id
+        is_repeated = not registered.configured and id in self.checks
+        self.store_check(registered)
+        if not is_repeated:
+            return
+        self._local.restart_critical_time(id, self._clock.seconds())
+        ttl, check = self._running.restart_ttl(id), self._local.checks[id].check
+        if ttl is not None and check.status != CRITICAL:
+            self.store_state(check, ttl)
 
     def store_check(self, registered: RegisteredCheck) -> None:
         """Add or replace a check, and store it unless a configuration file defines it."""

@@ -216,6 +216,15 @@ class RunningChecks:
         check.update(status, truncate_output(output, self._sizes[id]))
         return check.ttl
 
+    def restart_ttl(self, id: str) -> float | None:
+        """Give a TTL check its whole time again, and return that in seconds; None if there is no such TTL check."""
+        check = self._running.get(id)
+        if not isinstance(check, TTLCheck):
+            return None
+        check.stop()
+        check.start()
+        return check.ttl
+
     def stop(self, id: str) -> None:
         """Stop a check."""
         self._behaviours.pop(id, None)
