@@ -3,8 +3,8 @@ The CPU time of HTTP checks, without the rest of an agent.
 
     python -m benchmarks.http_checks [HOST:]PORT [CHECKS [INTERVAL]]
 
-The checks run in this process, and request a page of an agent at HOST, by default 127.0.0.1. That agent must accept a
-connection for each check: see C{limits.http_max_conns_per_client}.
+The checks run in this process, and request a page of an agent at HOST, by default 127.0.0.1. Each run makes a new
+connection, as Consul's checks do.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from txconsul.net.direct import DirectNetwork
 from txconsul.process import monotonic
 from txconsul.records.health import PASSING
 
-#: Intervals that are measured, after one in which connections are made.
+#: Intervals that are measured, after one to warm up.
 INTERVALS = 2
 
 

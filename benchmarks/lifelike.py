@@ -102,7 +102,7 @@ def repeat_until_measurable(run: Workload) -> Load:
 
 
 class CheckTarget:
-    """A minimal HTTP server for health checks. It responds only while L{serve} runs."""
+    """A minimal HTTP server for health checks. It responds only while L{serve} runs, and once on each connection."""
 
     def __init__(self) -> None:
         self._listener = socket.create_server((address(9), 0), backlog=4096)

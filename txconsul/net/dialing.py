@@ -68,6 +68,16 @@ class OutgoingTLS:
         self._limits = limits
         self.server_name = server_name
         self._contexts.clear()
+        self._anonymous: OutgoingTLS | None = None
+
+    def without_certificate(self) -> OutgoingTLS:
+        """Return the present settings without the client certificate."""
+        if not self._identity.chain:
+            return self
+        if self._anonymous is None:
+            identity = Identity(trusted=self._identity.trusted)
+            self._anonymous = OutgoingTLS(identity, self.server_name, self._limits, now=self._now)
+        return self._anonymous
 
     def client(self, verify: bool, protocols: Sequence[bytes]) -> ClientTLS:
         """The TLS context for these options, shared by all connections that use them."""

@@ -42,7 +42,12 @@ class PeerCase(TestCase):
         self.network = DirectNetwork(reactor)
 
     async def listen(
-        self, factory: Any, *, tls: bool = False, client_needed: bool = False, protocols: tuple[bytes, ...] = ()
+        self,
+        factory: Any,
+        *,
+        tls: bool = False,
+        client_needed: bool = False,
+        protocols: tuple[bytes, ...] = (b"http/1.1",),
     ) -> str:
         """
         Listen, with the certificate of C{localhost} if there is TLS.

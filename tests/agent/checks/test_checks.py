@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from random import Random
 from typing import Any
+from urllib.parse import urlsplit
 
 from hypothesis import given
 from hypothesis import strategies as st
-from twisted.internet.defer import Deferred, fail, succeed
+from twisted.internet.defer import CancelledError, Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
@@ -15,8 +16,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.agent.local_agent import LocalAgent
 from txconsul.agent.checks.check_runner import CheckRunner, Thresholds
 from txconsul.agent.checks.http import HTTPCheck
+from txconsul.agent.checks.http_response import BODY_BYTES_MAX, HEADER_BYTES_MAX
 from txconsul.agent.checks.output_limits import truncate_output
 from txconsul.agent.checks.ports import TCPCheck
+from txconsul.agent.checks.redirects import is_other_port
 from txconsul.language.host_port import split_address
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.nodes import DeregisterRequest, RegisterRequest
@@ -224,13 +227,13 @@ class HTTPTests(SynchronousTestCase):
     def test_statuses(self) -> None:
         """2xx is passing, 429 a warning, all else critical."""
         check = self.check()
-        for status, expected in ((200, PASSING), (204, PASSING), (429, WARNING), (404, CRITICAL), (302, CRITICAL)):
+        for status, expected in ((200, PASSING), (204, PASSING), (429, WARNING), (404, CRITICAL), (304, CRITICAL)):
             found = check.run()
             self.answer(b"HTTP/1.1 %d Word\r\nContent-Length: 0\r\n\r\n" % status)
             result = self.successResultOf(found)
             self.assertEqual(result.status, expected)
             self.assertEqual(result.output, f"HTTP GET http://h:81/p?q: {status} Word Output: ")
-        self.assertEqual(len(self.network.protocols), 1, "connections are kept")
+        self.assertEqual([one.transport.disconnecting for one in self.network.protocols], [True] * 5)
 
     def test_bodies(self) -> None:
         """Bodies with a length, in chunks, and ended by the connection. Of a long body, the end is stored."""
@@ -240,7 +243,8 @@ class HTTPTests(SynchronousTestCase):
             (b"\r\n12345", True),
         ):
             found = self.check(output_size_max=3).run()
-            self.answer(b"HTTP/1.1 200 OK\r\n" + data)
+            for byte in b"HTTP/1.1 200 OK\r\n" + data:
+                self.answer(bytes([byte]))
             if ends:
                 self.network.protocols[-1].connectionLost()
             self.assertTrue(self.successResultOf(found).output.endswith("Output: 345"))
@@ -253,22 +257,72 @@ class HTTPTests(SynchronousTestCase):
         self.answer(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
         self.assertTrue(self.successResultOf(found).output.endswith("200 OK Output: ok"))
 
-    def test_redirects(self) -> None:
-        """Followed on the same host only, up to a limit, and not at all with C{disable_redirects}."""
-        check = self.check()
-        found = check.run()
-        self.answer(b"HTTP/1.1 301 Moved\r\nLocation: /elsewhere\r\nContent-Length: 0\r\n\r\n")
-        self.assertIn(b"GET /elsewhere ", self.sent())
-        self.answer(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-        self.assertEqual(self.successResultOf(found).status, PASSING)
-        for location, followed in (("http://h:82/", True), ("http://evil:81/", True), ("/x", False)):
-            found = self.check(redirects=followed).run()
-            self.answer(b"HTTP/1.1 302 Found\r\nLocation: %b\r\nContent-Length: 0\r\n\r\n" % location.encode())
-            self.assertEqual(self.successResultOf(found).status, CRITICAL)
-        found = check.run()
-        for _ in range(11):
-            self.answer(b"HTTP/1.1 302 Found\r\nLocation: /loop\r\nContent-Length: 0\r\n\r\n", 0)
-        self.assertEqual(self.successResultOf(found).status, CRITICAL)
+    def redirect(self, location: str, status: int = 302) -> None:
+        """Respond to the last request with a redirect, whose body does not end."""
+        self.answer(b"HTTP/1.1 %d Moved\r\nLocation: %b\r\n\r\n" % (status, location.encode()))
+
+    def test_ownPort(self) -> None:
+        """At the check's own port, the method, the headers and the bodies stay. HTTPS at 443 counts as its own."""
+        for location in ("/ä b", "http://H:81/ä b"):
+            found = self.check(method="PUT", headers={"Secret": ("s",)}, body="data").run()
+            self.redirect(location, 307)
+            self.assertRegex(self.sent(), rb"(?s)^PUT /%C3%A4%20b .*Secret: s\r\n\r\ndata$")
+            self.answer(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+            self.assertEqual(self.successResultOf(found).output, "HTTP PUT http://h:81/p?q: 200 OK Output: ok")
+        urls = ("https://h/", "https://h:81/", "http://h:443/", "https://h:8443/", "http://h/")
+        is_other = [is_other_port(urlsplit("http://h:81/"), urlsplit(url)) for url in urls]
+        self.assertEqual(is_other, [False, False, True, True, True])
+
+    def test_otherPort(self) -> None:
+        """Another port gets nothing that was configured, and only its status is shown, also after its own redirect."""
+        for response, expected in (
+            (b"HTTP/1.1 200 secret\r\n\r\nsecret", "200 OK Output: (not shown after a redirect to port 82)"),
+            (b"HTTP/1.1 302 secret\r\nLocation: http://secret/\r\n\r\n", "it leads to another host;"),
+            (b"secret\r\n", "redirected to port 82, which sent no valid response"),
+        ):
+            found = self.check(headers={"A": ("secret",), "Host": ("secret",)}, body="secret").run()
+            for location in ("http://user:secret@h:82/", "/config_dump"):
+                self.redirect(location, 307)
+                self.assertNotRegex(self.sent(), b"secret|Authorization")
+            self.answer(response)
+            output = self.successResultOf(found).output
+            self.assertIn(expected, output)
+            self.assertNotIn("secret", output)
+
+    def test_notFollowed(self) -> None:
+        """A redirect that is not followed is critical, and the output says why."""
+        for more, locations, why in (
+            ({}, ["http://other:81/"], "another host, other"),
+            ({}, [""], "no Location"),
+            ({}, ["ftp://h/"], "no valid URL"),
+            ({}, ["http://h:x/"], "no valid URL"),
+            ({}, ["/loop"] * 11, "after 10 redirects"),
+            ({"method": "POST"}, ["http://h:82/quitquitquit"], "only GET and HEAD"),
+            ({"redirects": False}, ["/x"], "disabled"),
+        ):
+            self.network = Answered()
+            found = self.check(**more).run()
+            for location in locations:
+                self.redirect(location, 307)
+            self.network.protocols[-1].connectionLost()
+            result = self.successResultOf(found)
+            self.assertEqual((result.status, len(self.network.protocols)), (CRITICAL, len(locations)))
+            self.assertIn(why, result.output)
+
+    def test_endlessBody(self) -> None:
+        """The status decides at the timeout, or when the body is too long. A cancelled run has no result."""
+        for end in (lambda: self.network.clock.advance(10), lambda: self.answer(bytes(BODY_BYTES_MAX))):
+            found = self.check().run()
+            self.answer(b"HTTP/1.1 200 OK\r\n\r\nok")
+            self.assertNoResult(found)
+            end()
+            self.assertEqual(self.successResultOf(found).status, PASSING)
+        found = self.check().run()
+        self.answer(b"HTTP/1.1 200 OK\r\n\r\nok")
+        found.cancel()
+        self.failureResultOf(found, CancelledError)
+        self.assertEqual([one.transport.disconnecting for one in self.network.protocols], [True] * 3)
+        self.assertEqual(self.network.clock.getDelayedCalls(), [])
 
     def test_redirectedMethod(self) -> None:
         """After 301 to 303 it is a GET without a body, unless it was a HEAD; after 307 and 308 the same again."""
@@ -288,10 +342,10 @@ class HTTPTests(SynchronousTestCase):
         """An invalid header name is critical. The check sets the length and connection headers itself."""
         result = self.successResultOf(self.check(headers={"a b": ("x",)}).run())
         self.assertEqual(result.output, 'Get "http://h:81/p?q": net/http: invalid header field name "a b"')
-        self.check(headers={"Content-Length": ("9",), "Connection": ("close",), "Accept": ("x/y",)}).run()
+        self.check(headers={"Content-Length": ("9",), "Connection": ("keep-alive",), "Accept": ("x/y",)}).run()
         sent = self.sent()
         self.assertNotIn(b"Content-Length", sent)
-        self.assertNotIn(b"close", sent)
+        self.assertEqual((sent.count(b"Connection: "), sent.count(b"Connection: close")), (1, 1))
         self.assertEqual(sent.count(b"Accept: "), 1)
 
     def test_timeout(self) -> None:
@@ -304,18 +358,6 @@ class HTTPTests(SynchronousTestCase):
         check.run()
         self.assertEqual(len(self.network.protocols), 2)
 
-    def test_idleConnectionClosed(self) -> None:
-        """If the server has closed an idle connection, the check does not fail."""
-        check = self.check()
-        found = check.run()
-        self.answer(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-        self.successResultOf(found)
-        found = check.run()
-        self.network.protocols[0].connectionLost()
-        self.answer(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-        self.assertEqual(self.successResultOf(found).status, PASSING)
-        self.assertEqual(len(self.network.protocols), 2)
-
     def test_unusable(self) -> None:
         """An invalid URL or response is critical, with the reason."""
         for url in ("127.0.0.1:80/x", "ftp://h/", "http:///p", "http://h:99999/", "http://[::1/"):
@@ -323,7 +365,7 @@ class HTTPTests(SynchronousTestCase):
         for data in (
             b"\x00\xff",
             b"HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n",
-            b"HTTP/1.1 200 OK\r\nA: %b\r\n\r\n" % (b"b" * 70000),
+            b"HTTP/1.1 200 OK\r\nA: %b\r\n\r\n" % (b"b" * HEADER_BYTES_MAX),
         ):
             found = self.check().run()
             self.answer(data)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from twisted.internet.defer import succeed
@@ -9,7 +10,9 @@ from twisted.internet.protocol import DatagramProtocol, Factory, Protocol
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.agent.checks.http2_servers import Serving
 from tests.agent.checks.peers import AGENT, TRUSTING, Page, PeerCase, secure
+from tests.agent.checks.verdicts import Sending
 from tests.net.tls.issued import CLIENT, SERVER, STRANGER, Files, certificate_pem, key_pem
 from txconsul.agent.checks.http import HTTPCheck
 from txconsul.agent.checks.ports import TCPCheck, UDPCheck
@@ -121,6 +124,38 @@ class PageTests(PeerCase):
         self.assertEqual(result.status, CRITICAL)
         self.assertIn("remote error: tls: ", result.output)
         self.forget_tls_errors()
+
+    async def test_redirectedCertificate(self) -> None:
+        """After a redirect, the same origin gets the agent's certificate, and a new one does not."""
+        other = await self.listen(Factory.forProtocol(Page), tls=True, client_needed=True)
+        for location, expected in (("/ok", "200 OK Output: ok"), (f"https://{other}/", "no valid response")):
+            moved = b"HTTP/1.1 302 Found\r\nLocation: %b\r\n\r\n" % location.encode()
+            address = await self.listen(Factory.forProtocol(partial(Sending, moved)), tls=True, client_needed=True)
+            self.assertIn(expected, (await self.ask(address, secure(AGENT))).output)
+        self.forget_tls_errors()
+
+    async def test_http2(self) -> None:
+        """A request by HTTP/2 has its headers, and a body that is larger than the window."""
+        body = "b" * 100_000
+        self.patch(Serving, "asked", [])
+        self.patch(Serving, "answers", {body.encode(): ([(":status", "200")], b"ok", [])})
+        address = await self.listen(Factory.forProtocol(Reading), tls=True, protocols=(b"h2",))
+        url, headers = f"https://{address}/p?q", {"Host": ("web",), "X-A": ("1",)}
+        result = await HTTPCheck(self.network, url, method="PUT", headers=headers, body=body, tls=secure()).run()
+        await self.settled()
+        self.assertEqual(result.output, f"HTTP PUT {url}: 200 OK Output: ok")
+        sent = [Serving.asked[0][name] for name in (b":method", b":authority", b":path", b"x-a")]
+        self.assertEqual(sent, [b"PUT", b"web", b"/p?q", b"1"])
+
+
+class Reading(Serving):
+    """Opens its windows as it receives the body of a request."""
+
+    def flush(self) -> None:
+        if self.bodies and self.connection.open_inbound_streams and not self.connection.inbound_flow_control_window:
+            for stream in (None, 1):
+                self.connection.increment_flow_control_window(1 << 16, stream)
+        super().flush()
 
 
 class IdentityTests(Files):

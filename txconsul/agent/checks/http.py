@@ -1,7 +1,8 @@
 """
 The HTTP check: a URL must respond with a status of 2xx.
 
-Redirects are followed on the same host only, so a service cannot direct the agent's requests to other hosts.
+Each request has a new connection, so the check sees what a new user sees. The status decides, whatever happens to the
+body. L{txconsul.agent.checks.redirects} says which redirects are followed.
 
 Source: Consul's documentation of HTTP checks.
 """
@@ -9,21 +10,24 @@ Source: Consul's documentation of HTTP checks.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import cached_property
+from functools import cached_property, partial
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.interfaces import IDelayedCall
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from txconsul.agent.checks.http_connection import PROTOCOLS, CheckConnection
+from txconsul.agent.checks.http_response import CheckResponse, usual_reason
+from txconsul.agent.checks.redirects import NotFollowed, is_other_port, origin, redirect_target
 from txconsul.errors import PeerMisbehaved, drop_frames
 from txconsul.interfaces import ICheck, INetwork
-from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions
-from txconsul.net.http.client import HTTPClient, OutgoingRequest, same_host
+from txconsul.net.dialing import CannotDial, OutgoingTLS, TLSOptions, dial, factory_for
+from txconsul.net.http.client import REDIRECTS, REDIRECTS_MAX, REDIRECTS_TO_GET, HTTPRequestEncoder, OutgoingRequest
 from txconsul.records.health import CRITICAL, PASSING, WARNING, CheckResult
 
 #: Headers of each request, unless the definition has its own.
-_DEFAULTS = {"User-Agent": "Consul Health Check", "Accept": "text/plain, text/*, */*"}
+_DEFAULTS = {"User-Agent": "Consul Health Check", "Accept": "text/plain, text/*, */*", "Connection": "close"}
 TOO_MANY_REQUESTS = 429
 
 
@@ -54,26 +58,22 @@ class HTTPCheck:
     ) -> None:
         self._url = url
         self._method = method or "GET"
-        self._headers = headers or {}
+        self._headers = {name: values for name, values in (headers or {}).items() if name.lower() != "connection"}
         self._body = body.encode("utf-8", "surrogateescape")
         self._timeout = timeout
-        self._clock = network.clock
-        self._client = HTTPClient(
-            network,
-            tls or TLSOptions(OutgoingTLS()),
-            environment or {},
-            same_host if redirects else lambda before, after: False,
-            timeout=timeout,
-            body_size_max=output_size_max,
-            defaults=_DEFAULTS,
-        )
+        self._network = network
+        self._output_size_max = output_size_max
+        self._redirects = redirects
+        tls = (tls or TLSOptions(OutgoingTLS()))._replace(protocols=PROTOCOLS)
+        self._encoder = HTTPRequestEncoder(network, tls, environment or {}, _DEFAULTS)
 
     def run(self) -> Deferred[CheckResult]:
-        result: Deferred[CheckResult] = Deferred.fromCoroutine(self._run())
-        return result.addBoth(self._end_run, self._clock.callLater(self._timeout, result.cancel))
+        timer = self._network.clock.callLater(self._timeout, lambda: result.cancel())
+        result: Deferred[CheckResult] = Deferred.fromCoroutine(self._run(timer))
+        return result.addBoth(self._end_run, timer)
 
     def stop(self) -> None:
-        self._client.close()
+        """See L{ICheck}."""
 
     def _end_run(self, result: CheckResult | Failure, timer: IDelayedCall) -> CheckResult | Failure:
         is_in_time = timer.active()
@@ -82,7 +82,6 @@ class HTTPCheck:
         if not isinstance(result, Failure):
             return result
         if result.check(CancelledError) and not is_in_time:
-            self.stop()
             message = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"
         elif result.check(CannotDial, PeerMisbehaved, ValueError):
             message = result.getErrorMessage()
@@ -94,13 +93,63 @@ class HTTPCheck:
 
     @cached_property
     def _request(self) -> OutgoingRequest:
-        return self._client.prepare(self._url, self._method, self._headers, self._body)
+        return self._encoder.prepare(self._url, self._method, self._headers, self._body)
 
-    async def _run(self) -> CheckResult:
-        response = await self._client.send(self._request)
-        status = WARNING if response.status == TOO_MANY_REQUESTS else CRITICAL
-        if 200 <= response.status <= 299:
-            status = PASSING
-        status_line = f"{response.status} {response.reason}".strip()
-        output = f"HTTP {self._method} {self._url}: {status_line} Output: {response.text}"
-        return CheckResult(status=status, output=output)
+    async def _run(self, timer: IDelayedCall) -> CheckResult:
+        request, redirects = self._request, 0
+        while True:
+            factory = factory_for(partial(CheckConnection, request, self._output_size_max))
+            connection: CheckConnection = await dial(
+                self._network, request.target, factory, self._timeout, request.connect
+            )
+            response, note = connection.response, ""
+            is_hidden = redirects > 0 and is_other_port(self._request.url, request.url)
+            try:
+                if connection.is_open and not response.status:
+                    await connection.progress()
+                if not response.status:
+                    hidden = f"redirected to port {origin(request.url)[2]}, which sent no valid response"
+                    raise PeerMisbehaved(hidden if is_hidden else connection.error)
+                if response.status in REDIRECTS:
+                    try:
+                        request, redirects = self._redirect(request, response, redirects), redirects + 1
+                        continue
+                    except NotFollowed as error:
+                        note = f" (the redirect is not followed: {error})"
+                if is_hidden:
+                    reason = usual_reason(response.status) + note
+                    body = f"(not shown after a redirect to port {origin(request.url)[2]})"
+                    return self._result(response.status, reason, body)
+                if connection.is_open:
+                    await connection.progress().addErrback(_ignore_timeout, timer)
+                return self._result(response.status, response.reason + note, response.body.decode("utf-8", "replace"))
+            finally:
+                connection.close()
+
+    def _redirect(self, request: OutgoingRequest, response: CheckResponse, followed: int) -> OutgoingRequest:
+        """Return the request that follows a redirect. @raise NotFollowed: there is none."""
+        if not self._redirects:
+            raise NotFollowed("redirects are disabled")
+        if followed >= REDIRECTS_MAX:
+            raise NotFollowed(f"stopped after {REDIRECTS_MAX} redirects")
+        configured, method, headers, body = self._request.url, request.method, self._headers, request.body
+        if response.status in REDIRECTS_TO_GET:
+            method, body = ("HEAD" if method == "HEAD" else "GET"), b""
+        url = redirect_target(configured, request.url, response.location, method)
+        if is_other_port(configured, url):
+            headers, body = {}, b""
+        redirected = self._encoder.prepare(url.geturl(), method, headers, body)
+        if (tls := redirected.target.tls) is None or origin(url) == origin(configured):
+            return redirected
+        anonymous = tls._replace(settings=tls.settings.without_certificate())
+        return redirected._replace(target=redirected.target._replace(tls=anonymous))
+
+    def _result(self, code: int, reason: str, body: str) -> CheckResult:
+        status = PASSING if 200 <= code <= 299 else WARNING if code == TOO_MANY_REQUESTS else CRITICAL
+        status_line = f"{code} {reason}".strip()
+        return CheckResult(status=status, output=f"HTTP {self._method} {self._url}: {status_line} Output: {body}")
+
+
+def _ignore_timeout(reason: Failure, timer: IDelayedCall) -> Failure | None:
+    """Let the status decide if the body has not ended in time. An earlier cancellation is passed on."""
+    return reason if timer.active() else None

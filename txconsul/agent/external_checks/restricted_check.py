@@ -12,7 +12,6 @@ from typing import NamedTuple, NoReturn
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
 from twisted.internet.defer import TimeoutError as DeferredTimeout
 from twisted.internet.error import DNSLookupError
-from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.agent.checks.check_types import CheckEnvironment, UnsupportedCheck, make_check, timeout_of
@@ -58,7 +57,7 @@ def _refuse(*arguments: object, **options: object) -> NoReturn:
 @implementer(ICheck)
 class RestrictedCheck:
     """
-    A check that keeps to the address rule. It keeps no connection between its runs: there may be thousands.
+    A check that keeps to the address rule.
 
     @ivar interval: in seconds, like C{timeout}.
     """
@@ -89,10 +88,6 @@ class RestrictedCheck:
             return succeed(CheckResult(status=CRITICAL))
         self._network.refusal = ""
         result: Deferred[CheckResult] = self._check.run()
-        return result.addBoth(self._end_run)
-
-    def _end_run(self, result: CheckResult | Failure) -> CheckResult | Failure:
-        self.stop()
         return result
 
     def stop(self) -> None:

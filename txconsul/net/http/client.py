@@ -31,9 +31,9 @@ from txconsul.net.tls.transport import TLSFactory
 
 #: As many as Go's client follows.
 REDIRECTS_MAX = 10
-_REDIRECTS = (301, 302, 303, 307, 308)
+REDIRECTS = (301, 302, 303, 307, 308)
 #: After these the next request has no body, and is a GET unless it was a HEAD (RFC 9110, section 15.4).
-_REDIRECTS_TO_GET = (301, 302, 303)
+REDIRECTS_TO_GET = (301, 302, 303)
 #: A token of RFC 9110, section 5.6.2.
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 #: Headers that are not sent to another host after a redirect.
@@ -72,48 +72,23 @@ def same_host(before: SplitResult, after: SplitResult) -> bool:
     return (after.scheme, after.netloc) == (before.scheme, before.netloc)
 
 
-class HTTPClient:
-    """Sends one request at a time, and keeps the connection for the next one."""
+class HTTPRequestEncoder:
+    """Encodes requests, and finds where they are to be sent."""
 
     def __init__(
-        self,
-        network: INetwork,
-        tls: TLSOptions,
-        environment: Mapping[str, str],
-        may_follow: MayFollow,
-        *,
-        timeout: float,
-        body_size_max: int,
-        defaults: Mapping[str, str],
+        self, network: INetwork, tls: TLSOptions, environment: Mapping[str, str], defaults: Mapping[str, str]
     ) -> None:
         """
         @param tls: for URLs with C{https}.
         @param environment: may name proxies; see L{txconsul.net.http.proxy_settings}.
-        @param timeout: seconds for connecting.
-        @param body_size_max: bytes of a response's body that are kept: the last ones.
         @param defaults: headers of each request that does not have its own of the same name. There is always a
             C{User-Agent}, because web firewalls refuse requests without one.
         """
         self._network = network
         self._tls = tls
         self._environment = environment
-        self._may_follow = may_follow
-        self._timeout = timeout
-        self._body_size_max = body_size_max
         has_own = "user-agent" in map(str.lower, defaults)
         self._defaults = defaults if has_own else {"User-Agent": USER_AGENT, **defaults}
-        self._connected_to: tuple[str, ...] = ()
-        self._connection: HTTPClientProtocol | None = None
-
-    def close(self) -> None:
-        """Close the connection, if there is one."""
-        if self._connection is not None:
-            self._connection.close()
-            self._connection = None
-
-    async def request(self, raw_url: str, method: str = "GET", headers: Headers = _NONE, body: bytes = b"") -> Response:
-        """Send a request; see L{prepare} and L{send}."""
-        return await self.send(self.prepare(raw_url, method, headers, body))
 
     def prepare(
         self, raw_url: str, method: str = "GET", headers: Headers = _NONE, body: bytes = b""
@@ -134,59 +109,6 @@ class HTTPClient:
         elif proxy is not None:
             connect = tunnel(self._network, proxy)
         return OutgoingRequest(url, method, headers, body, data, DialTarget(host or LOOPBACK, port, tls), connect)
-
-    async def send(self, request: OutgoingRequest) -> Response:
-        """
-        Send a request, and follow redirects.
-
-        @raise ValueError: the URL of a redirect is invalid.
-        @raise CannotDial: there is no connection.
-        @raise PeerMisbehaved: there is no valid response.
-        """
-        response = await self._send_once(request)
-        for _ in range(REDIRECTS_MAX):
-            redirected = self._redirect(request, response) if response.status in _REDIRECTS else None
-            if redirected is None:
-                break
-            request, response = redirected, await self._send_once(redirected)
-        return response
-
-    def _redirect(self, request: OutgoingRequest, response: Response) -> OutgoingRequest | None:
-        """Return the request that follows a redirect; None if it is not followed."""
-        url, method, headers, body = request.url, request.method, request.headers, request.body
-        location = response.headers.get("location")
-        if not location:
-            return None
-        raw_url = urljoin(url.geturl(), location)
-        target = _parse_url(raw_url)
-        if not self._may_follow(url, target):
-            return None
-        if target.hostname != url.hostname:
-            headers = {name: values for name, values in headers.items() if name.lower() not in _SAME_HOST_ONLY}
-        if response.status in _REDIRECTS_TO_GET:
-            method, body = ("HEAD" if method == "HEAD" else "GET"), b""
-        return self.prepare(raw_url, method, headers, body)
-
-    async def _send_once(self, request: OutgoingRequest) -> Response:
-        origin = request.url[:2]
-        connection = self._connection
-        if connection is not None and connection.usable and self._connected_to == origin:
-            try:
-                return await self._write(connection, request)
-            except PeerMisbehaved:
-                # The server may have closed the idle connection, which says nothing about its health.
-                if connection.has_received or request.method not in ("GET", "HEAD"):
-                    raise
-        self.close()
-        self._connection = connection = await dial(
-            self._network, request.target, _FACTORY, self._timeout, request.connect
-        )
-        self._connected_to = origin
-        return await self._write(connection, request)
-
-    def _write(self, connection: HTTPClientProtocol, request: OutgoingRequest) -> Deferred[Response]:
-        sent = connection.request(request.data, body_size_max=self._body_size_max, head_only=request.method == "HEAD")
-        return sent.addErrback(as_go_error)
 
     def _encode_request(
         self, url: SplitResult, method: str, headers: Headers, body: bytes, proxy: SplitResult | None
@@ -221,6 +143,97 @@ class HTTPClient:
                 lines.extend(f"{name}: {value}" for value in values or ())
         text = "\r\n".join(line.replace("\r", "").replace("\n", "") for line in lines)
         return text.encode("utf-8", "surrogateescape") + b"\r\n\r\n" + body
+
+
+class HTTPClient(HTTPRequestEncoder):
+    """Sends one request at a time, and keeps the connection for the next one."""
+
+    def __init__(
+        self,
+        network: INetwork,
+        tls: TLSOptions,
+        environment: Mapping[str, str],
+        may_follow: MayFollow,
+        *,
+        timeout: float,
+        body_size_max: int,
+        defaults: Mapping[str, str],
+    ) -> None:
+        """
+        See L{HTTPRequestEncoder} for the other arguments.
+
+        @param timeout: seconds for connecting.
+        @param body_size_max: bytes of a response's body that are kept: the last ones.
+        """
+        super().__init__(network, tls, environment, defaults)
+        self._may_follow = may_follow
+        self._timeout = timeout
+        self._body_size_max = body_size_max
+        self._connected_to: tuple[str, ...] = ()
+        self._connection: HTTPClientProtocol | None = None
+
+    def close(self) -> None:
+        """Close the connection, if there is one."""
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    async def request(self, raw_url: str, method: str = "GET", headers: Headers = _NONE, body: bytes = b"") -> Response:
+        """Send a request; see L{prepare} and L{send}."""
+        return await self.send(self.prepare(raw_url, method, headers, body))
+
+    async def send(self, request: OutgoingRequest) -> Response:
+        """
+        Send a request, and follow redirects.
+
+        @raise ValueError: the URL of a redirect is invalid.
+        @raise CannotDial: there is no connection.
+        @raise PeerMisbehaved: there is no valid response.
+        """
+        response = await self._send_once(request)
+        for _ in range(REDIRECTS_MAX):
+            redirected = self._redirect(request, response) if response.status in REDIRECTS else None
+            if redirected is None:
+                break
+            request, response = redirected, await self._send_once(redirected)
+        return response
+
+    def _redirect(self, request: OutgoingRequest, response: Response) -> OutgoingRequest | None:
+        """Return the request that follows a redirect; None if it is not followed."""
+        url, method, headers, body = request.url, request.method, request.headers, request.body
+        location = response.headers.get("location")
+        if not location:
+            return None
+        raw_url = urljoin(url.geturl(), location)
+        target = _parse_url(raw_url)
+        if not self._may_follow(url, target):
+            return None
+        if target.hostname != url.hostname:
+            headers = {name: values for name, values in headers.items() if name.lower() not in _SAME_HOST_ONLY}
+        if response.status in REDIRECTS_TO_GET:
+            method, body = ("HEAD" if method == "HEAD" else "GET"), b""
+        return self.prepare(raw_url, method, headers, body)
+
+    async def _send_once(self, request: OutgoingRequest) -> Response:
+        origin = request.url[:2]
+        connection = self._connection
+        if connection is not None and connection.usable and self._connected_to == origin:
+            try:
+                return await self._write(connection, request)
+            except PeerMisbehaved:
+                # The server may have closed the idle connection, which says nothing about its health.
+                if connection.has_received or request.method not in ("GET", "HEAD"):
+                    raise
+        self.close()
+        self._connection = connection = await dial(
+            self._network, request.target, _FACTORY, self._timeout, request.connect
+        )
+        self._connected_to = origin
+        return await self._write(connection, request)
+
+    def _write(self, connection: HTTPClientProtocol, request: OutgoingRequest) -> Deferred[Response]:
+        sent = connection.request(request.data, body_size_max=self._body_size_max, head_only=request.method == "HEAD")
+        return sent.addErrback(as_go_error)
 
 
 def tunnel(network: INetwork, proxy: SplitResult) -> Connect:
