@@ -78,7 +78,7 @@ OWNERS = {
     "gossip.pool": "gossip.protocol",
     "http.connection": "http.streaming",
     "http.parser": "http.request",
-    "http.server": "http.connection http.connection_time_limits",
+    "http.server": "http.connection http.connection_time_limits http.http2_connection",
     "rpc.raft.transport": "rpc.raft.responder",
     "serf.node": "serf.swim_delegate",
     "simulation.datacenters.world": " ".join(
@@ -203,7 +203,7 @@ class LayerTests(SynchronousTestCase):
         self.assertEqual([module for module in shaking if not module.startswith("txconsul.net.tls.")], [])
         users = {(name.split(".")[0], module) for module, path in modules().items() for name, _ in imports(path)}
         found = {user for user in users if user[0] in ("h2", "hyperframe", "hpack")}
-        self.assertEqual(found, {("hpack", "txconsul.grpc.http2")})
+        self.assertEqual(found, {("hpack", "txconsul.grpc.http2"), ("hpack", "txconsul.http.http2_headers")})
 
     def test_foldersAreSmall(self) -> None:
         """A folder with more modules gets subpackages."""

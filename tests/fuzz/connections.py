@@ -11,7 +11,7 @@ from twisted.internet.protocol import connectionDone
 from twisted.internet.task import Clock
 
 from tests.fuzz.target import SEPARATOR, Target, choice_and_rest, in_pieces, words_of
-from tests.http.connected import Transport
+from tests.http.connected import Application, Transport
 from tests.http.reading import READ, REFUSED, events, put
 from tests.yamux import framing
 from txconsul.errors import BadRequest, TxconsulError
@@ -21,6 +21,7 @@ from txconsul.grpc.framing import frame_message
 from txconsul.grpc.http2 import PREFACE, encode_headers
 from txconsul.grpc.metrics import GRPCClientMetrics
 from txconsul.grpc.server import GRPCServer
+from txconsul.http.http2_connection import HTTP2Connection
 from txconsul.http.response import HTTPResponse
 from txconsul.http.server import HTTPFactory
 from txconsul.metrics.metrics import Metrics
@@ -123,6 +124,33 @@ def _read_http2(data: bytes) -> None:
     _receive(protocol, clock, data)
 
 
+def _read_https(data: bytes) -> None:
+    """Send frames to the HTTP server. Nothing of the client may remain after its connection."""
+    clock, application = Clock(), Application()
+    application.pieces = bytes(70_000)
+    factory = HTTPFactory(application, clock, now_utc=clock.seconds)
+    protocol = HTTP2Connection(factory, "10.0.0.1:5", _PEER.host)
+    protocol.makeConnection(Transport())
+    usage = factory.http2_usage[_PEER.host]
+    _receive(protocol, clock, PREFACE + _http2_frames(data.replace(b"/raise", b"").replace(b"/nonsense", b"")))
+    clock.advance(0)
+    assert not (factory.connections or factory.http2_usage or usage.held or usage.streams or factory.rules.held)
+
+
+def _https_seeds() -> list[bytes]:
+    def head(method: str, path: str, *more: tuple[str, str]) -> bytes:
+        return Encoder().encode(
+            [(":method", method), (":scheme", "https"), (":authority", "a"), (":path", path), *more]
+        )
+
+    sized = head("PUT", "/a", ("content-length", "2"), ("expect", "100-continue"), ("cookie", "a"))
+    reads = [b"\1\5\1" + head("GET", "/wait"), b"\1\5\3" + head("GET", "/stream"), b"\3\0\1\0\0\0\10"]
+    reads += [b"\10\0\0\0\1\0\0", b"\10\0\3\0\1\0\0", b"\6\0\0pingping"]
+    writes = [b"\1\0\1" + sized[:9], b"\11\4\1" + sized[9:], b"\0\1\1ab", b"\1\4\3" + head("PUT", "/wait")]
+    writes += [b"\0\0\3ab", b"\1\5\3" + encode_headers([("a", "b")])]
+    return [SEPARATOR.join(reads), SEPARATOR.join(writes)]
+
+
 def _http2_seeds() -> list[bytes]:
     usual = [(":method", "POST"), (":scheme", "http"), ("content-type", "application/grpc"), ("grpc-timeout", "1S")]
     first, second = encode_headers([*usual, (":path", "/a")]), Encoder().encode([*usual, (":path", "/b")])
@@ -212,5 +240,6 @@ TARGETS = {
         ("grpc/http2.py", "grpc/framing.py", "grpc/server.py", "grpc/channel.py", "grpc/client.py"),
         words=tuple(encode_headers([(name, "0")]) for name in ("grpc-status", ":status", "grpc-timeout")),
     ),
+    "https": Target(_read_https, _https_seeds, ("http/http2_*.py", "grpc/http2.py")),
     "yamux": Target(_read_yamux, _yamux_seeds, ("yamux/*.py",), words=words_of("long end reset")),
 }

@@ -1,5 +1,5 @@
 """
-The frames and the flow control of HTTP/2, as far as gRPC needs them: no push, and no priorities.
+The frames and the flow control of HTTP/2, for gRPC and the HTTP API: no push, and no priorities.
 
 A server holds tens of thousands of streams, and sends one message to thousands of them. The h2 library needs too much
 time for each frame, and too much memory for each stream.
@@ -38,7 +38,7 @@ DEFAULT_WINDOW = 65_535
 NUMBER_MAX = (1 << 31) - 1
 
 #: Error codes.
-NO_ERROR, PROTOCOL_ERROR, REFUSED_STREAM, CANCEL = 0, 1, 7, 8
+NO_ERROR, PROTOCOL_ERROR, INTERNAL_ERROR, REFUSED_STREAM, CANCEL, ENHANCE_YOUR_CALM = 0, 1, 2, 7, 8, 11
 _ERROR_NAMES = (
     *("NO_ERROR", "PROTOCOL_ERROR", "INTERNAL_ERROR", "FLOW_CONTROL_ERROR", "SETTINGS_TIMEOUT", "STREAM_CLOSED"),
     *("FRAME_SIZE_ERROR", "REFUSED_STREAM", "CANCEL", "COMPRESSION_ERROR", "CONNECT_ERROR", "ENHANCE_YOUR_CALM"),
@@ -50,6 +50,7 @@ ENABLE_PUSH, MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE, MAX_HEADER_LIST_SIZE =
 #: Types of frames, and their flags.
 _DATA, _HEADERS = 0, 1
 _RST_STREAM, _SETTINGS, _PUSH_PROMISE, _PING, _GOAWAY, _WINDOW_UPDATE, _CONTINUATION = range(3, 10)
+_USEFUL = frozenset({_DATA, _HEADERS, _CONTINUATION, _WINDOW_UPDATE})
 _END_STREAM = _ACK = 1
 _END_HEADERS, _PADDED, _HAS_PRIORITY = 4, 8, 32
 _PRIORITY_BYTES = 5
@@ -74,11 +75,11 @@ def error_name(code: int) -> str:
 
 def encode_headers(headers: Iterable[tuple[str, str]]) -> bytes:
     """Encode headers without compression, so that the result is valid on any connection."""
-    return b"".join([b"\0" + _encode_string(name) + _encode_string(value) for name, value in headers])
+    return b"".join([b"\0" + encode_string(name.encode()) + encode_string(value.encode()) for name, value in headers])
 
 
-def _encode_string(text: str) -> bytes:
-    data = text.encode()
+def encode_string(data: bytes) -> bytes:
+    """Encode the name or the value of a header without compression."""
     if len(data) < 127:
         return bytes((len(data),)) + data
     length, rest = [127], len(data) - 127
@@ -107,18 +108,24 @@ class HTTP2Stream:
 S = TypeVar("S", bound=HTTP2Stream)
 
 
-class HTTP2Protocol(Protocol, Generic[S], ABC):
+class HTTP2Frames(Protocol, Generic[S], ABC):
     """
     One side of a connection. Frames are collected until L{flush}, or until all received data is handled.
 
     @ivar streams: the open streams by number. Subclasses add and remove them.
+    @ivar unhandled: received bytes of frames that are incomplete or postponed.
     @ivar has_settings: the other side has sent its first frame, so it speaks HTTP/2.
     """
 
     transport: IStreamTransport
 
-    def __init__(self, *, is_client: bool, window: int = DEFAULT_WINDOW) -> None:
-        """@param window: the most received bytes that are not handled yet, of each stream and of all together."""
+    def __init__(self, *, is_client: bool, window: int, header_bytes_max: int) -> None:
+        """
+        Start without streams.
+
+        @param window: the most received bytes that are not handled yet, of each stream and of all together.
+        @param header_bytes_max: the most bytes of the headers of one message.
+        """
         self.streams: dict[int, S] = {}
         self.has_settings = False
         self._is_client = is_client
@@ -128,13 +135,11 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
         self._sendable = DEFAULT_WINDOW
         self._initial_window = DEFAULT_WINDOW
         self._needs_preface = not is_client
-        self._received = b""
+        self.unhandled = b""
         self._is_receiving = False
         self._is_closed = False
         self._frames: list[bytes] = []
-        self._header_bytes_max = HEADER_BYTES_MAX if is_client else REQUEST_HEADER_BYTES_MAX
-        self._decoder = Decoder(self._header_bytes_max)
-        self._last_headers = _NO_HEADERS
+        self._header_bytes_max = header_bytes_max
         self._before_headers = _NO_HEADER_TABLE
         #: While headers continue in further frames: the stream's number, the first frame's flags, and the bytes.
         self._continued: tuple[int, int, bytearray] | None = None
@@ -142,8 +147,8 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
     # ---- for subclasses to implement ----
 
     @abstractmethod
-    def on_headers(self, number: int, headers: Mapping[str, str]) -> None:
-        """Headers or trailers were received, for a stream that may be new or closed."""
+    def on_header_block(self, number: int, encoded: bytes, is_last: bool) -> None:
+        """Headers or trailers were received. They must be decoded in their order, also those of a closed stream."""
 
     @abstractmethod
     def on_data(self, stream: S, data: bytes, size: int) -> None:
@@ -172,6 +177,9 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
     def on_ping_response(self) -> None:
         """The other side has responded to L{send_ping}."""
 
+    def on_idle_frame(self) -> None:
+        """A frame was received that adds nothing to a message and opens no window, such as a ping or a reset."""
+
     def postpones_frames(self) -> bool:
         """Whether the next received frames must wait. If so, the subclass calls L{dataReceived} again later."""
         return False
@@ -196,6 +204,11 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
             kind, flags, headers = _CONTINUATION, 0, headers[FRAME_BYTES_MAX:]
         self._send_frame(kind, flags | _END_HEADERS, stream.number, headers)
 
+    @property
+    def has_window(self) -> bool:
+        """Whether the window of the connection allows more data."""
+        return self._sendable > 0
+
     def room(self, stream: S) -> int:
         """The most bytes of the next L{send_data}. It may be negative."""
         return min(self._sendable, self._initial_window + stream.credit, FRAME_BYTES_MAX)
@@ -210,9 +223,9 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
         """Close a stream in both directions."""
         self._send_frame(_RST_STREAM, 0, number, _NUMBER.pack(code))
 
-    def send_going_away(self, code: int) -> None:
-        """Announce the end of the connection."""
-        self._send_frame(_GOAWAY, 0, 0, _GOAWAY_HEAD.pack(0 if self._is_client else NUMBER_MAX, code))
+    def send_going_away(self, code: int, last_number: int = NUMBER_MAX) -> None:
+        """Announce the end of the connection. A server handles no stream after C{last_number}."""
+        self._send_frame(_GOAWAY, 0, 0, _GOAWAY_HEAD.pack(0 if self._is_client else last_number, code))
 
     def send_ping(self) -> None:
         """Make the other side send something."""
@@ -253,19 +266,28 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
         self.write_frames()
         self.transport.loseConnection()
 
+    def close_for(self, error: Exception, code: int = PROTOCOL_ERROR) -> None:
+        """Close the connection because the other side has violated the protocol."""
+        self.send_going_away(code)
+        self.on_violation(PeerMisbehaved(f"http2: {error}"))
+        self.close()
+
     def _send_frame(self, kind: int, flags: int, number: int, payload: bytes | bytearray | memoryview) -> None:
         self._frames.append(_FRAME_HEAD.pack(len(payload) << 8 | kind, flags, number) + payload)
 
     # ---- receiving ----
 
+    @property
+    def unfinished_header_bytes(self) -> int | None:
+        """The size of the headers that continue in further frames; None if there are none."""
+        return None if self._continued is None else len(self._continued[2])
+
     def dataReceived(self, data: bytes) -> None:
         self._is_receiving = True
         try:
-            self._received = self._handle_frames(self._received + data)
+            self.unhandled = self._handle_frames(self.unhandled + data)
         except (PeerMisbehaved, HPACKError, UnicodeDecodeError, struct.error) as error:
-            self.send_going_away(PROTOCOL_ERROR)
-            self.on_violation(PeerMisbehaved(f"http2: {error}"))
-            self.close()
+            self.close_for(error)
         finally:
             self._is_receiving = False
         self.write_frames()
@@ -293,6 +315,8 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
                 return data[position:]
             position = start + length
             self._handle_frame(kind, flags, number & NUMBER_MAX, data[start:position])
+            if kind not in _USEFUL or not (length or flags & _END_STREAM):
+                self.on_idle_frame()
         return b""
 
     def _handle_frame(self, kind: int, flags: int, number: int, payload: bytes) -> None:
@@ -303,7 +327,7 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
         elif kind == _HEADERS:
             headers = _without_padding(flags, payload)[_PRIORITY_BYTES if flags & _HAS_PRIORITY else 0 :]
             if flags & _END_HEADERS:
-                self._receive_headers(flags, number, headers)
+                self.on_header_block(number, headers, bool(flags & _END_STREAM))
             else:
                 self._continued = (number, flags, bytearray(headers))
         elif kind == _WINDOW_UPDATE:
@@ -344,18 +368,7 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
             raise PeerMisbehaved(f"headers have more than {self._header_bytes_max} bytes")
         if flags & _END_HEADERS:
             self._continued = None
-            self._receive_headers(first_flags, number, bytes(headers))
-
-    def _receive_headers(self, flags: int, number: int, encoded: bytes) -> None:
-        last, headers = self._last_headers
-        if encoded != last or self._decoder.header_table_size:  # without a table, equal bytes are equal headers
-            if _match_many_table_sizes(encoded):
-                raise PeerMisbehaved("headers have more than 8 changes of the table's size")
-            headers = dict(self._decoder.decode(encoded))  # type: ignore[arg-type]  # they are text
-            self._last_headers = _NO_HEADERS if self._decoder.header_table_size else (encoded, headers)
-        self.on_headers(number, headers)
-        if flags & _END_STREAM and number in self.streams:
-            self.on_end(self.streams[number])
+            self.on_header_block(number, bytes(headers), bool(first_flags & _END_STREAM))
 
     def _open_window(self, number: int, size: int) -> None:
         if not number:
@@ -373,6 +386,31 @@ class HTTP2Protocol(Protocol, Generic[S], ABC):
         before, self._initial_window = self._initial_window, settings.get(INITIAL_WINDOW_SIZE, self._initial_window)
         if self._initial_window > before:
             self.on_window(None)
+
+
+class HTTP2Protocol(HTTP2Frames[S]):
+    """One side of a connection whose headers are short text, so that they are decoded at once."""
+
+    def __init__(self, *, is_client: bool, window: int = DEFAULT_WINDOW) -> None:
+        limit = HEADER_BYTES_MAX if is_client else REQUEST_HEADER_BYTES_MAX
+        super().__init__(is_client=is_client, window=window, header_bytes_max=limit)
+        self._decoder = Decoder(limit)
+        self._last_headers = _NO_HEADERS
+
+    @abstractmethod
+    def on_headers(self, number: int, headers: Mapping[str, str]) -> None:
+        """Headers or trailers were received, for a stream that may be new or closed."""
+
+    def on_header_block(self, number: int, encoded: bytes, is_last: bool) -> None:
+        last, headers = self._last_headers
+        if encoded != last or self._decoder.header_table_size:  # without a table, equal bytes are equal headers
+            if _match_many_table_sizes(encoded):
+                raise PeerMisbehaved("headers have more than 8 changes of the table's size")
+            headers = dict(self._decoder.decode(encoded))  # type: ignore[arg-type]  # they are text
+            self._last_headers = _NO_HEADERS if self._decoder.header_table_size else (encoded, headers)
+        self.on_headers(number, headers)
+        if is_last and number in self.streams:
+            self.on_end(self.streams[number])
 
 
 def _without_padding(flags: int, payload: bytes) -> bytes:

@@ -17,7 +17,14 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectionDone
-from twisted.internet.interfaces import IHalfCloseableProtocol, INegotiated, IProtocol, IPushProducer, ITransport
+from twisted.internet.interfaces import (
+    IHalfCloseableProtocol,
+    IHandshakeListener,
+    INegotiated,
+    IProtocol,
+    IPushProducer,
+    ITransport,
+)
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -26,7 +33,7 @@ from txconsul.http.deadlines import Deadlines
 from txconsul.http.parser import RequestReader
 from txconsul.http.request import BodyRefused, Request, RequestUnreadable
 from txconsul.http.response import HTTPResponse
-from txconsul.http.streaming import WHOLE_BODY_BYTES_MAX, Streaming, close
+from txconsul.http.streaming import WHOLE_BODY_BYTES_MAX, WHOLE_STREAM_BODY_BYTES_MAX, Streaming, close
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.stream import reset_if_cut
 
@@ -70,13 +77,14 @@ class _Slot(Struct, eq=False):
     started: float = 0.0
 
 
-@implementer(IProtocol, IHalfCloseableProtocol, IPushProducer)
+@implementer(IProtocol, IHalfCloseableProtocol, IHandshakeListener, IPushProducer)
 class HTTPConnection:
     """
     The protocol of one connection, made by L{HTTPFactory}.
 
     @ivar client: C{"ip:port"} or C{"unix"}.
     @ivar host: the client's address without port, for the connection limit; C{""} if it has none.
+    @ivar is_stream: the transport is a stream of HTTP/2, which marks the end of a body itself.
     @ivar paused: the transport's buffer is full.
     """
 
@@ -96,6 +104,7 @@ class HTTPConnection:
         "_yielded",
         "factory",
         "host",
+        "is_stream",
         "paused",
         "transport",
     )
@@ -103,6 +112,7 @@ class HTTPConnection:
     def __init__(self, factory: HTTPFactory, client: str, host: str) -> None:
         self.factory = factory
         self.host = host
+        self.is_stream = False
         self.transport: IStreamTransport = None  # type: ignore[assignment]  # it is used only while connected
         self._reader = RequestReader(client, factory.rules)
         self._queue: list[_Slot] = []
@@ -130,6 +140,10 @@ class HTTPConnection:
 
     def connectionMade(self) -> None:
         """See L{IProtocol}. L{makeConnection} does all of it."""
+
+    def handshakeCompleted(self) -> None:
+        """See L{IHandshakeListener}. The client may have chosen HTTP/2."""
+        self.factory.secured(self, self._reader.client)
 
     def dataReceived(self, data: bytes) -> None:
         if self._closing:
@@ -375,15 +389,16 @@ class HTTPConnection:
         factory, timing = self.factory, self._timing
         self._timing = None
         if timing is factory.slow_heads or timing is factory.slow_bodies:
-            self._refuse_slow_request()
+            self.refuse_unreadable(RequestUnreadable(408))
         elif timing is factory.lingering:
             self.transport.loseConnection()
         else:
             self.transport.abortConnection()
 
-    def _refuse_slow_request(self) -> None:
+    def refuse_unreadable(self, error: RequestUnreadable) -> None:
+        """Respond with an error in the place of the next request, and close the connection."""
         out: list[bytes] = []
-        self._refuse(None, self.factory.unreadable(self._reader.client, RequestUnreadable(408)), out)
+        self._refuse(None, self.factory.unreadable(self._reader.client, error), out)
         self.transport.write(b"".join(out))
         self._decide_next_step(False)
 
@@ -458,7 +473,8 @@ class HTTPConnection:
         else:
             connection = self._connection_header(request, response)
         body = response.body
-        if body.__class__ is bytes and len(body) <= WHOLE_BODY_BYTES_MAX:
+        whole_bytes_max = WHOLE_STREAM_BODY_BYTES_MAX if self.is_stream else WHOLE_BODY_BYTES_MAX
+        if body.__class__ is bytes and len(body) <= whole_bytes_max:
             if not body and response.status in _NO_BODY:
                 out.append(b"%b%b%b\r\n" % (prefix, response.head, connection))
             else:
@@ -473,8 +489,8 @@ class HTTPConnection:
                     )
                 )
             return
-        stream = Streaming(self, response, may_chunk=request.version == 11)
-        if not stream.framing:  # only the end of the connection marks the end of the body
+        stream = Streaming(self, response, may_chunk=request.version == 11 and not self.is_stream)
+        if not stream.framing and not self.is_stream:  # only the end of the connection marks the end of the body
             connection = b"Connection: close\r\n"
             self._closing = True
             reset_if_cut(self.transport)
@@ -534,7 +550,7 @@ class HTTPConnection:
         self._ended = True
         transport = self.transport
         transport.unregisterProducer()
-        if self._lingered and not self._half_closed and not INegotiated.providedBy(transport):
+        if self._lingered and not (self._half_closed or self.is_stream) and not INegotiated.providedBy(transport):
             self._set_deadline(self.factory.lingering)
             # Not by a wrapper's __getattr__: the half-close would overtake the data that the wrapper still holds.
             if hasattr(type(transport), "loseWriteConnection"):

@@ -8,13 +8,15 @@ Source: Consul's documentation of C{http_config}.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from operator import methodcaller
+from typing import TYPE_CHECKING, Any
 
 from twisted.internet.interfaces import ITransport
 from twisted.python.failure import Failure
 
 from txconsul.http.connection import DONE, HTTPConnection
 from txconsul.http.deadlines import Deadlines
+from txconsul.http.request import RequestUnreadable
 from txconsul.metrics.entrances import Entrance
 from txconsul.records.operator.entrances import SETTING
 
@@ -39,7 +41,7 @@ class TimeLimits:
         self.entrance = entrance
         self.reading = Deadlines(read, _Limited.on_read_timeout)
         self.writing: Deadlines[_Limited] = Deadlines(write, _Limited.on_write_timeout)
-        self.idle = Deadlines(idle, _Limited.on_idle_timeout)
+        self.idle: Deadlines[Any] = Deadlines(idle, methodcaller("close_soon"))
         self.deadlines = (self.reading, self.writing, self.idle)
 
     def connect(self, factory: HTTPFactory, client: str, host: str) -> HTTPConnection:
@@ -97,7 +99,7 @@ class _Limited(HTTPConnection):
     def on_read_timeout(self) -> None:
         """The request is not complete in time."""
         if not self._closing:
-            self._refuse_slow_request()
+            self.refuse_unreadable(RequestUnreadable(408))
 
     def on_write_timeout(self) -> None:
         """The response is not ready or not sent in time. Only the first is not the client's fault."""
@@ -105,7 +107,3 @@ class _Limited(HTTPConnection):
             self._limits.entrance.requests += 1
             self._limits.entrance.failed(SETTING, "http_config.write_timeout has ended a request before its response")
         self.abort()
-
-    def on_idle_timeout(self) -> None:
-        """There was no further request in time."""
-        self.close_soon()

@@ -6,6 +6,8 @@ import time
 from collections import deque
 from collections.abc import Callable
 from email.utils import formatdate
+from operator import methodcaller
+from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.internet.interfaces import IAddress, IDelayedCall, INegotiated, IProtocol, IProtocolFactory, IReactorTime
@@ -15,9 +17,11 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.errors import Cancelled, TooManyRequests, TxconsulError
+from txconsul.grpc.http2 import ALPN
 from txconsul.http.connection import HTTPConnection
 from txconsul.http.connection_time_limits import TimeLimits
 from txconsul.http.deadlines import Deadlines
+from txconsul.http.http2_connection import AddressUsage, HTTP2Connection
 from txconsul.http.parser import Rules
 from txconsul.http.request import BodySink, Request, RequestUnreadable
 from txconsul.http.response import HTTPResponse, plain, reason_phrase, status_line, unreadable
@@ -26,6 +30,8 @@ from txconsul.net.connection_limit import ClientRefusals
 from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.net.tls.contexts import withhold_protocol
+from txconsul.net.tls.transport import TLSTransport
 from txconsul.records.operator.entrances import CONNECTIONS
 from txconsul.sized_cache import Budget
 from txconsul.steps import SLICE_SECONDS
@@ -50,6 +56,8 @@ LINGER_SECONDS = 2.0
 #: Seconds between checks of the timeouts, and between updates of the date.
 TICK_SECONDS = 1.0
 
+_Connection = HTTPConnection | HTTP2Connection
+_time_out = methodcaller("timed_out")
 _log = Logger()
 
 
@@ -94,6 +102,8 @@ class _Refusal(Protocol):
 
     def connectionMade(self) -> None:
         self._timeout = self._clock.callLater(LINGER_SECONDS, self.transport.abortConnection)
+        if isinstance(self.transport, TLSTransport):  # the response is HTTP/1.1
+            withhold_protocol(self.transport.getHandle(), ALPN)
         self.transport.write(self._response)
         self.transport.loseConnection()
 
@@ -134,7 +144,8 @@ class HTTPFactory:
     @param limits: further time limits; None for none.
     @param now_utc: wall time for the C{Date} header, in seconds since 1970.
 
-    @ivar connections: all open connections.
+    @ivar connections: all open connections, and one for each stream of HTTP/2.
+    @ivar http2_usage: what the streams of HTTP/2 hold, by the client's address.
     @ivar unreadable: returns the response to a client whose bytes are no request; see L{refuse_unreadable}.
     """
 
@@ -157,7 +168,7 @@ class HTTPFactory:
         budget: Budget | None = None,
         metrics: Metrics | None = None,
     ) -> None:
-        self._refusals = ClientRefusals(
+        self.refusals = ClientRefusals(
             (metrics or Metrics()).entrances[CONNECTIONS], "limits.http_max_conns_per_client", clock
         )
         self.application: Application = application
@@ -168,25 +179,27 @@ class HTTPFactory:
         self.unreadable: Callable[[str, RequestUnreadable], HTTPResponse] = refuse_unreadable
         self.rules = Rules(header_bytes_max, take_body, budget)
         self.connections_per_client_max = connections_per_client_max
-        self.connections: dict[HTTPConnection, None] = {}
+        self.connections: dict[_Connection, None] = {}
+        self.http2_usage: dict[str, AddressUsage] = {}
         self.prefixes: dict[int, bytes] = {}
         self._now_utc = now_utc
         self._date = b""
         self._of_client: dict[str, int] = {}
         #: The connections that their clients have closed, the oldest first: by address, and by whether they have TLS.
-        self._closed: dict[str | bool, dict[HTTPConnection, None]] = {}
+        self._closed: dict[str | bool, dict[_Connection, None]] = {}
         self._tick: IDelayedCall | None = None
-        self._waiting_turn: deque[HTTPConnection] = deque()
+        self._waiting_turn: deque[_Connection] = deque()
         self._turn: IDelayedCall | None = None
         self._stopped: Deferred[None] | None = None
         self._stop_call: IDelayedCall | None = None
-        self.slow_heads = Deadlines(head_seconds_max, HTTPConnection.timed_out)
-        self.slow_bodies = Deadlines(BODY_PAUSE_SECONDS_MAX, HTTPConnection.timed_out)
-        self.unread = Deadlines(UNREAD_SECONDS_MAX, HTTPConnection.timed_out)
-        self.half_closed = Deadlines(HALF_CLOSED_SECONDS_MAX, HTTPConnection.timed_out)
-        self.lingering = Deadlines(LINGER_SECONDS, HTTPConnection.timed_out)
-        self.handshaking = Deadlines(handshake_seconds_max, HTTPConnection.timed_out)
-        self._connect = HTTPConnection if limits is None else limits.connect
+        self.slow_heads: Deadlines[Any] = Deadlines(head_seconds_max, _time_out)
+        self.slow_bodies: Deadlines[Any] = Deadlines(BODY_PAUSE_SECONDS_MAX, _time_out)
+        self.unread: Deadlines[Any] = Deadlines(UNREAD_SECONDS_MAX, _time_out)
+        self.half_closed: Deadlines[Any] = Deadlines(HALF_CLOSED_SECONDS_MAX, _time_out)
+        self.lingering: Deadlines[Any] = Deadlines(LINGER_SECONDS, _time_out)
+        self.handshaking: Deadlines[Any] = Deadlines(handshake_seconds_max, _time_out)
+        self.idle = None if limits is None else limits.idle
+        self.connect = HTTPConnection if limits is None else limits.connect
         self._deadlines = (
             self.slow_heads,
             self.slow_bodies,
@@ -209,13 +222,13 @@ class HTTPFactory:
         """Return a new connection, or one that only sends a refusal if its client has too many open ones."""
         host = getattr(address, "host", "")
         if not host:
-            return self._connect(self, "unix", "")
+            return self.connect(self, "unix", "")
         limit = self.connections_per_client_max
         if limit > 0 and self._of_client.get(host, 0) >= limit and not self.drop_closed(host):
-            self._refusals.refused(host, limit)
+            self.refusals.refused(host, limit)
             return _Refusal(_TOO_MANY_OF_ONE, self.clock)
-        self._refusals.accepted(host)
-        return self._connect(self, format_address(address), host)
+        self.refusals.accepted(host)
+        return self.connect(self, format_address(address), host)
 
     def drop_closed(self, group: str | bool) -> bool:
         """
@@ -231,20 +244,28 @@ class HTTPFactory:
 
     # ---- for connections ----
 
-    def connected(self, connection: HTTPConnection) -> None:
+    def connected(self, connection: _Connection) -> None:
         """Count a new connection."""
         self.connections[connection] = None
-        if connection.host:
+        if connection.host and not connection.is_stream:
             self._of_client[connection.host] = self._of_client.get(connection.host, 0) + 1
         if self._tick is None:
             self._on_tick()
+
+    def secured(self, connection: HTTPConnection, client: str) -> None:
+        """Replace a connection whose client has chosen HTTP/2 in the handshake of TLS."""
+        transport = connection.transport
+        if isinstance(transport, TLSTransport) and transport.negotiatedProtocol == ALPN:
+            transport.unregisterProducer()
+            transport.replace_protocol(HTTP2Connection(self, client, connection.host))
+            connection.connectionLost()
 
     def closed_by_client(self, connection: HTTPConnection) -> None:
         """Note a connection that may give its place to a new one, although it has responses left."""
         for group in (connection.host, INegotiated.providedBy(connection.transport)):
             self._closed.setdefault(group, {})[connection] = None
 
-    def disconnected(self, connection: HTTPConnection) -> None:
+    def disconnected(self, connection: _Connection) -> None:
         """Remove a closed connection."""
         self.connections.pop(connection, None)
         for group in (connection.host, False, True) if self._closed else ():
@@ -252,7 +273,7 @@ class HTTPFactory:
                 closed.pop(connection, None)
                 if not closed:
                     del self._closed[group]
-        if connection.host:
+        if connection.host and not connection.is_stream:
             left = self._of_client[connection.host] - 1
             if left:
                 self._of_client[connection.host] = left
@@ -264,7 +285,7 @@ class HTTPFactory:
                 self._tick = None
             self._on_all_closed()
 
-    def queue_for_turn(self, connection: HTTPConnection) -> None:
+    def queue_for_turn(self, connection: _Connection) -> None:
         """
         Queue a connection that has used its share of this turn. It continues after the others in the queue, if this
         turn's time allows.

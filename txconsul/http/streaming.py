@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 #: A body up to this size is sent with its head. A longer one is sent in slices as the client reads it, so that it is in
 #: memory once, no matter how many clients read it.
 WHOLE_BODY_BYTES_MAX = 1 << 18
+#: The same with HTTP/2, where one client has thousands of responses.
+WHOLE_STREAM_BODY_BYTES_MAX = 1 << 16
 #: Bytes of a stream that are written in one turn.
 TURN_STREAM_BYTES_MAX = 1 << 19
 #: The least that a part counts: with compression, a short part may have taken much work.

@@ -14,7 +14,7 @@ from txconsul.configuration.sections.cluster import TLSProtocol
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, identity
 from txconsul.net.tls.contexts import RenewableOptions, server_options, version_arguments
 
-_HTTP1 = (b"http/1.1",)
+_HTTP1, _HTTP2 = b"http/1.1", b"h2"
 #: The files from which options were made, and their C{verify_incoming}. A TLS context does not tell them.
 _FILES: WeakKeyDictionary[CertificateOptions, tuple[Identity, bool]] = WeakKeyDictionary()
 
@@ -43,6 +43,7 @@ class HTTPSOptions(RenewableOptions):
     def __init__(self, configuration: AgentConfiguration, issued: Identity = ANONYMOUS) -> None:
         """The parameters and errors are those of L{prepare}."""
         self._signed = ANONYMOUS
+        self._protocols = (_HTTP1,) if configuration.http.disable_http2 else (_HTTP2, _HTTP1)
         self.prepare(configuration, issued)()
 
     def prepare(self, configuration: AgentConfiguration, issued: Identity) -> Callable[[], None]:
@@ -55,7 +56,7 @@ class HTTPSOptions(RenewableOptions):
         """
         settings = configuration.tls.https
         own = _read_identity(settings)
-        options = _tls_options(settings, own, issued if issued.chain else self._signed, _HTTP1, resume=True)
+        options = _tls_options(settings, own, issued if issued.chain else self._signed, self._protocols, resume=True)
 
         def apply() -> None:
             self._settings, self._own, self.options = settings, own, options
@@ -65,7 +66,7 @@ class HTTPSOptions(RenewableOptions):
     def use(self, signed: Identity) -> None:
         """Use this server's new certificate from the mesh's CA, unless one is configured."""
         self._signed = signed
-        self.options = _tls_options(self._settings, self._own, signed, _HTTP1, resume=True)
+        self.options = _tls_options(self._settings, self._own, signed, self._protocols, resume=True)
 
 
 def serves_envoys(configuration: AgentConfiguration) -> bool:
@@ -78,7 +79,7 @@ def serves_envoys(configuration: AgentConfiguration) -> bool:
 def grpc_options(configuration: AgentConfiguration, issued: Identity = ANONYMOUS) -> CertificateOptions:
     """Return the options from C{tls.grpc}; see L{HTTPSOptions.prepare}."""
     settings = configuration.tls.grpc
-    return _tls_options(settings, _read_identity(settings), issued if settings.use_auto_cert else ANONYMOUS, (b"h2",))
+    return _tls_options(settings, _read_identity(settings), issued if settings.use_auto_cert else ANONYMOUS, (_HTTP2,))
 
 
 def _read_identity(settings: TLSProtocol) -> Identity:

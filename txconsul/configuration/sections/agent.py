@@ -106,6 +106,7 @@ class HTTP(Section, frozen=True, kw_only=True):
     max_header_bytes: int = setting(
         "Maximum size of a request's headers, in bytes; 0: the HTTP server's own limit.", "HTTPMaxHeaderBytes"
     )
+    disable_http2: bool = setting("Offer only HTTP/1.1 on the HTTPS port, and no [HTTP/2](http.md#http2).")
     read_header_timeout: SecondOrMore = setting("Timeout for reading the headers of a request.", default="30s")
     read_timeout: float = setting("Timeout for reading a whole request.", otherwise="no limit")
     write_timeout: float = setting(

@@ -182,7 +182,13 @@ def select_protocol(ours: Sequence[bytes], connection: SSL.Connection, theirs: S
     For L{SSL.Context.set_alpn_select_callback}: the first of our protocols that the client offers. Without a common
     one, the client decides whether to continue.
     """
-    return next((protocol for protocol in ours if protocol in theirs), SSL.NO_OVERLAPPING_PROTOCOLS)
+    withheld = getattr(connection, "__dict__", {}).get("withheld_protocol")
+    return next((one for one in ours if one in theirs and one != withheld), SSL.NO_OVERLAPPING_PROTOCOLS)
+
+
+def withhold_protocol(connection: SSL.Connection, protocol: bytes) -> None:
+    """Keep L{select_protocol} from choosing a protocol for one connection, before its handshake."""
+    vars(connection)["withheld_protocol"] = protocol
 
 
 def trust_partial_chains(context: SSL.Context) -> None:

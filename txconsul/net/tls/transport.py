@@ -219,6 +219,11 @@ class TLSTransport:
             self.dataReceived(b"")
         self._records.shrink()
 
+    def replace_protocol(self, protocol: IProtocol) -> None:
+        """Connect another protocol inside TLS, such as the one that ALPN has chosen. The first gets no more calls."""
+        self._protocol = protocol
+        protocol.makeConnection(self)
+
     def failVerification(self, reason: Failure) -> None:
         """Refuse the peer during the handshake. Nothing more is sent or delivered."""
         self._reason = reason
