@@ -136,7 +136,12 @@ class RequestTests(Case):
 
     def test_largeBodyIsRefused(self) -> None:
         client = Client(self)
-        self.assertEqual(client.response(client.ask("/", ("content-length", "999999"), is_last=False))[0], 413)
+        first, second = (client.ask("/", ("content-length", "999999"), is_last=False) for _ in range(2))
+        client.send(first, b"a")  # curl ends its body when it sees the status
+        self.assertEqual((client.response(first)[0], client.resets, [*client.server.streams]), (413, {}, [second]))
+        self.clock.advance(121)
+        client.exchange()
+        self.assertEqual((client.response(second)[0], client.resets), (413, {second: http2.NO_ERROR}))
 
     def test_slowSinkHoldsTheWindow(self) -> None:
         stored: Deferred[None] = Deferred()
@@ -244,7 +249,7 @@ class LimitTests(Case):
         first.ask("/" + "a" * 1500)
         number = second.ask("/" + "a" * 1500)
         self.assertEqual((first.resets, second.resets), ({}, {number: http2.ENHANCE_YOUR_CALM}))
-        second.ask("/wait", ("a", "b" * 3000))
+        second.ask("/wait", ("a", "b" * 1200))
         self.assertEqual(second.status(second.ask("/")), 429)
         first.server.connectionLost()
         self.assertEqual(second.status(second.ask("/")), 200)

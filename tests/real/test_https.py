@@ -32,7 +32,7 @@ class HTTPSTests(ProcessTestCase):
                 self.files[f"{name}_{kind}"] = str(path)
         self.host, self.port = self.own_address()
 
-    def serve(self, limits: dict[str, object] | None = None, **tls: object) -> None:
+    def serve(self, limits: dict[str, object] | None = None, http: object = None, **tls: object) -> None:
         """Start the agent."""
         files = {"cert_file": self.files["server_cert"], "key_file": self.files["server_key"]}
         self.process = self.started(
@@ -40,6 +40,7 @@ class HTTPSTests(ProcessTestCase):
             ports={"https": self.port},
             tls={"https": {**files, **tls}},
             limits=limits or {},
+            http_config=http or {},
         )
         self.process.wait_for("Listening for HTTPS")
         self.put("a", "x" * 300_000)
@@ -97,6 +98,26 @@ class HTTPSTests(ProcessTestCase):
         )
         self.assertNotEqual(done.returncode, 0)
         self.stopped(self.process)
+
+    def choose(self) -> ssl.SSLSocket:
+        """A TLS connection of a client that offers both versions of HTTP."""
+        context = self.context()
+        context.set_alpn_protocols(["h2", "http/1.1"])
+        link = context.wrap_socket(self.plain(), server_hostname="localhost")
+        self.addCleanup(link.close)
+        return link
+
+    def test_http2(self) -> None:
+        """HTTP/2 is offered, except to a client with too many connections, which must be able to read its refusal."""
+        self.serve({"http_max_conns_per_client": 1})
+        first, second = self.choose(), self.choose()
+        self.assertEqual((first.selected_alpn_protocol(), first.recv(4)[3]), ("h2", 4))  # a frame with settings
+        self.assertEqual((second.selected_alpn_protocol(), second.recv(12)), ("http/1.1", b"HTTP/1.1 429"))
+
+    def test_withoutHTTP2(self) -> None:
+        """A setting switches HTTP/2 off."""
+        self.serve(http={"disable_http2": True})
+        self.assertEqual(self.choose().selected_alpn_protocol(), "http/1.1")
 
     def test_clientCertificates(self) -> None:
         """With C{verify_incoming}, clients without a certificate of the authority are not served."""

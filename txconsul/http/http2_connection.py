@@ -64,6 +64,8 @@ class _RequestStream(HTTP2Stream):
     A stream, as the transport of the L{HTTPConnection} that handles its request.
 
     @ivar left: the missing bytes of the request's body; None if its length is unknown.
+    @ivar is_lingering: the response is sent, and the rest of the request is read and dropped. After a reset, curl would
+        not show the response.
     @ivar withheld: received bytes that are not acknowledged, because the handler has paused.
     @ivar held: the bytes that count for the limits.
     """
@@ -76,6 +78,7 @@ class _RequestStream(HTTP2Stream):
         "has_request",
         "has_response",
         "held",
+        "is_lingering",
         "is_open",
         "is_reading",
         "left",
@@ -88,7 +91,7 @@ class _RequestStream(HTTP2Stream):
         self.connection = connection
         self.handler = handler
         self.has_request = has_request
-        self.has_head = self.has_response = False
+        self.has_head = self.has_response = self.is_lingering = False
         self.is_open = self.is_reading = True
         self.left: int | None = None
         self.held = self.withheld = self.counted_body = 0
@@ -108,13 +111,13 @@ class _RequestStream(HTTP2Stream):
         """End the stream after what was written."""
         if not self.has_head:
             self.abortConnection()
-        elif self.is_open:
+        elif self.is_open and not self.has_response:
             self.has_response = True
             self.connection.send_body(self, b"")
 
     def abortConnection(self) -> None:
         """Reset the stream."""
-        self.connection.reset(self, http2.INTERNAL_ERROR)
+        self.connection.reset(self, http2.NO_ERROR if self.is_lingering else http2.INTERNAL_ERROR)
 
     def pauseProducing(self) -> None:
         """Acknowledge no more of the request's body."""
@@ -357,7 +360,7 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
         if stream.has_request or (stream.left is not None and len(data) > stream.left):
             self._refuse(stream, http2.PROTOCOL_ERROR)
             return
-        counted = min(len(data), COUNTED_BODY_BYTES_MAX - stream.counted_body)
+        counted = 0 if stream.has_response else min(len(data), COUNTED_BODY_BYTES_MAX - stream.counted_body)
         stream.counted_body += counted
         self._hold(stream, counted)
         if counted and self._holds_too_much():
@@ -369,7 +372,7 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
             data = b"%x\r\n%b\r\n" % (len(data), data)
         if data:
             stream.handler.dataReceived(data)
-        if stream.is_reading:
+        if stream.is_reading or stream.has_response:
             stream.resumeProducing()
 
     def on_end(self, stream: _RequestStream) -> None:
@@ -377,7 +380,9 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
             self._refuse(stream, http2.PROTOCOL_ERROR)
             return
         stream.has_request = True
-        if stream.left is None:
+        if stream.is_lingering:
+            self._end(stream)
+        elif stream.left is None:
             stream.handler.dataReceived(b"0\r\n\r\n")
 
     def on_reset(self, stream: _RequestStream, code: int) -> None:
@@ -421,10 +426,14 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
             self._shed(stream)
         elif stream.has_response and not stream.unsent:
             self.send_data(stream, b"", is_last=True)
-            if not stream.has_request:  # the rest of its body is not needed
-                self.send_reset(stream.number, http2.NO_ERROR)
             self._idle_frames_left += 2
-            self._end(stream)
+            if stream.has_request:
+                self._end(stream)
+            else:  # the handler limits the time and the bytes
+                stream.is_lingering = True
+                self._ready.pop(stream, None)
+                self._blocked.pop(stream, None)
+                stream.resumeProducing()
         elif stream.has_head and (self._is_paused or self.room(stream) <= 0):
             self._ready[stream] = None
             if not stream.has_response and not stream.handler.paused:
