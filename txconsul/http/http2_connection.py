@@ -10,12 +10,13 @@ Source: RFC 9113.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Generator
 from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
+from twisted.internet.interfaces import IPushProducer
 from twisted.internet.protocol import connectionDone
 from twisted.python.failure import Failure
+from zope.interface import implementer
 
 from txconsul.errors import PeerMisbehaved
 from txconsul.grpc import http2
@@ -24,7 +25,7 @@ from txconsul.http.connection import HTTPConnection
 from txconsul.http.deadlines import Deadlines
 from txconsul.http.http2_headers import FIELDS_MAX, Fields, HeaderDecoder, request_head, response_headers
 from txconsul.http.request import Request, RequestUnreadable
-from txconsul.steps import RESPONSE_SLICE_SECONDS
+from txconsul.steps import RESPONSE_SLICE_SECONDS, Steps
 
 if TYPE_CHECKING:
     from txconsul.http.server import HTTPFactory
@@ -138,6 +139,7 @@ class _RequestStream(HTTP2Stream):
         """Do nothing: a handler with a whole response is not paused or resumed."""
 
 
+@implementer(IPushProducer)
 class HTTP2Connection(HTTP2Frames[_RequestStream]):
     """
     The protocol of a connection whose client has chosen HTTP/2.
@@ -157,7 +159,7 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
         self._clock = factory.clock
         self._decoder = HeaderDecoder(limit)
         #: The block that is being decoded: its stream's number, whether it ends the request, its size, and the steps.
-        self._decoding: tuple[int, bool, int, Generator[None, None, Fields | None]] | None = None
+        self._decoding: tuple[int, bool, int, Steps[Fields | None]] | None = None
         self._usage = AddressUsage()
         self._held = self._held_headers = self._unwritten = self._last_number = 0
         #: The streams that wait for the connection's window or the transport, and those that wait for their own window.

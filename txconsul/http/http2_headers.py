@@ -10,7 +10,6 @@ Sources: RFC 7541; RFC 9113, section 8.
 from __future__ import annotations
 
 import re
-from collections.abc import Generator
 
 from hpack import HPACKError
 from hpack.huffman_table import HUFFMAN_COMPLETE, HUFFMAN_EMIT_SYMBOL, HUFFMAN_FAIL, HUFFMAN_TABLE
@@ -20,6 +19,7 @@ from txconsul.errors import PeerMisbehaved
 from txconsul.grpc.http2 import encode_string
 from txconsul.http.parser import HEADERS_MAX
 from txconsul.http.request import RequestUnreadable
+from txconsul.steps import Steps
 
 #: The encoded bytes that are decoded in one step, which takes about a millisecond.
 STEP_BYTES = 1024
@@ -41,7 +41,7 @@ class HeaderDecoder:
         self._bytes_max = bytes_max
         self._table = HeaderTable()
 
-    def decode(self, data: bytes) -> Generator[None, None, Fields | None]:
+    def decode(self, data: bytes) -> Steps[Fields | None]:
         """
         Decode a block, and yield after each step.
 
@@ -97,7 +97,7 @@ def _read_number(data: bytes, at: int, mask: int) -> tuple[int, int]:
     raise PeerMisbehaved("a number in the headers is too long")
 
 
-def _read_string(data: bytes, at: int) -> Generator[None, None, tuple[bytes, int]]:
+def _read_string(data: bytes, at: int) -> Steps[tuple[bytes, int]]:
     """Return a name or a value, and the position after it. Yield after each step of a long one."""
     length, start = _read_number(data, at, 127)
     end = start + length
