@@ -245,6 +245,7 @@ class LimitTests(Case):
     def test_memory(self) -> None:
         self.patch(http2_connection, "HELD_BYTES_MAX", 5000)
         self.patch(http2_connection, "ADDRESS_BYTES", 1)
+        self.patch(http2_connection, "PAUSED_RESPONSE_BYTES", 0)
         first, second = Client(self, window=0), Client(self, window=0)
         first.ask("/" + "a" * 1500)
         number = second.ask("/" + "a" * 1500)
@@ -253,6 +254,23 @@ class LimitTests(Case):
         self.assertEqual(second.status(second.ask("/")), 429)
         first.server.connectionLost()
         self.assertEqual(second.status(second.ask("/")), 200)
+
+    def test_pausedResponsesCount(self) -> None:
+        self.patch(http2_connection, "HELD_BYTES_MAX", 3 * http2_connection.PAUSED_RESPONSE_BYTES)
+        self.application.pieces = bytes(500_000)
+        client = Client(self, window=0)
+        numbers = [client.ask("/stream") for _ in range(3)]
+        self.assertEqual(client.resets, {numbers[2]: http2.ENHANCE_YOUR_CALM})
+
+    def test_requestsWaitForUnreadResponses(self) -> None:
+        self.patch(http2_connection, "WAITING_RESPONSES_MAX", 2)
+        client = Client(self, window=0)
+        numbers = [client.ask("/") for _ in range(5)]
+        client.h2.reset_stream(numbers.pop())
+        self.assertEqual(len(self.application.requests), 2)
+        client.h2.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 100})
+        client.exchange()
+        self.assertEqual((client.ended, len(self.application.requests)), (set(numbers), 4))
 
     def test_floods(self) -> None:
         self.patch(http2_connection, "IDLE_FRAMES_MAX", 20)

@@ -30,10 +30,14 @@ from txconsul.steps import RESPONSE_SLICE_SECONDS, Steps
 if TYPE_CHECKING:
     from txconsul.http.server import HTTPFactory
 
-#: The open streams of one connection. Clients open another connection for more.
-STREAMS_MAX = 4096
+#: The open streams of one connection. For more, Go's client dials once for each waiting request.
+STREAMS_MAX = 10_000
 #: The bytes of requests and unsent responses that the streams of one connection hold.
-HELD_BYTES_MAX = 128 << 20
+HELD_BYTES_MAX = 256 << 20
+#: The least that a long response counts while it waits for its client: its source may hold the next piece.
+PAUSED_RESPONSE_BYTES = 128 << 10
+#: While so many responses of a connection wait for their client, further requests without a body do not start.
+WAITING_RESPONSES_MAX = 128
 #: The streams and the bytes of an address, for each connection that it may have; at least those of one connection.
 ADDRESS_STREAMS, ADDRESS_BYTES = 100, HELD_BYTES_MAX // 200
 #: A request's body counts up to this size. A longer one is not in memory.
@@ -42,7 +46,7 @@ COUNTED_BODY_BYTES_MAX = 8 << 20
 WINDOW_BYTES = 1 << 20
 #: Frames that bring no work, such as resets and pings, and refused requests: in a row, and then in each second. Each
 #: complete response allows two more. A client may cancel all its streams at once, with a ping for each.
-IDLE_FRAMES_MAX, IDLE_FRAMES_PER_SECOND = 10_000, 1000
+IDLE_FRAMES_MAX, IDLE_FRAMES_PER_SECOND = 25_000, 1000
 #: Frames are written when they have this many bytes of bodies, so that the transport can report a full buffer.
 _WRITE_BYTES = 1 << 16
 #: The memory for a parsed header beside its text.
@@ -68,12 +72,13 @@ class _RequestStream(HTTP2Stream):
     @ivar is_lingering: the response is sent, and the rest of the request is read and dropped. After a reset, curl would
         not show the response.
     @ivar withheld: received bytes that are not acknowledged, because the handler has paused.
-    @ivar held: the bytes that count for the limits.
+    @ivar held: the bytes that count for the limits; C{counted_body} and C{counted_response} are parts of them.
     """
 
     __slots__ = (
         "connection",
         "counted_body",
+        "counted_response",
         "handler",
         "has_head",
         "has_request",
@@ -95,8 +100,13 @@ class _RequestStream(HTTP2Stream):
         self.has_head = self.has_response = self.is_lingering = False
         self.is_open = self.is_reading = True
         self.left: int | None = None
-        self.held = self.withheld = self.counted_body = 0
+        self.held = self.withheld = self.counted_body = self.counted_response = 0
         self.unsent = b""
+
+    def start(self, head: bytes) -> None:
+        """Give the handler the head of its only request."""
+        self.handler.dataReceived(head)
+        self.handler.close_soon()
 
     def write(self, data: bytes) -> None:
         """Send a part of the response. The first one has the whole head."""
@@ -165,6 +175,8 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
         #: The streams that wait for the connection's window or the transport, and those that wait for their own window.
         self._ready: dict[_RequestStream, None] = {}
         self._blocked: dict[_RequestStream, None] = {}
+        #: The heads of the requests that have not started.
+        self._unstarted: dict[_RequestStream, bytes] = {}
         #: Closed streams whose handlers do not know it yet.
         self._ended: deque[_RequestStream] = deque()
         self._idle_frames_left: float = IDLE_FRAMES_MAX
@@ -237,6 +249,9 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
             self._receive()
             self._start_slice()
             self._send_ready()
+            while self._can_start() and self._has_time():
+                stream = next(iter(self._unstarted))
+                stream.start(self._unstarted.pop(stream))
             self._start_slice()
             while self._ended and self._has_time():
                 self._release(self._ended.popleft())
@@ -245,7 +260,9 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
         finally:
             self._is_working = False
             has_frames = self._is_postponing or self._decoding is not None
-            if self._ended or (not (self._is_over or self._is_paused) and (has_frames or self._can_send())):
+            if self._ended or (
+                not (self._is_over or self._is_paused) and (has_frames or self._can_send() or self._can_start())
+            ):
                 self.wait_for_turn()
         if self._is_lost and not self._ended:
             self._leave_address()
@@ -346,8 +363,16 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
             self.on_idle_frame()
             return
         self._hold(stream, len(head) + _FIELD_BYTES * len(fields or ()))
-        handler.dataReceived(head)
-        handler.close_soon()
+        if is_last and (self._unstarted or self._is_congested()):
+            self._unstarted[stream] = head
+        else:
+            stream.start(head)
+
+    def _is_congested(self) -> bool:
+        return self._is_paused or len(self._ready) + len(self._blocked) >= WAITING_RESPONSES_MAX
+
+    def _can_start(self) -> bool:
+        return bool(self._unstarted) and not self._is_congested()
 
     def _respond_too_many(self, stream: Any, is_last: bool) -> None:
         self._server.refusals.refused(self.host, self._server.connections_per_client_max)
@@ -410,7 +435,6 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
     def send_body(self, stream: _RequestStream, data: bytes) -> None:
         """Send what the windows and the transport allow. The stream keeps the rest, and its handler is paused."""
         self.wait_for_turn()
-        before = len(stream.unsent)
         data, at = stream.unsent + data, 0
         while at < len(data) and not self._is_paused and (room := self.room(stream)) > 0:
             part = data[at : at + room]
@@ -422,7 +446,10 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
         if not stream.is_open:
             return
         stream.unsent = data[at:]
-        if grown := len(stream.unsent) - before:
+        must_wait = stream.has_head and (self._is_paused or self.room(stream) <= 0)
+        size = max(len(stream.unsent), PAUSED_RESPONSE_BYTES if must_wait and not stream.has_response else 0)
+        if grown := size - stream.counted_response:
+            stream.counted_response = size
             self._hold(stream, grown)
         if grown > 0 and self._holds_too_much():
             self._shed(stream)
@@ -436,8 +463,9 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
                 self._ready.pop(stream, None)
                 self._blocked.pop(stream, None)
                 stream.resumeProducing()
-        elif stream.has_head and (self._is_paused or self.room(stream) <= 0):
-            self._ready[stream] = None
+        elif must_wait:
+            if stream not in self._blocked:
+                self._ready[stream] = None
             if not stream.has_response and not stream.handler.paused:
                 stream.handler.pauseProducing()
 
@@ -490,6 +518,8 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
             "Request aborted: the client's streams hold too much: client={client}",
             client=self._client,
         )
+        if self._ended:  # thousands of responses may come in one turn, and each holds memory until its release
+            self._release(self._ended.popleft())
         self.reset(stream, http2.ENHANCE_YOUR_CALM)
 
     # ---- closing ----
@@ -510,6 +540,7 @@ class HTTP2Connection(HTTP2Frames[_RequestStream]):
         del self.streams[stream.number]
         self._ready.pop(stream, None)
         self._blocked.pop(stream, None)
+        self._unstarted.pop(stream, None)
         self._hold(stream, -stream.held)
         if stream.withheld and not self._is_over:
             self.acknowledge(None, stream.withheld)
