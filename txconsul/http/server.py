@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable
 from email.utils import formatdate
 from operator import methodcaller
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from twisted.internet.defer import CancelledError, Deferred, succeed
 from twisted.internet.interfaces import IAddress, IDelayedCall, INegotiated, IProtocol, IProtocolFactory, IReactorTime
@@ -17,11 +17,9 @@ from twisted.python.failure import Failure
 from zope.interface import implementer
 
 from txconsul.errors import Cancelled, TooManyRequests, TxconsulError
-from txconsul.grpc.http2 import ALPN
 from txconsul.http.connection import HTTPConnection
 from txconsul.http.connection_time_limits import TimeLimits
 from txconsul.http.deadlines import Deadlines
-from txconsul.http.http2_connection import AddressUsage, HTTP2Connection
 from txconsul.http.parser import Rules
 from txconsul.http.request import BodySink, Request, RequestUnreadable
 from txconsul.http.response import HTTPResponse, plain, reason_phrase, status_line, unreadable
@@ -35,6 +33,11 @@ from txconsul.net.tls.transport import TLSTransport
 from txconsul.records.operator.entrances import CONNECTIONS
 from txconsul.sized_cache import Budget
 from txconsul.steps import SLICE_SECONDS
+
+if TYPE_CHECKING:
+    from txconsul.http.http2_connection import AddressUsage, HTTP2Connection
+
+    _Connection = HTTPConnection | HTTP2Connection
 
 #: Handles a request, and returns a response or a Deferred. It should not raise an error; if it does, the status is 500.
 Application = Callable[[Request], "HTTPResponse | Deferred[HTTPResponse]"]
@@ -56,7 +59,7 @@ LINGER_SECONDS = 2.0
 #: Seconds between checks of the timeouts, and between updates of the date.
 TICK_SECONDS = 1.0
 
-_Connection = HTTPConnection | HTTP2Connection
+_HTTP2 = b"h2"
 _time_out = methodcaller("timed_out")
 _log = Logger()
 
@@ -103,7 +106,7 @@ class _Refusal(Protocol):
     def connectionMade(self) -> None:
         self._timeout = self._clock.callLater(LINGER_SECONDS, self.transport.abortConnection)
         if isinstance(self.transport, TLSTransport):  # the response is HTTP/1.1
-            withhold_protocol(self.transport.getHandle(), ALPN)
+            withhold_protocol(self.transport.getHandle(), _HTTP2)
         self.transport.write(self._response)
         self.transport.loseConnection()
 
@@ -255,7 +258,9 @@ class HTTPFactory:
     def secured(self, connection: HTTPConnection, client: str) -> None:
         """Replace a connection whose client has chosen HTTP/2 in the handshake of TLS."""
         transport = connection.transport
-        if isinstance(transport, TLSTransport) and transport.negotiatedProtocol == ALPN:
+        if isinstance(transport, TLSTransport) and transport.negotiatedProtocol == _HTTP2:
+            from txconsul.http.http2_connection import HTTP2Connection  # an agent without HTTPS does not load it
+
             transport.unregisterProducer()
             transport.replace_protocol(HTTP2Connection(self, client, connection.host))
             connection.connectionLost()
