@@ -232,6 +232,23 @@ class BlockingTests(SynchronousTestCase):
         self.assertEqual(self.successResultOf(answer).index, 1)
         self.assertEqual(len(self.served.store.watches), 0)
 
+    def test_manyTimeUp(self) -> None:
+        """Queries whose waits end together take turns, so other work goes on. One may be cancelled meanwhile."""
+        clock, order = self.served.clock, []
+
+        def respond_slowly(_: object) -> None:
+            order.append("query")
+            if len(order) == 1:
+                clock.callLater(0, order.append, "other")
+                clock.callLater(0, next(one for one in answers if not one.called).cancel)
+            clock.rightNow += 0.01
+
+        answers = [self.served.call("KVS.Get", get(b"a", min_query_index=1, max_query_time=SECOND)) for _ in range(5)]
+        for answer in answers:
+            answer.addCallbacks(respond_slowly, lambda _: order.append("cancelled"))
+        clock.advance(2)
+        self.assertEqual(order, ["query", "other", "cancelled", "query", "query", "query"])
+
     def test_longest(self) -> None:
         """The wait time has a configured maximum, and a default."""
         answer = self.served.call("KVS.Get", get(b"a", min_query_index=1, max_query_time=10_000 * SECOND))

@@ -125,7 +125,9 @@ class BlockingQuery:
         self._read_indexes = read_indexes
         self.done: Deferred[ReadResponse[object] | Unfinished] = Deferred(self._on_cancel)
         wait = wait_seconds(options.max_query_time, server.default_query_time, server.max_query_time, server.rng)
-        self._timer: IDelayedCall | None = server.clock.callLater(wait, self._on_timeout)
+        self._timer: IDelayedCall | None = server.clock.callLater(
+            wait, server.timeouts.run, None, BlockingQuery._on_expiry, self
+        )
         server.blocking += 1
         if context is not ITSELF and endpoint.checks_token:
             token_watches.watch(context.token, self._on_timeout)
@@ -235,6 +237,10 @@ class BlockingQuery:
                 self._min_index = max(self._min_index, index)
             self._absent = True
         return index > self._min_index or self._server.closing
+
+    def _on_expiry(self) -> None:
+        if self._timer is not None:  # it may have ended while it waited for its turn
+            self._on_timeout()
 
     def _on_timeout(self) -> None:
         self._cancel_watch()

@@ -20,7 +20,7 @@ from txconsul.acl.token_uses import TokenUses
 from txconsul.door.agent_context import AgentContext, AgentIntrospection, require_part
 from txconsul.door.authorizer import ALLOW_ALL, Authorizer, TokenResolver, TokenUnresolved
 from txconsul.door.read_responses import ReadResponse, T, View
-from txconsul.driver import TimeSlicer
+from txconsul.driver import FairQueue, TimeSlicer
 from txconsul.load import Load
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
@@ -106,6 +106,7 @@ class DoorContext:
         disabled.
     @ivar agent: the other parts of the agent. They use the door, so this is replaced when they are made.
     @ivar slices: runs long reads in time slices.
+    @ivar timeouts: ends the blocking queries whose wait is over. One client can have thousands with the same wait.
     @ivar load: whether this agent or its servers are busy.
     @ivar log: for lines that a request can cause.
     @ivar closing: the agent stops: no blocking query may wait.
@@ -141,6 +142,7 @@ class DoorContext:
 
     def __post_init__(self) -> None:
         self.slices = TimeSlicer(self.clock)
+        self.timeouts = FairQueue(self.clock)
         self.load = Load(self.clock, self.metrics)
         self.log = ThrottledLog(self.clock, "txconsul.endpoints")
         self.closing = False
