@@ -453,11 +453,20 @@ class AntiEntropy(Service):
             entry.withdrawn, self._compare_again = False, True  # the comparison clears what is listed as refused
         if self.refused:
             self.refused.pop(_about(request), None)
+            if isinstance(request, RegisterRequest) and request.service is not None:
+                self._compare_again |= self._has_refused_check(request)
         self._log.info("{text}", text=describe(request))
         if repair.removes_unknown:
             self._explain_removal(request)
         if isinstance(request, RegisterRequest) and request.service is not None and awaits_address(request.service):
             self._addresses_due = True
+
+    def _has_refused_check(self, request: RegisterRequest) -> bool:
+        """Return whether a request has a check whose result was refused before. A comparison clears that list."""
+        lists = [about.removeprefix("check=").split(", ") for about in self.refused if about.startswith("check=")]
+        return any(
+            check.check_id in ids for check in (request.check, *(request.checks or ())) if check for ids in lists
+        )
 
     def _explain_removal(self, request: RegisterRequest | DeregisterRequest) -> None:
         self._throttled_log.emit(
