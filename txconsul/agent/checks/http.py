@@ -9,7 +9,7 @@ Source: Consul's documentation of HTTP checks.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import cached_property, partial
 
 from twisted.internet.defer import CancelledError, Deferred
@@ -68,8 +68,9 @@ class HTTPCheck:
         self._encoder = HTTPRequestEncoder(network, tls, environment or {}, _DEFAULTS)
 
     def run(self) -> Deferred[CheckResult]:
-        timer = self._network.clock.callLater(self._timeout, lambda: result.cancel())
-        result: Deferred[CheckResult] = Deferred.fromCoroutine(self._run(timer))
+        result: Deferred[CheckResult] = Deferred.fromCoroutine(self._run(lambda: not timer.active()))
+        # This comes after the timeout of connecting, whose error says more.
+        timer: IDelayedCall = self._network.clock.callLater(self._timeout, result.cancel)
         return result.addBoth(self._end_run, timer)
 
     def stop(self) -> None:
@@ -95,7 +96,7 @@ class HTTPCheck:
     def _request(self) -> OutgoingRequest:
         return self._encoder.prepare(self._url, self._method, self._headers, self._body)
 
-    async def _run(self, timer: IDelayedCall) -> CheckResult:
+    async def _run(self, is_late: Callable[[], bool]) -> CheckResult:
         request, redirects = self._request, 0
         while True:
             factory = factory_for(partial(CheckConnection, request, self._output_size_max))
@@ -121,7 +122,7 @@ class HTTPCheck:
                     body = f"(not shown after a redirect to port {origin(request.url)[2]})"
                     return self._result(response.status, reason, body)
                 if connection.is_open:
-                    await connection.progress().addErrback(_ignore_timeout, timer)
+                    await connection.progress().addErrback(_ignore_timeout, is_late)
                 return self._result(response.status, response.reason + note, response.body.decode("utf-8", "replace"))
             finally:
                 connection.close()
@@ -150,6 +151,6 @@ class HTTPCheck:
         return CheckResult(status=status, output=f"HTTP {self._method} {self._url}: {status_line} Output: {body}")
 
 
-def _ignore_timeout(reason: Failure, timer: IDelayedCall) -> Failure | None:
+def _ignore_timeout(reason: Failure, is_late: Callable[[], bool]) -> Failure | None:
     """Let the status decide if the body has not ended in time. An earlier cancellation is passed on."""
-    return reason if timer.active() else None
+    return None if is_late() else reason
