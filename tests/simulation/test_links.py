@@ -55,7 +55,7 @@ class MistakeTests(SynchronousTestCase):
         """The leader counts the silence of its followers from the sending of its messages."""
         lost_at = property(lambda one: max(one.lease_until - one._timing.lease, one._since) + one._timing.heartbeat)
         self.patch(Leadership, "lost_at", lost_at)
-        self.assertFinds("leader_stays", "distant_voters", range(66, 300))  # about one world in 50 shows it
+        self.assertFinds("leader_stays", "distant_voters", range(435, 1000))  # about one world in 300 shows it
 
     def test_stalledConnection(self):
         """Calls stay on a silent connection."""
