@@ -61,8 +61,10 @@ class SnapshotFile:
         self._append(b"")
 
     def record(self, event: MemberEvent | UserEventReceived) -> None:
-        """Write an event of the pool."""
+        """Write an event of the pool; a user event at once, because its handler may restart the agent."""
         self._append(self.state.receive(event))
+        if isinstance(event, UserEventReceived):
+            self._journal.write_now()
 
     def forget(self, names: Iterable[str]) -> None:
         """Remove members."""
@@ -82,6 +84,7 @@ class SnapshotFile:
         """Write that user events up to this time are old."""
         if lines := self.state.skip_events(l_time):
             self._append(lines)
+            self._journal.write_now()
 
     def leave(self) -> None:
         """Write at once that the node leaves."""

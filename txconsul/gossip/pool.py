@@ -219,6 +219,8 @@ class GossipPool(Service):
         self._driver.schedule_drain()
         if self._snapshot is not None:
             node.restore_clocks(*self._snapshot.state.clocks)
+            if self._snapshot.state.has_lost_event_clock:
+                node.ignore_old_events()
             self.rejoin()
 
     def startService(self) -> None:
@@ -460,6 +462,7 @@ class GossipPool(Service):
     def _save_clocks(self) -> None:
         if self._snapshot is not None:
             self._snapshot.tick(self.core.l_times())
+            self._snapshot.skip_events(self.core.last_ignored_event())  # or a restart would deliver them
 
     def _on_keys_changed(self, changed: serf.RingChanged) -> None:
         self._key_queries.save(changed)
@@ -474,8 +477,6 @@ class GossipPool(Service):
             self.on_event(ended)
 
     def _on_joined(self, ended: serf.Joined) -> None:
-        if self._snapshot is not None:  # or a restart would deliver the events that this join has ignored
-            self._snapshot.skip_events(self.core.last_ignored_event())
         joined = self._joins.pop(ended.number, None)
         if joined is None:
             return

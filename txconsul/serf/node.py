@@ -130,6 +130,7 @@ class SerfNode:
         self._sent = sent
         self._outputs: list[Event | swim.Output] = []
         self._joining: dict[int, bool] = {}
+        self._ignores_old_events = False
         self._leaving: PoolLeave | None = None
         self.swim = SwimNode(
             name,
@@ -215,6 +216,10 @@ class SerfNode:
     def last_ignored_event(self) -> int:
         """Return the Lamport time up to which user events count as old, and are not reported."""
         return self._user_events.seen.minimum - 1
+
+    def ignore_old_events(self) -> None:
+        """Do not report the events from before the next push/pull, whichever node begins it."""
+        self._ignores_old_events = True
 
     def restore_clocks(self, l_time: int, event_l_time: int, query_l_time: int) -> None:
         """Continue with the clocks of an earlier run, so that old events are not reported again."""
@@ -530,7 +535,8 @@ class SerfNode:
             if time > 0:
                 clock.witness(time - 1)
         self._intents.receive_times(state.status_l_times or {}, state.left_members or (), now)
-        if remote.number is not None and self._joining.get(remote.number):  # this join ignores old events
+        if self._ignores_old_events or (remote.number is not None and self._joining.get(remote.number)):
+            self._ignores_old_events &= state.event_l_time <= 1  # the other node may be new too
             self._user_events.seen.minimum = max(self._user_events.seen.minimum, state.event_l_time)
         self._user_events.receive_recent(state.events or ())
 

@@ -44,6 +44,8 @@ class Snapshot:
     The state that the lines of the file describe.
 
     Every method that returns bytes returns the lines to append, in order.
+
+    @ivar has_lost_event_clock: an earlier run has left the pool, so it is unknown which events that run has seen.
     """
 
     def __init__(self, *, rejoin_after_leave: bool = False, compact_min: int = COMPACT_MIN_BYTES) -> None:
@@ -59,6 +61,7 @@ class Snapshot:
         self._compacted_size = 0
         self._damaged = False
         self._left = False
+        self.has_lost_event_clock = False
 
     @property
     def members(self) -> Mapping[str, Address]:
@@ -115,9 +118,11 @@ class Snapshot:
             if time is None:
                 return "no time"
             self._times[name + b" "] = time
+            self.has_lost_event_clock &= not self._times[_EVENT_CLOCK]
         elif line == _LEAVE:
             if not self._rejoins:
                 self._members.clear()
+                self.has_lost_event_clock |= self._times[_EVENT_CLOCK] > 0
                 self._times = dict.fromkeys(_CLOCKS, 0)
         elif not line.startswith(_IGNORED):
             return "unknown type"

@@ -78,6 +78,11 @@ class Journal:
                 self._pending.append(lines)
             self._write_in(FLUSH_SECONDS)
 
+    def write_now(self) -> None:
+        """Write the appended lines without a delay, unless the last write has failed."""
+        if self._pending and not self._waiting and not self._replaces_all:
+            self.flush()
+
     def replace(self) -> Deferred[str]:
         """
         Replace the whole file now.
