@@ -22,7 +22,7 @@ BASES = {"Service", "MultiService", "PeriodicService", "StateWatcher"}
 NOT_STARTED_BY_AGENTS = {"PeriodicService", "StateWatcher", "PendingAgent", "PoolService"}
 #: By reason, the modules and packages with timers or loops that neither report to a job nor have a L{NoJob}.
 LOOPS_WITHOUT_JOB = {
-    "its result is the status of a check": "agent.checks agent.external_checks.external_check",
+    "its result is the status of a check": "agent.checks agent.external_checks.external_check agent.local.first_runs",
     "it works for a request or a stream, which gets its errors": """
         agent.doctor agent.grpc_services agent.introspection.profiles agent.listeners agent.mesh.blocking_watch
         agent.mesh.peer_queries agent.mesh.prepared_queries agent.mesh.update_rate agent.mesh.xds_stream agent.requests

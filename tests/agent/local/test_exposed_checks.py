@@ -8,6 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.agent.local_agent import LocalAgent
 from txconsul.agent.local.exposed_checks import ExposedChecks, through_grpc, through_http
+from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.errors import InvalidRequest
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.services import (
@@ -52,7 +53,7 @@ class ExposureTests(SynchronousTestCase):
         A check gets the lowest free port, and the same one again; released ports are reused; without a free one, there
         is an error.
         """
-        exposure = ExposedChecks(10, 11)
+        exposure = ExposedChecks(10, 11, DefinitionFiles(None))
         expose = ExposeConfig(checks=True)
         config = ConnectProxyConfig(destination_service_id="web", destination_service_name="web", expose=expose)
         proxy = NodeService(id="p", kind="connect-proxy", proxy=config)

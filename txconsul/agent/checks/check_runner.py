@@ -90,11 +90,20 @@ class CheckRunner:
         self._call: IDelayedCall | None = None
         self._current: Deferred[CheckResult] | None = None
         self._running = False
+        self._is_early = False
 
     def start(self, delay: float | None = None) -> None:
         """@param delay: seconds until the first run; by default a random time within the interval."""
         self._running = True
         self._schedule(self._rng.random() * self._interval if delay is None else delay)
+
+    def run_within(self, seconds: float) -> None:
+        """Move the next run forward, if it is due later. The run after it is at a random time within the interval."""
+        call = self._call
+        if self._running and self._current is None and call and call.getTime() > self._clock.seconds() + seconds:
+            call.cancel()
+            self._is_early = True
+            self._schedule(seconds)
 
     def stop(self) -> None:
         """Stop, and cancel the current run."""
@@ -140,7 +149,8 @@ class CheckRunner:
             self._notify(status, result.output)
         # The callback may have stopped this check.
         if self._running:
-            self._schedule(self._interval)
+            self._schedule(self._rng.random() * self._interval if self._is_early else self._interval)
+            self._is_early = False
 
     def _schedule(self, seconds: float) -> None:
         early = (self._clock.seconds() + seconds) % self._step

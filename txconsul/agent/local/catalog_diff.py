@@ -89,7 +89,7 @@ def compare(local: LocalState, services: Mapping[str, NodeService], checks: Iter
     This runs in steps, and C{local} may change between them. So each step reads the current entry.
 
     A service with C{enable_tag_override} gets the catalog's tags. An output that is sent later does not count as a
-    difference.
+    difference. After the start, a check without a result gets the catalog's status.
 
     @param services: the node's services in the catalog, by id; C{checks} likewise.
     """
@@ -103,6 +103,11 @@ def compare(local: LocalState, services: Mapping[str, NodeService], checks: Iter
                 local.services[id] = LocalService(service, deleted=True, only_in_catalog=True)
         yield
     catalog_checks = {check.check_id: check for check in checks}
+    for ids in in_steps([*local.initial_statuses]):  # first, because aliases follow them
+        with local.at_once():
+            for id in ids:
+                _keep_status(local, catalog_checks.get(id), services)
+        yield
     for ids in in_steps([*local.checks]):
         for id in ids:
             _compare_check(local, id, catalog_checks.get(id))
@@ -112,6 +117,18 @@ def compare(local: LocalState, services: Mapping[str, NodeService], checks: Iter
             if id not in local.checks and id != SERF_HEALTH:
                 local.checks[id] = LocalCheck(check, deleted=True, only_in_catalog=True)
         yield
+
+
+def _keep_status(local: LocalState, in_catalog: HealthCheck | None, services: Mapping[str, NodeService]) -> None:
+    """Take the catalog's status for a check without a result, unless it is that of another instance."""
+    if in_catalog is not None and in_catalog.check_id in local.initial_statuses:
+        own = local.service(local.checks[in_catalog.check_id].check.service_id)
+        if _instance_of(own) == _instance_of(services.get(in_catalog.service_id)):
+            local.keep_status(in_catalog)
+
+
+def _instance_of(service: NodeService | None) -> tuple[str, str, str, int] | None:
+    return None if service is None else (service.id, service.service, service.address, with_default_port(service).port)
 
 
 def _entry_to_compare(entries: LocalEntries[E], id: str, in_catalog: object) -> E | None:

@@ -51,6 +51,7 @@ class DefinitionLoader:
             self._read_files(services, checks, stored, lambda problem: self._log.warn("{problem}", problem=problem))
         )
         self._table.ports.restore(stored, definitions.service_ids)
+        self._table.exposed_checks.restore()
         self._table.is_restoring = self._loaded = True
         try:
             with self._local.at_once():
@@ -61,6 +62,8 @@ class DefinitionLoader:
                 for persisted_check in self._files.checks():
                     self._restore_check(persisted_check)
                 finish(self._update_automatic_ports())
+            self._table.exposed_checks.forget_others(self._table.checks)
+            self._running.run_soon()
         finally:
             self._table.is_restoring = False
             self._files.commit_unobserved()
@@ -176,7 +179,9 @@ class DefinitionLoader:
             self._files.forget_check(id)
             return
         if id and (not service_id or service_id in self._table.services):
-            check = msgspec.structs.replace(persisted.check, status=CRITICAL, create_index=0, modify_index=0)
+            check = msgspec.structs.replace(
+                persisted.check, node=self._table.node, status=CRITICAL, create_index=0, modify_index=0
+            )
             try:
                 if persisted.chk_type is not None:
                     self._running.validate(persisted.chk_type, configured=False)

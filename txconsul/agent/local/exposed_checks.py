@@ -9,11 +9,13 @@ Source: Consul's documentation of C{expose.checks} in proxy registrations, and o
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
+from itertools import chain
 from urllib.parse import quote, urlsplit, urlunsplit
 
 import msgspec
 
+from txconsul.agent.local.persistence import DefinitionFiles
 from txconsul.connect.proxy_listeners import listeners_of
 from txconsul.errors import InvalidRequest
 from txconsul.records.catalog.services import CheckType, ExposePath, NodeService
@@ -78,21 +80,33 @@ def destination_of(proxy: NodeService) -> tuple[str, str]:
 class ExposedChecks:
     """
     A proxy gets the checks of the service that has both its destination's ID and name. Its token was only authorized
-    for the name.
+    for the name. The ports are stored, because the proxies keep listening on them while the agent restarts.
 
     @param low: the first port for checks; C{high}: the last one.
     """
 
-    def __init__(self, low: int, high: int) -> None:
+    def __init__(self, low: int, high: int, files: DefinitionFiles) -> None:
+        self._files = files
         self._range = range(low, high + 1)
         #: The id, address and other ports of each proxy that exposes checks, by the id and name of its service.
         self._proxies: dict[tuple[str, str], tuple[str, str, frozenset[int]]] = {}
         #: The assigned ports, by the id of the check.
         self._ports: dict[str, int] = {}
+        #: Those from before the restart, until their checks get a proxy again.
+        self._earlier: dict[str, int] = {}
         #: The id of the proxy of each of these checks; and the listeners of each proxy, by the id of the check.
         self._proxy_ids: dict[str, str] = {}
         self._paths: dict[str, dict[str, ExposePath]] = {}
         self._watchers: dict[str, list[Callable[[], object]]] = {}
+
+    def restore(self) -> None:
+        """Read the ports from before the restart."""
+        self._earlier = self._files.exposed_ports()
+
+    def forget_others(self, check_ids: Container[str]) -> None:
+        """Release the ports of the checks that did not return after the restart."""
+        for id in [id for id in self._earlier if id not in check_ids]:
+            self.forget(id)
 
     def paths(self, proxy_id: str) -> tuple[ExposePath, ...]:
         """Return the listeners that a proxy needs for checks."""
@@ -141,7 +155,8 @@ class ExposedChecks:
 
     def forget(self, check_id: str) -> None:
         """Release the port of a removed check."""
-        self._ports.pop(check_id, None)
+        if self._ports.pop(check_id, 0) or self._earlier.pop(check_id, 0):
+            self._files.store_exposed_port(check_id, 0)
         self._remove_path(check_id)
 
     def route(self, check: HealthCheck, definition: CheckType) -> tuple[CheckType, int]:
@@ -159,7 +174,7 @@ class ExposedChecks:
                 http = through_http(definition.http, address, port)
             else:
                 grpc = through_grpc(definition.grpc, address, port)
-        else:
+        elif check.check_id in self._ports:
             self.forget(check.check_id)
         return msgspec.structs.replace(definition, proxy_http=http, proxy_grpc=grpc), port
 
@@ -184,8 +199,13 @@ class ExposedChecks:
     def _assign_port(self, check_id: str, proxy_ports: frozenset[int]) -> int:
         if check_id not in self._ports or self._ports[check_id] in proxy_ports:
             taken = {*self._ports.values(), *proxy_ports}
-            port = next((number for number in self._range if number not in taken), 0)
+            earlier = self._earlier.pop(check_id, 0)
+            reserved = set(self._earlier.values())
+            choices = chain([earlier], (number for number in self._range if number not in reserved), self._range)
+            port = next((number for number in choices if number in self._range and number not in taken), 0)
             if not port:
                 raise InvalidRequest(f"no ports available to expose '{check_id}'")
             self._ports[check_id] = port
+            if port != earlier:
+                self._files.store_exposed_port(check_id, port)
         return self._ports[check_id]

@@ -162,6 +162,7 @@ class LocalState:
     @ivar node_in_sync: the catalog has the node's own addresses and metadata.
     @ivar on_service_added: called after the registration of a service; C{on_service_removed}: after its removal.
     @ivar service_changed: called with the ID of each service that is added, replaced or removed.
+    @ivar initial_statuses: of the checks that may keep the catalog's status until their first result, by id.
     """
 
     def __init__(self, output_interval: float, discard_output: bool, rng: Random) -> None:
@@ -177,6 +178,8 @@ class LocalState:
         self.service_changed: Callable[[str], object] = lambda id: None
         self.on_service_removed: Callable[[], object] = lambda: None
         self._sends_at_once = False
+        self.initial_statuses: dict[str, str] = {}
+        self._on_status_kept: Callable[[str], object] = lambda id: None
 
     # ---- reading ----
 
@@ -241,7 +244,8 @@ class LocalState:
         if before is not None and not before.deleted:
             entry.inherited_output = before.inherited_output
         # An alias of a local service has its result immediately.
-        if self._sends_at_once and not entry.in_sync and check.type != "alias":
+        is_starting = check.check_id in self.initial_statuses
+        if self._sends_at_once and not entry.in_sync and check.type != "alias" and not is_starting:
             entry.registered = check
         if check.status == CRITICAL:
             since = None if before is None or before.deleted else before.critical_since
@@ -264,6 +268,7 @@ class LocalState:
 
     def remove_check(self, id: str) -> None:
         """Remove a check."""
+        self.initial_statuses.pop(id, None)
         entry = self.checks.get(id)
         if entry is not None and not entry.deleted:
             entry.deleted, entry.in_sync, entry.deferred_until = True, False, None
@@ -286,6 +291,7 @@ class LocalState:
         if entry.in_sync:
             entry.registered = None
         entry.has_result = True
+        self.initial_statuses.pop(id, None)
         if entry.awaits_result:
             entry.awaits_result = entry.in_sync = False
             self._notify(entry.check.service_id)
@@ -305,6 +311,36 @@ class LocalState:
             return
         entry.in_sync, entry.deferred_until = False, None
         self._notify(check.service_id)
+
+    # ---- the start of the agent ----
+
+    def expect_first_results(self, ids: Iterable[str], on_status_kept: Callable[[str], object]) -> None:
+        """Let these checks keep the catalog's status. No check is sent in a state that a result has replaced."""
+        self.initial_statuses = {id: self.checks[id].check.status for id in ids}
+        self._on_status_kept = on_status_kept
+        for entry in self.checks.values():
+            entry.registered = None
+
+    def keep_status(self, in_catalog: HealthCheck) -> None:
+        """Give a check of L{initial_statuses} the catalog's status and output. That does not count as a result."""
+        entry = self.checks[in_catalog.check_id]
+        output = "" if self.discard_output else in_catalog.output
+        if (entry.check.status, entry.check.output) == (in_catalog.status, output):
+            return
+        entry.check = msgspec.structs.replace(entry.check, status=in_catalog.status, output=output)
+        entry.inherited_output = output
+        self._notify(entry.check.service_id)
+        self._on_status_kept(in_catalog.check_id)
+
+    def use_initial_statuses(self, now: float) -> None:
+        """Give the checks that still have no result their initial status."""
+        statuses, self.initial_statuses = self.initial_statuses, {}
+        with self.at_once():
+            for id, status in statuses.items():
+                entry = self.checks[id]
+                if entry.check.status != status:
+                    entry.critical_since = now if status == CRITICAL else None
+                    self._set_result(entry, status, "", now)
 
     # ---- synchronization ----
 

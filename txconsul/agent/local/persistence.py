@@ -51,7 +51,7 @@ class PersistedService(Record, frozen=True):
 
 
 class SidecarPort(Record, frozen=True):
-    """The port that the agent has chosen for a sidecar of a configuration file."""
+    """The port that the agent has chosen for a sidecar of a configuration file, or for a check through a sidecar."""
 
     id: str = ""
     port: int = 0
@@ -122,6 +122,10 @@ class DefinitionFiles:
         """Delete the file with a sidecar's port, if it exists."""
         self._queue_change("sidecar-ports", id, None)
 
+    def store_exposed_port(self, check_id: str, port: int) -> None:
+        """Store the port at which a proxy exposes a check. With 0, delete its file."""
+        self._queue_change("exposed-ports", check_id, SidecarPort(id=check_id, port=port) if port else None)
+
     def forget_service(self, id: str) -> None:
         """Delete a service's file, if it exists."""
         self._queue_change("services", id, None)
@@ -160,6 +164,10 @@ class DefinitionFiles:
     def sidecar_ports(self) -> list[SidecarPort]:
         """Return all stored ports of sidecars."""
         return self._read_all("sidecar-ports", SidecarPort, lambda persisted: persisted.id)
+
+    def exposed_ports(self) -> dict[str, int]:
+        """Return the stored ports of exposed checks, by the check's id."""
+        return {one.id: one.port for one in self._read_all("exposed-ports", SidecarPort, lambda one: one.id)}
 
     def state(self, id: str) -> CheckState | None:
         """Return the stored state of a TTL check."""

@@ -92,16 +92,16 @@ class RegistrationTable:
         dual_stack: bool,
     ) -> None:
         self.dual_stack = dual_stack
-        self._node = node
+        self.node = node
         self._local = local
         self._running = running
         self._entries = entries
-        entries.changed = self._apply_merged_service
+        entries.changed = self._on_entries_changed
         self._files = files
         self._clock = clock
         self._wall = wall
         self.ports = SidecarPorts(*sidecar_ports, files)
-        self._exposed_checks = exposed_checks
+        self.exposed_checks = exposed_checks
         self._deregister_sidecars_after = deregister_sidecars_after
         self.services: dict[str, RegisteredService] = {}
         self.checks: dict[str, RegisteredCheck] = {}
@@ -164,7 +164,7 @@ class RegistrationTable:
         # Of two checks with the same ID, the last one counts.
         for id, check_type in dict(zip(ids, checks, strict=True)).items():
             check = HealthCheck(
-                node=self._node,
+                node=self.node,
                 check_id=id,
                 name=check_type.name or _default_check_name(service),
                 interval=format_duration(check_type.interval) if check_type.interval else "",
@@ -213,6 +213,10 @@ class RegistrationTable:
         self.ports.put(registered.service, registered.automatic_port, registered.configured)
         self._apply_merged_service(self._entries.follow(registered.service, registered.token))
 
+    def _on_entries_changed(self, service: NodeService) -> None:
+        self._apply_merged_service(service)
+        self._files.commit_unobserved()  # the ports of exposed checks
+
     def _apply_merged_service(self, service: NodeService) -> None:
         """Use a service with the values of its configuration entries, and update the checks that depend on it."""
         registered = self.services.get(service.id)
@@ -223,12 +227,12 @@ class RegistrationTable:
         if (
             before is not None
             and destination_of(before) != destination_of(service)
-            and self._exposed_checks.drop(before)
+            and self.exposed_checks.drop(before)
         ):
             self._update_checks_of(before.proxy.destination_service_id)
         if before is None or (before.service, before.tags) != (service.service, service.tags):
             self._update_checks_of(service.id)
-        if self._exposed_checks.put(service):
+        if self.exposed_checks.put(service):
             self._update_checks_of(service.proxy.destination_service_id)
 
     def _update_checks_of(self, service_id: str) -> None:
@@ -257,7 +261,7 @@ class RegistrationTable:
         self._local.remove_service(id)
         if not registered.configured:
             self._files.forget_service(id)
-        if self._exposed_checks.drop(service):
+        if self.exposed_checks.drop(service):
             self._update_checks_of(service.proxy.destination_service_id)
 
     # ---- checks ----
@@ -270,7 +274,7 @@ class RegistrationTable:
         check_type = CheckType(**values)
         self._running.validate(check_type, configured)
         check = HealthCheck(
-            node=self._node,
+            node=self.node,
             check_id=definition.id or definition.name,
             name=definition.name,
             interval=format_duration(definition.interval),
@@ -341,7 +345,7 @@ class RegistrationTable:
             self._running.stop(id)
             self._local.add_check(check, self._clock.seconds(), registered.token, registered.configured)
             return check
-        routed, port = self._exposed_checks.route(check, definition)
+        routed, port = self.exposed_checks.route(check, definition)
         check = msgspec.structs.replace(check, exposed_port=port)
         ttl, left = definition.ttl / SECOND, None
         if ttl > 0 and self.is_restoring:
@@ -374,7 +378,7 @@ class RegistrationTable:
         if self.replaced is not None:
             # It would come back with its present status, not with its first one.
             self.replaced.checks.setdefault(id, msgspec.structs.replace(registered, check=self._local.checks[id].check))
-        self._exposed_checks.forget(id)
+        self.exposed_checks.forget(id)
         self._running.stop(id)
         self._local.remove_check(id)
         if not registered.configured:

@@ -84,7 +84,7 @@ class Registrations(PeriodicService):
         self._entries = entries
         self._files = files
         self._clock = clock
-        self.exposed_checks = exposed = ExposedChecks(*exposed_ports)
+        self.exposed_checks = exposed = ExposedChecks(*exposed_ports, files)
         self._table = RegistrationTable(
             node,
             local,

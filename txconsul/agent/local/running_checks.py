@@ -24,6 +24,7 @@ from txconsul.agent.checks.check_types import (
 from txconsul.agent.checks.output_limits import OutputTail, truncate_output
 from txconsul.agent.checks.programs import Program
 from txconsul.agent.checks.ttl import TTLCheck
+from txconsul.agent.local.first_runs import FirstRuns
 from txconsul.agent.local.local_state import LocalState
 from txconsul.children import CannotStartProgram
 from txconsul.errors import InvalidRequest
@@ -120,6 +121,7 @@ class RunningChecks:
         self._running: dict[str, _Running] = {}
         self._sizes: dict[str, int] = {}
         self._behaviours: dict[str, tuple[str, CheckType, str]] = {}
+        self._first_runs = FirstRuns(local, self._clock)
 
     def validate(self, definition: CheckType, configured: bool) -> None:
         """@raise TxconsulError: this kind of check is not allowed or not possible here."""
@@ -161,6 +163,22 @@ class RunningChecks:
         )
         self._running[id] = running
         running.start()
+        self._add_first_run(id)
+
+    def run_soon(self) -> None:
+        """Get the first results of all checks soon, at the start of the agent."""
+        ids = [
+            id
+            for id, running in self._running.items()
+            if not isinstance(running, TTLCheck) and not self._local.checks[id].has_result
+        ]
+        self._first_runs.start(ids)
+        for id in ids:
+            self._add_first_run(id)
+
+    def _add_first_run(self, id: str) -> None:
+        if id in self._local.initial_statuses and isinstance(runner := self._running[id], CheckRunner):
+            self._first_runs.add(id, runner, runs_programs(self._behaviours[id][1], self._environment))
 
     def _log_change(self, id: str, status: str) -> None:
         before = self._local.check(id)
@@ -236,6 +254,7 @@ class RunningChecks:
 
     def stop_all(self) -> None:
         """Stop all checks."""
+        self._first_runs.stop()
         for id in list(self._running):
             self.stop(id)
 
