@@ -25,10 +25,12 @@ from txconsul.agent.remote_exec import (
     RemoteExec,
 )
 from txconsul.children import CannotStartProgram
+from txconsul.errors import LeadershipLost, PermissionDenied, RemoteError, RetryElsewhere
 from txconsul.records.catalog.nodes import RegisterRequest
 from txconsul.records.event import UserEvent
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.kv.sessions import Session, SessionRequest
+from txconsul.records.remote_exec import OUTAGE_SECONDS, OVERDUE_SECONDS
 
 SECOND = 1_000_000_000
 
@@ -143,6 +145,48 @@ class CommandTests(SynchronousTestCase):
         self.assertEqual(self.served.clock.getDelayedCalls(), [])
         program.ended.callback(0)
         self.assertIsNone(self.value("exit"))
+
+    def fail_writes(self, error: Exception, seconds: float) -> FakeProgram:
+        """Start a program, whose output cannot be stored for some time."""
+        self.ask({"Command": "x", "Wait": 2 * SECOND})
+        self.served.consensus.refused = error
+        self.programs[-1].pieces.add(b"output")
+        self.served.clock.pump([1] * int(seconds))
+        self.served.consensus.refused = None
+        return self.programs[-1]
+
+    def test_election(self) -> None:
+        """The program continues, and its output and exit code are stored afterwards."""
+        for code, error in enumerate((LeadershipLost(), RemoteError("No cluster leader"), RetryElsewhere())):
+            program = self.fail_writes(error, 20)
+            program.ended.callback(code)
+            self.served.clock.pump([1] * 3)
+            self.assertFalse(program.terminated)
+            self.assertEqual((self.value("out/00000"), self.value("exit")), (b"output", b"%d" % code))
+
+    def test_outputIsGivenUp(self) -> None:
+        """After a refusal or a long outage, the program continues, and is not paused for its output."""
+        for error, seconds in ((PermissionDenied(), 1), (RemoteError("No cluster leader"), OUTAGE_SECONDS + 10)):
+            program = self.fail_writes(error, seconds)
+            program.pieces.add(b"x" * 2 * BUFFER_BYTES_MAX)
+            self.assertEqual((program.terminated, program.held), (False, False))
+
+    def test_sessionEndsDuringOutage(self) -> None:
+        """The program continues if the agent's own silence may be why the session was ended."""
+        for seconds, is_ended in ((2, True), (OVERDUE_SECONDS + 2, False)):
+            program = self.fail_writes(LeadershipLost(), seconds)
+            self.served.consensus.refused = RemoteError('rpc error making call: invalid session "s"')
+            self.served.clock.advance(1)
+            self.served.consensus.refused = None
+            self.assertEqual(program.terminated, is_ended)
+
+    def test_steadyOutput(self) -> None:
+        """A little output without pauses is stored in time. Otherwise the agent would seem silent."""
+        self.ask({"Command": "x", "Wait": 2 * SECOND})
+        for _ in range(2):
+            self.programs[0].pieces.add(b".")
+            self.served.clock.advance(FLUSH_SECONDS / 2)
+        self.assertEqual(self.value("out/00000"), b"..")
 
     def test_tooMany(self) -> None:
         """The number of running programs is limited. After the stop, no program is followed."""

@@ -83,7 +83,7 @@ class LockTests(ProcessTestCase):
         process.wait_for("BEGIN")
         session = self.ask("GET", "/v1/kv/jobs/.lock").json()[0]["Session"]
         self.ask("PUT", f"/v1/session/destroy/{session}")
-        self.assertEqual(process.wait(), 0, process.output)
+        self.assertEqual(process.wait(), 1, process.output)
         self.assertIn("Lock lost, killing child", process.lines)
         self.assertIn("TOLD", process.lines)
         self.gone()
@@ -102,11 +102,11 @@ class LockTests(ProcessTestCase):
             self.assertIn("was not renewed in time", process.output)
 
     def test_signals(self) -> None:
-        """A signal ends the program, and the lock is released."""
-        process = self.lock("jobs", f"trap 'echo TOLD; exit' TERM; echo BEGIN; {FOR_EVER}")
+        """A signal ends the program, and the lock is released. For C{-child-exit-code}, that is no success."""
+        process = self.lock("-child-exit-code", "jobs", f"trap 'echo TOLD; exit' TERM; echo BEGIN; {FOR_EVER}")
         process.wait_for("BEGIN")
         process.signal(signal.SIGTERM)
-        self.assertEqual(process.wait(), 0, process.output)
+        self.assertEqual(process.wait(), 2, process.output)
         self.assertIn("TOLD", process.lines)
         self.gone()
 

@@ -3,7 +3,7 @@ Runs the commands of C{consul exec}, if C{disable_remote_exec} is false.
 
 A user event names a session and a key prefix. The command is stored below that prefix. Each agent that runs it writes
 there an acknowledgement, the output in chunks, and in the end the exit code. The session locks all these keys: when it
-ends, writes fail, and the agent ends the command.
+ends, writes fail, and the agent ends the command. No other failure ends it.
 
 Source: Consul's documentation of C{consul exec}.
 """
@@ -13,12 +13,15 @@ from __future__ import annotations
 import os
 import posixpath
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
+from typing import TypeVar
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
 from twisted.logger import Logger
 
 from txconsul.agent.checks.output_limits import OutputTail
@@ -28,14 +31,24 @@ from txconsul.children import CannotStartProgram
 from txconsul.codec import json
 from txconsul.door.method_registry import call_method
 from txconsul.endpoints.kv import keys
-from txconsul.errors import TxconsulError, Unavailable
+from txconsul.errors import PermissionDenied, TxconsulError, drop_frames
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.event import UserEvent
 from txconsul.records.kv.keys import DirEntry, KeyRequest, KVSRequest
 from txconsul.records.query import Context, QueryOptions
-from txconsul.records.remote_exec import ACK, EXIT, JOB, OUTPUT, CommandEvent, CommandSpec
+from txconsul.records.remote_exec import (
+    ACK,
+    EXIT,
+    JOB,
+    OUTAGE_SECONDS,
+    OUTPUT,
+    OVERDUE_SECONDS,
+    RETRY_SECONDS,
+    CommandEvent,
+    CommandSpec,
+)
 
 #: The exit code that is written when a command did not start, or its output could not be stored.
 FAILED = 255
@@ -43,12 +56,14 @@ FAILED = 255
 COMMANDS_MAX = 64
 #: The size of a chunk, which is the value of one key. Consul's.
 PIECE_BYTES_MAX = 4096
-#: Seconds without output after which a smaller chunk is stored.
+#: Seconds after which a smaller chunk is stored.
 FLUSH_SECONDS = 0.5
 #: Output that waits to be stored. A command that writes more is paused: Consul's 16 chunks.
 BUFFER_BYTES_MAX = 16 * PIECE_BYTES_MAX
 _SCRIPT_MODE = 0o750
 _CONTEXT = Context(source="remote exec")
+
+T = TypeVar("T")
 
 
 class _SessionEnded(Exception):
@@ -120,7 +135,7 @@ class RemoteExec(Service):
                 key=_key(job.prefix, job.session, JOB),
                 options=QueryOptions(allow_stale=stale),
             )
-            response = await call_method(self._door.call, keys.get, request, _CONTEXT)
+            response = await self._retry(partial(call_method, self._door.call, keys.get, request, _CONTEXT))
             if response.value is not None:
                 return json.decode(CommandSpec, response.value.value or b"")
         self._log.debug("remote exec aborted, job spec missing")
@@ -150,11 +165,13 @@ class RemoteExec(Service):
         number = 0
         try:
             while (piece := await pieces.next(max(spec.wait / SECOND, FLUSH_SECONDS))) is not None:
+                due_at = self._clock.seconds()
                 await self._write(job, f"{OUTPUT}/{number:05x}", piece)
                 number += 1
         except (TxconsulError, _SessionEnded) as error:
             self._log.error("failed to write output for remote exec job: error={error}", error=error)
-            if not isinstance(error, Unavailable):  # the session has ended, and with it consul exec
+            # Later, consul exec may have ended its session only because this agent was silent.
+            if isinstance(error, _SessionEnded) and self._clock.seconds() - due_at < OVERDUE_SECONDS:
                 program.end()
             return FAILED
         finally:
@@ -166,8 +183,26 @@ class RemoteExec(Service):
         """Write one key of this node's result. @raise _SessionEnded: the session cannot lock it."""
         entry = DirEntry(key=_key(job.prefix, job.session, self._node, name), value=value, session=job.session)
         request = KVSRequest(datacenter=self._datacenter, op="lock", dir_ent=entry)
-        if await call_method(self._door.call, keys.apply, request, _CONTEXT) is not True:
+        if await self._retry(lambda: call_method(self._door.call, keys.apply, request, _CONTEXT)) is not True:
             raise _SessionEnded("write failed")
+
+    async def _retry(self, request: Callable[[], Awaitable[T]]) -> T:
+        """
+        Repeat a request for up to L{OUTAGE_SECONDS}, unless the token or the session is refused.
+
+        @raise _SessionEnded: the servers do not have the session.
+        """
+        deadline = self._clock.seconds() + OUTAGE_SECONDS
+        while True:
+            try:
+                return await request()
+            except TxconsulError as error:  # an error of another agent has only its text
+                drop_frames(error)
+                if "invalid session" in str(error):
+                    raise _SessionEnded(str(error)) from None
+                if PermissionDenied.text in str(error) or self._clock.seconds() >= deadline:
+                    raise
+            await deferLater(self._clock, RETRY_SECONDS)
 
 
 def _key(*parts: str) -> bytes:
@@ -234,8 +269,11 @@ class Pieces(OutputTail):
         @param quiet: seconds without output after which the chunk is empty.
         @return: None after the last chunk.
         """
-        while len(self._buffer) < PIECE_BYTES_MAX and not self._ended:
-            if not await self._wait_for_output(FLUSH_SECONDS if self._buffer else quiet):
+        if not self._buffer and not self._ended:
+            await self._wait_for_output(quiet)
+        flush_at = self._clock.seconds() + FLUSH_SECONDS
+        while 0 < len(self._buffer) < PIECE_BYTES_MAX and not self._ended:
+            if not await self._wait_for_output(max(0.0, flush_at - self._clock.seconds())):
                 break
         if self._ended and not self._buffer:
             return None

@@ -35,9 +35,9 @@ def strip_slash(key: str) -> str:
     return key.removeprefix("/")
 
 
-def fetch(client: APIClient, key: str) -> KeyAndValue | None:
+def fetch(client: APIClient, key: str, *, consistent: bool = False) -> KeyAndValue | None:
     """One key, or None where there is none."""
-    entries = list(_decode_entries(_read(client, key, {})))
+    entries = list(_decode_entries(_read(client, key, {"consistent": ""} if consistent else {})))
     return entries[0] if entries else None
 
 

@@ -17,6 +17,8 @@ from txconsul.client.runtime.tasks import Scope
 from txconsul.client.semaphores import Semaphore
 from txconsul.client.sessions import FORBIDDEN, RenewedSession
 
+EXPIRED = "the session has ended, or was not renewed in time"
+
 #: How Consul's messages start, by request; see L{CommandConnection}.
 _MUTEX_ERRORS = {
     "PUT session": "failed to create session",
@@ -47,8 +49,10 @@ class CommandLock(Lock[Blocking]):
     A lock that is used once. Call L{release} after L{acquire}, however that has ended.
 
     @ivar lost: set when the lock is lost. L{is_held} stays true as long as the session is renewed.
+    @ivar loss_cause: why it is lost.
     """
 
+    loss_cause = ""
     _connection: CommandConnection
     _only_use: Use | None = None
     _release_error: ClientError | None = None
@@ -107,11 +111,12 @@ class CommandLock(Lock[Blocking]):
 
     async def _watch(self, session: RenewedSession) -> None:
         """Keep the session after a loss, since others must wait until the program has ended."""
-        await self._wait_for_loss(session)
+        self.loss_cause = await self._wait_for_loss(session)
         self.lost.set()
 
     def _on_loss(self, cause: str) -> None:
         if self.fencing_token:
+            self.loss_cause = self.loss_cause or EXPIRED
             self.lost.set()
 
     async def _release(self, session: RenewedSession) -> None:

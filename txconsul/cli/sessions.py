@@ -96,6 +96,18 @@ def cleanup_seconds(session: RenewedSession) -> float:
     return max(session.seconds_left, CLEANUP_SECONDS_MIN)
 
 
+class _LastingSession(RenewedSession):
+    """A session that is renewed until a server says that it has ended. A new leader starts each TTL again."""
+
+    @property
+    def seconds_left(self) -> float:
+        """Never 0, which would end the renewals."""
+        return max(super().seconds_left, CLEANUP_SECONDS_MIN)
+
+    def _expire(self) -> None:
+        pass
+
+
 class ExecSession(Part[Blocking]):
     """The session of C{exec}, which is renewed from L{open} until L{end}."""
 
@@ -103,7 +115,7 @@ class ExecSession(Part[Blocking]):
 
     def __init__(self, call: Call) -> None:
         super().__init__(CommandConnection(call, {}))
-        self._session = RenewedSession(self._connection, TTL_SECONDS, lambda cause: None)
+        self._session = _LastingSession(self._connection, TTL_SECONDS, lambda cause: None)
 
     @operation
     async def open(self, fields: Mapping[str, object]) -> str:

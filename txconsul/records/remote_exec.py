@@ -19,6 +19,11 @@ JOB = "job"
 #: Keys below C{PREFIX/SESSION/NODE/}: the acknowledgement, numbered pieces of output, and the exit code.
 ACK, OUTPUT, EXIT = "ack", "out", "exit"
 
+#: How long the command and the agents repeat a request that fails, as in an election, and the pause before each try.
+OUTAGE_SECONDS, RETRY_SECONDS = 30.0, 1.0
+#: How long the command waits for an agent's overdue output. Then it ends its session.
+OVERDUE_SECONDS = 15.0
+
 
 class CommandEvent(Record, frozen=True):
     """

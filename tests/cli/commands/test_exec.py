@@ -3,67 +3,11 @@
 from __future__ import annotations
 
 import json
-from base64 import b64encode
-from typing import Any
-from urllib.parse import parse_qs, urlsplit
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.cli.exec_agent import ExecAgent, use_clock
 from tests.cli.invoking import Outcome, invoke
-from txconsul.cli.api_client import APIClient, APIRequest, APIResponse
-from txconsul.net.http.agent_settings import ClientSettings
-
-DIRECTORY = "_rexec/s-1/"
-
-
-class ExecAgent:
-    """
-    An agent whose pool runs commands: what they write is given beforehand, in steps.
-
-    @ivar steps: the keys that appear between two questions.
-    """
-
-    def __init__(self, *steps: dict[str, bytes]) -> None:
-        self.steps = [*steps]
-        self.keys: dict[str, bytes] = {}
-        self.asked: list[tuple[str, str]] = []
-        self.bodies: dict[str, Any] = {}
-        self.acquired = True
-        self.servers: list[Any] = [{"Node": {"Node": "far"}}]
-
-    def connect(self, settings: ClientSettings) -> APIClient:
-        """See C{FakeAgent}."""
-        return APIClient(settings, self._exchange)
-
-    def _exchange(self, request: APIRequest) -> APIResponse:
-        from tests.cli.invoking import answer
-
-        url = urlsplit(request.target)
-        path, query = url.path.removeprefix("/v1"), parse_qs(url.query, keep_blank_values=True)
-        body = request.body or b""
-        self.asked.append((request.method, path))
-        assert isinstance(body, bytes)
-        self.bodies[path] = (query, body)
-        if path.startswith("/kv/"):
-            return self._kv(request.method, path.removeprefix("/kv/"), query)
-        said: Any = {
-            "/agent/self": {"Config": {"NodeName": "n1", "Datacenter": "dc1"}},
-            "/session/create": {"ID": "s-1"},
-            "/event/fire/_rexec": {"ID": "e-1"},
-            "/health/service/consul": self.servers,
-        }.get(path, True)
-        return answer(json.dumps(said))
-
-    def _kv(self, method: str, key: str, query: dict[str, list[str]]) -> APIResponse:
-        from tests.cli.invoking import answer
-
-        if method != "GET":
-            return answer("true" if self.acquired else "false")
-        if "keys" in query:
-            if self.steps:
-                self.keys |= {DIRECTORY + name: value for name, value in self.steps.pop(0).items()}
-            return answer(json.dumps(sorted(self.keys)), X_Consul_Index="7")
-        return answer(json.dumps([{"Key": key, "Value": b64encode(self.keys[key]).decode()}]))
 
 
 def run(agent: ExecAgent, *words: str, stdin: bytes = b"") -> Outcome:
@@ -73,6 +17,24 @@ def run(agent: ExecAgent, *words: str, stdin: bytes = b"") -> Outcome:
 
 class ExecTests(SynchronousTestCase):
     """Against an agent whose pool runs commands."""
+
+    def setUp(self) -> None:
+        self.clock = use_clock(self)
+
+    def test_heldRequest(self) -> None:
+        """The time for which an election holds a request is no silence, before and after the acknowledgement."""
+        ack, end = {"n1/ack": b""}, {"n1/exit": b"0"}
+        for steps in ((25, 2, ack, end), (ack, 25, 2, 2, end)):
+            found = run(ExecAgent(*steps), "-wait=2s", "job")
+            self.assertEqual((found.status, found.err), (0, ""))
+
+    def test_silence(self) -> None:
+        """The command ends after -wait if all agents have finished. It waits longer for a silent one, and names it."""
+        run(ExecAgent({"n1/ack": b"", "n1/exit": b"0"}), "-wait=2s", "job")
+        self.assertEqual(self.clock.seconds(), 2)
+        found = run(ExecAgent({"n1/ack": b""}), "-wait=2s", "job")
+        self.assertEqual((found.status, self.clock.seconds() - 2), (2, 19))
+        self.assertEqual(found.err, "Error: n1 has stopped reporting. The command may still run there.\n")
 
     def test_exitAfterOutput(self) -> None:
         """The exit code follows the output, also if one response lists both, where its key is the first."""

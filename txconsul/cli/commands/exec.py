@@ -4,23 +4,38 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from functools import partial
+from typing import TypeVar
 
 from txconsul.cli import kv_requests
-from txconsul.cli.api_client import APIClient, ApiError
+from txconsul.cli.api_client import APIClient, ApiError, StatusError
 from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.command_table import SHOW_HELP
 from txconsul.cli.commands.event import FILTER_FLAGS, agent_filters
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.interrupts import Interrupted, interruptible
-from txconsul.cli.sessions import ExecSession
+from txconsul.cli.sessions import TTL_SECONDS, ExecSession
 from txconsul.client.errors import ClientError
 from txconsul.codec import json as go_json
 from txconsul.codec.apipath import api_path, key_path
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.language.go.flags import BOOL, DURATION, STRING, Flag
-from txconsul.records.remote_exec import ACK, COMMAND_EVENT, EXIT, JOB, OUTPUT, CommandSpec
+from txconsul.records.remote_exec import (
+    ACK,
+    COMMAND_EVENT,
+    EXIT,
+    JOB,
+    OUTAGE_SECONDS,
+    OUTPUT,
+    OVERDUE_SECONDS,
+    RETRY_SECONDS,
+    CommandSpec,
+)
 
 _BAD_EXIT = 2
+_SESSION_ENDED = "Failed to read results: the session has ended, or its keys were deleted or may not be read"
+
+T = TypeVar("T")
 
 
 @command(
@@ -30,7 +45,8 @@ _BAD_EXIT = 2
     Flag(
         "wait",
         DURATION,
-        "End after so long without new output; twice as long while the command still runs somewhere.",
+        "End after so long without new output. While the command still runs somewhere: twice as long, "
+        f"plus {OVERDUE_SECONDS:g} seconds.",
         default=2 * SECOND,
     ),
     Flag(
@@ -56,6 +72,9 @@ def run(call: Call) -> int | None:
       Agents take part only if their configuration has disable_remote_exec = false.
       The exit status is 2 if the command failed somewhere, or did not end in time.
       With -node, -service or -tag, it is also 2 if no agent has answered.
+
+      The command continues during an election. The agents end it when you interrupt
+      txconsul exec, or when its session ends. The exit status is then 1.
     """
     spec = _command_spec(call)
     if spec is None:
@@ -73,7 +92,7 @@ def run(call: Call) -> int | None:
             call.print_verbose(f"Created remote execution session: {id}")
             return _run_job(call, client, id, spec, filters)
         except Interrupted:
-            return 1
+            raise Failed("Interrupted by a signal") from None
         finally:
             interruptions.ignore()
             session.end(call.flags["prefix"])
@@ -142,7 +161,7 @@ def _run_job(call: Call, client: APIClient, session: str, spec: CommandSpec, fil
     call.print_verbose(f"Fired remote execution event: {event.get('ID', '')}")
     results = OutputPrinter(call, client, f"{prefix}/{session}/")
     started_at = time.monotonic()
-    results.follow(call.flags["wait"] / SECOND, time.monotonic)
+    results.follow(call.flags["wait"] / SECOND)
     call.print(f"{results.exited} / {results.acknowledged} node(s) completed / acknowledged")
     call.print_verbose(f"Completed in {time.monotonic() - started_at:.2f} seconds")
     if not (results.acknowledged or results.exited):
@@ -152,11 +171,15 @@ def _run_job(call: Call, client: APIClient, session: str, spec: CommandSpec, fil
             f" {hint}, and that the agents have disable_remote_exec = false."
         )
         return _BAD_EXIT if filters else 0  # scripts rely on Consul's status
-    return _BAD_EXIT if results.failed or results.exited < results.acknowledged else 0
+    for node in sorted(results.running):
+        call.print_error(f"Error: {node} has stopped reporting. The command may still run there.")
+    return _BAD_EXIT if results.failed or results.running else 0
 
 
-#: Each request for new keys waits at most so long, so that the command ends on time.
-_WAIT_SECONDS_MAX = 5.0
+#: Each request for new keys waits at most so long, so that a delay by an election is noticed.
+_WAIT_SECONDS_MAX = 2.0
+#: How much longer to wait after a delay, since agents may still be repeating their acknowledgements.
+_RECOVERY_SECONDS = 5.0
 
 
 class OutputPrinter:
@@ -166,29 +189,34 @@ class OutputPrinter:
     @ivar acknowledged: how many agents have started the command.
     @ivar exited: on how many it has ended.
     @ivar failed: on how many it has ended with another status than 0.
+    @ivar running: the nodes that have started it, and have not reported its end.
     """
 
     def __init__(self, call: Call, client: APIClient, directory: str) -> None:
         """@param directory: the prefix of the keys, with a slash at its end."""
         self.acknowledged = self.exited = self.failed = 0
+        self.running: set[str] = set()
         self._call = call
         self._client = client
         self._directory = directory
         self._seen: set[str] = set()
         self._index = 0
 
-    def follow(self, quiet: float, now: Callable[[], float]) -> None:
+    def follow(self, quiet: float) -> None:
         """
-        Show output until there is none for some time.
+        Show output until there is none for some time. Time in which the servers do not respond is not counted.
 
-        @param quiet: seconds; they are doubled while the command still runs somewhere.
-        @param now: monotonic.
-        @raise Failed: a request fails.
+        @param quiet: the seconds of C{-wait}.
+        @raise Failed: the session has ended, a request is refused, or requests fail for too long.
         """
-        last = now()
-        while (left := last + quiet * (2 if self.acknowledged > self.exited else 1) - now()) > 0:
-            if self._poll(min(left, _WAIT_SECONDS_MAX)):
-                last = now()
+        silence = recovery = 0.0
+        while (left := quiet + (quiet + OVERDUE_SECONDS if self.running else recovery) - silence) > 0:
+            seconds, started_at = min(left, _WAIT_SECONDS_MAX), time.monotonic()
+            has_news = self._poll(seconds)
+            elapsed = time.monotonic() - started_at
+            silence = 0.0 if has_news else silence + min(elapsed, max(seconds, 0.001))
+            if elapsed >= seconds + RETRY_SECONDS:
+                recovery = _RECOVERY_SECONDS
 
     def _poll(self, seconds: float) -> bool:
         """
@@ -196,17 +224,22 @@ class OutputPrinter:
 
         @return: whether there were some.
         """
-        wait = format_duration(max(1, int(seconds * 1000)) * SECOND // 1000)
-        params = {"keys": "", "wait": wait, **({"index": str(self._index)} if self._index else {})}
-        path, error_prefix = key_path(self._directory), "Failed to read results"
-        response = self._client.call("GET", path, params, allowed=(200, 404), error_prefix=error_prefix)
-        keys = response.json() if response.status == 200 else response.read() and []
-        self._index = response.index
-        new = [key for key in keys or () if isinstance(key, str) and key not in self._seen]
+        keys = _retry(partial(self._list_keys, seconds), "Failed to read results")
+        if self._directory + JOB not in keys:
+            raise Failed(_SESSION_ENDED)
+        new = [key for key in keys if key not in self._seen]
         self._seen.update(new)
         for key in sorted(new, key=lambda key: key.endswith(f"/{EXIT}")):  # by its name, it precedes the output
             self._show_key(key)
         return any(key != self._directory + JOB for key in new)
+
+    def _list_keys(self, seconds: float) -> list[str]:
+        wait = format_duration(max(1, int(seconds * 1000)) * SECOND // 1000)
+        params = {"keys": "", "consistent": "", "wait": wait, **({"index": str(self._index)} if self._index else {})}
+        response = self._client.call("GET", key_path(self._directory), params, allowed=(200, 404))
+        keys = response.json() if response.status == 200 else response.read() and []
+        self._index = response.index
+        return [key for key in keys or () if isinstance(key, str)]
 
     def _show_key(self, key: str) -> None:
         name = key.removeprefix(self._directory)
@@ -215,6 +248,7 @@ class OutputPrinter:
             return
         if kind == ACK and node:
             self.acknowledged += 1
+            self.running.add(node)
             self._call.print_verbose(_prefix_lines("==>", node, b"acknowledged"))
         elif kind == EXIT and node:
             self._show_exit(node, key)
@@ -225,14 +259,13 @@ class OutputPrinter:
 
     def _show_exit(self, node: str, key: str) -> None:
         value = self._read_value(key)
-        if value is None:
-            return
         try:
             code = int(value)
         except ValueError:
             self._call.print_error(f"Failed to parse exit code '{value.decode('utf-8', 'replace')}'")
             return
         self.exited += 1
+        self.running.discard(node)
         self.failed += code != 0
         self._call.print(_prefix_lines("==>", node, f"finished with exit code {code}".encode()))
 
@@ -240,18 +273,34 @@ class OutputPrinter:
         value = self._read_value(key)
         if value:
             self._call.print(_prefix_lines("   ", node, value))
-        elif value is not None:
+        else:
             self._call.print_verbose(_prefix_lines("==>", node, b"heartbeat received"))
 
-    def _read_value(self, key: str) -> bytes | None:
-        try:
-            entry = kv_requests.fetch(self._client, key)
-        except ApiError as error:
-            self._call.print_error(f"Failed to read key '{key}': {error}")
-            return None
+    def _read_value(self, key: str) -> bytes:
+        fetch = partial(kv_requests.fetch, self._client, key, consistent=True)
+        entry = _retry(fetch, f"Failed to read key '{key}'")
         if entry is None:
-            self._call.print_error(f"Failed to read key '{key}': it is gone")
-        return None if entry is None else entry.value
+            raise Failed(_SESSION_ENDED)
+        return entry.value
+
+
+def _retry(read: Callable[[], T], error_prefix: str) -> T:
+    """
+    Repeat a read during an outage of the servers. If the agent is away, repeat it only for the session's TTL.
+
+    @raise Failed: it is refused, or fails for too long.
+    """
+    failed_at = None
+    while True:
+        try:
+            return read()
+        except ApiError as error:
+            failed_at = time.monotonic() if failed_at is None else failed_at
+            seconds = OUTAGE_SECONDS if isinstance(error, StatusError) else TTL_SECONDS
+            is_refused = error.status < 500 and error.status != 429
+            if is_refused or time.monotonic() - failed_at >= seconds:
+                raise Failed(f"{error_prefix}: {error}") from None
+        time.sleep(RETRY_SECONDS)
 
 
 def _prefix_lines(arrow: str, node: str, text: bytes) -> bytes:

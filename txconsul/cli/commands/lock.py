@@ -12,19 +12,19 @@ from txconsul.cli.command_call import Call, Failed, command, failing
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_WRITE_FLAGS
 from txconsul.cli.interrupts import Interrupted, Interruptions, interruptible
 from txconsul.cli.kv_requests import strip_slash
-from txconsul.cli.locks import CommandLock, command_lock
+from txconsul.cli.locks import EXPIRED, CommandLock, command_lock
 from txconsul.client.errors import ClientError
 from txconsul.language.duration import SECOND
 from txconsul.language.go.flags import BOOL, DURATION, INT, STRING, Flag
 
 #: The exit status for a program that failed, with -child-exit-code.
 _PROGRAM_FAILED = 2
-_EXPIRED = "the session has ended, or was not renewed in time"
+_LOCK_LOST = 1
 _NOT_ACQUIRED = "Shutdown triggered or timeout during lock acquisition"
 
 
 @command(
-    Flag("child-exit-code", BOOL, "End with status 2 if the program failed, instead of 0."),
+    Flag("child-exit-code", BOOL, "End with status 2 if the program failed or was interrupted, instead of 0."),
     Flag("monitor-retry", INT, "How many requests in a row may fail before the lock counts as lost.", default=3),
     Flag("n", INT, "Number of holders at the same time.", default=1),
     Flag("name", STRING, "Name of the lock's session. By default it contains the program and the prefix."),
@@ -52,7 +52,7 @@ def run(call: Call) -> int:
       The program and its child processes get a signal to end if the lock is lost,
       for example because the agent has not responded for 15 seconds, and if this
       command gets such a signal. After 5 seconds they are killed. The lock is
-      released after that.
+      released after that. If the lock was lost, the exit status is 1.
     """
     flags = call.flags
     if flags["n"] <= 0:
@@ -76,7 +76,7 @@ def run(call: Call) -> int:
             status = _run_locked(call, lock, name, words, interruptions)
         except Interrupted:  # before the program ran; _run_program handles a later signal
             raise Failed(_NOT_ACQUIRED) from None
-    return status if flags["child-exit-code"] else 0
+    return status if flags["child-exit-code"] or status == _LOCK_LOST else 0
 
 
 def _run_locked(call: Call, lock: CommandLock, name: str, words: list[str], interruptions: Interruptions) -> int:
@@ -87,7 +87,7 @@ def _run_locked(call: Call, lock: CommandLock, name: str, words: list[str], inte
             if not lock.acquire(name, call.flags["timeout"] / SECOND, call.flags["monitor-retry"]):
                 raise Failed(_NOT_ACQUIRED)
         if not lock.is_held:
-            raise Failed(f"Lock acquisition failed: {_EXPIRED}")
+            raise Failed(f"Lock acquisition failed: {EXPIRED}")
         status = _run_program(call, lock, words, interruptions)
     finally:
         interruptions.ignore()
@@ -134,12 +134,14 @@ def _run_program(call: Call, lock: CommandLock, words: list[str], interruptions:
             call.print_error("Error ending handler: what it started cannot be ended; the lock is held until it ends")
             child.wait_for_all()
     done.set()
-    if lost.is_set() and not lock.is_held:
-        call.print_error(f"Lock lost: {_EXPIRED}")
+    if is_lost := lost.is_set():
+        call.print_error(f"Lock lost: {lock.loss_cause}")
+    elif number:
+        call.print_error("Interrupted by a signal: the program was ended")
     problem = exit_message(child.status)
     if problem:
         call.print_error(f"Error running handler: {problem}")
-    if number:
-        return 0
+    if is_lost or number:
+        return _LOCK_LOST if is_lost else _PROGRAM_FAILED
     call.print_verbose("Child terminated, releasing lock")
     return _PROGRAM_FAILED if problem else 0
