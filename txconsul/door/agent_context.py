@@ -371,7 +371,7 @@ class AgentContext:
     @ivar check_promotion: finds what would be lost if this datacenter became the primary.
     @ivar count_requests: counts the HTTP requests of so many seconds.
     @ivar parse_in_thread: for long texts of users.
-    @ivar leave: leaves the pools, then stops the agent; a Deferred that fires when it has left.
+    @ivar leave: leaves the pools, then stops the agent; a Deferred that fires with why that is incomplete, if it is.
     @ivar reload: reads the configuration again, and applies what changed; a Deferred that fires when it is done.
     """
 
@@ -393,5 +393,5 @@ class AgentContext:
     check_promotion: Callable[[PromotionCheckRequest], Awaitable[PromotionCheck]] | None = None
     count_requests: Callable[[int], Deferred[RequestCounts]] | None = None
     parse_in_thread: Parser = maybeDeferred
-    leave: Callable[[], Deferred[None]] = lambda: succeed(None)
+    leave: Callable[[], Deferred[str]] = lambda: succeed("")
     reload: Callable[[], Deferred[None] | None] = lambda: None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from io import BytesIO
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -10,6 +11,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
 from tests.agent.cluster.datacenters import ClusterTestCase
+from tests.cli.invoking import FakeAgent, invoke
+from txconsul.cli.api_client import APIResponse
 from txconsul.testing import MemoryAgent, MemoryCluster
 
 
@@ -23,6 +26,7 @@ class LeavingTests(ClusterTestCase):
         """Ask it over HTTP, and see it end. @return: the others."""
         answer = leaving.ask("PUT", "/v1/agent/leave")
         self.assertEqual((answer.status, answer.text), (200, ""))
+        self.assertNotIn("x-consul-leave-incomplete", answer.headers)
         self.cluster.advance(1.0)
         self.assertFalse(leaving.is_up)
         return [one for one in self.cluster.servers if one is not leaving]
@@ -56,6 +60,25 @@ class LeavingTests(ClusterTestCase):
         self.assertEqual(self.cluster.result(written, 0.2).text, "true")
         self.cluster.result(stopped)
         self.assertEqual(self.peers(follower), 3)
+
+    def test_oneAfterAnother(self) -> None:
+        """The leave is complete also for the last two servers."""
+        self.leave(self.leader())
+        last = self.leader()
+        self.leave(next(one for one in self.cluster.servers if one.is_up and one is not last))
+        self.leave(last)
+
+    def test_withoutLeader(self) -> None:
+        """The command fails if no leader can remove the server."""
+        leaving, other = self.others()
+        self.leader().kill()
+        other.kill()
+        response = leaving.ask("PUT", "/v1/agent/leave")
+        self.assertIn("x-consul-leave-incomplete", response.headers)
+        agent = FakeAgent({"PUT /v1/agent/leave": APIResponse(response.status, response.headers, BytesIO())})
+        outcome = invoke("leave", agent=agent)
+        self.assertEqual((response.status, outcome.status, outcome.out), (200, 1, b""))
+        self.assertIn("may still count for the quorum", outcome.err)
 
     def test_follower(self) -> None:
         """The leader removes a leaving follower from the group, and keeps the leadership."""

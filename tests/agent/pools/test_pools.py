@@ -359,6 +359,8 @@ class LeavingTests(PoolsTestCase):
         class Group:
             """Records the server's steps for its Raft group."""
 
+            may_still_count = False
+
             async def hand_over(self) -> None:
                 """Record the call."""
                 if first is not None:
@@ -433,7 +435,7 @@ class LeavingTests(PoolsTestCase):
         pools = yield self.open("one")
         clock = Clock()
         leaving, done = self.leaving(pools, clock, fail(ValueError("no")))
-        self.successResultOf(leaving.leave())
+        self.assertIn("after an error", self.successResultOf(leaving.leave()))
         clock.advance(0)
         self.assertEqual(done, ["ended"])
         self.assertEqual(len(self.flushLoggedErrors(ValueError)), 1)

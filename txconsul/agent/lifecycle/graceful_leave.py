@@ -27,6 +27,11 @@ if TYPE_CHECKING:
 #: Seconds that a leave after a signal may take, in addition to C{leave_drain_time}. With Consul's default for that, the
 #: sum is 15.
 LEAVE_SECONDS = 10.0
+_FAILED = "the agent stops after an error, which is in its log"
+_NOT_REMOVED = (
+    "the server stops, but no leader has confirmed its removal, so it may still count for the quorum."
+    " Check 'txconsul operator raft list-peers'"
+)
 
 
 class GracefulLeave:
@@ -60,20 +65,22 @@ class GracefulLeave:
         self._departing = departing
         self._started = started
         self.report: Callable[[], Awaitable[None]] | None = None
-        self._waiting: list[Deferred[None]] | None = None
+        self._waiting: list[Deferred[str]] | None = None
+        self._problem = _FAILED
 
     @property
     def has_started(self) -> bool:
         """Whether the agent is leaving or has left."""
         return self._waiting is not None
 
-    def leave(self) -> Deferred[None]:
+    def leave(self) -> Deferred[str]:
         """
         Leave, and then stop the agent. Further calls wait for the same leave.
 
-        @return: a Deferred that fires when the agent has left. Cancelling it does not stop the leave.
+        @return: a Deferred that fires with why the leave is incomplete, or with an empty string. Cancelling it does
+            not stop the leave.
         """
-        left: Deferred[None] = Deferred()
+        left: Deferred[str] = Deferred()
         if self._waiting is None:
             self._waiting = [left]
             in_background(self._leave(), self._log, "Graceful leave failed").addCallback(self._on_left)
@@ -92,7 +99,7 @@ class GracefulLeave:
         leaves_on = {signal.SIGINT: not config.skip_leave_on_interrupt, signal.SIGTERM: config.leave_on_terminate}
         if not leaves_on.get(signal.Signals(signal_number), False):
             return None
-        left = self.leave()
+        left = self.leave().addCallback(lambda _: None)
         left.addTimeout(LEAVE_SECONDS + config.performance.leave_drain_time, self._clock)
         left.addErrback(self._log_timeout)
         return left
@@ -111,11 +118,12 @@ class GracefulLeave:
             self._log.info("Waiting for requests to end: seconds={seconds}", seconds=drain)
             await deferLater(self._clock, drain)
             await departing.wait_for_removal()
+        self._problem = _NOT_REMOVED if departing is not None and departing.may_still_count else ""
 
     def _on_left(self, _: object) -> None:
         waiting, self._waiting = self._waiting or [], []
         for left in waiting:
-            left.callback(None)
+            left.callback(self._problem)
         # Send the response of the HTTP request that asked for this first.
         self._clock.callLater(0, self._ended)
 

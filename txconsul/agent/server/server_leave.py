@@ -56,6 +56,12 @@ class ServerLeave:
     def _has_other_voters(self) -> bool:
         return sum(server.suffrage == Suffrage.VOTER for server in self._consensus.configuration.servers) > 1
 
+    @property
+    def may_still_count(self) -> bool:
+        """Whether other voters may still count this server for their majority."""
+        servers = self._consensus.configuration.servers
+        return self._has_other_voters() and any(it.id == self._id and it.suffrage == Suffrage.VOTER for it in servers)
+
     async def hand_over(self) -> None:
         """
         A leader transfers leadership; if no other server can take it, it removes itself from the group. This never

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from txconsul.api.actions import API, IGNORED, PARTITION, RouteCall
 from txconsul.api.request_target import RequestTarget
+from txconsul.api.responses import JSON, bytes_response
 from txconsul.api.route_definition import Route, calls, datacenter, decode_path, reads, render_nothing
 from txconsul.endpoints.agent import control
 from txconsul.endpoints.operator.members import pool_members
 from txconsul.http.request import Request
+from txconsul.http.response import HTTPResponse
 from txconsul.records.catalog.requests import DCSpecificRequest, MembersRequest
 from txconsul.records.member import ForceLeaveRequest, JoinRequest
 
@@ -30,6 +32,12 @@ def _members_request(api: API, target: RequestTarget, rest: bytes) -> MembersReq
     return MembersRequest(datacenter=datacenter(api, target), wan=target.has("wan"))
 
 
+def _render_leave(api: API, call: RouteCall, problem: str) -> HTTPResponse:
+    """Say in a header why the leave is incomplete. The status is 200 as in Consul, since the agent stops anyway."""
+    head = f"X-Consul-Leave-Incomplete: {problem}\r\n".encode() if problem else b""
+    return bytes_response(api.settings, b"", head + JSON)
+
+
 ROUTES = [
     Route(
         b"/v1/txconsul/members",
@@ -38,7 +46,7 @@ ROUTES = [
     Route(b"/v1/agent/join/", {"PUT": calls(control.join, _join_request, render_nothing, tenancy=PARTITION)}),
     Route(
         b"/v1/agent/leave",
-        {"PUT": calls(control.leave, lambda *_: DCSpecificRequest(), render_nothing, tenancy=IGNORED)},
+        {"PUT": calls(control.leave, lambda *_: DCSpecificRequest(), _render_leave, tenancy=IGNORED)},
     ),
     Route(
         b"/v1/agent/force-leave/",

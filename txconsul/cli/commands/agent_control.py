@@ -154,7 +154,8 @@ def leave(call: Call) -> int | None:
 
       Makes the agent leave the cluster and stop. The other members do not count
       it as failed: a client's node and services are removed from the catalog, and
-      a server is removed from the Raft configuration.
+      a server is removed from the Raft configuration. If no leader confirms that,
+      the server still stops, and the exit status is 1.
     """
     if call.rest:
         from txconsul.cli.help import command_help
@@ -162,6 +163,8 @@ def leave(call: Call) -> int | None:
         call.print_error(f"Error found unexpected args: [{' '.join(call.rest)}]")
         call.print(command_help(call.command.help, call.command.flags, ()))
         return 1
-    call.client().call("PUT", "/v1/agent/leave", error_prefix="Error leaving")
+    response = call.client().call("PUT", "/v1/agent/leave", error_prefix="Error leaving")
+    if problem := response.headers.get("x-consul-leave-incomplete"):
+        raise Failed(f"Error leaving: {problem}")
     call.print("Graceful leave complete")
     return None

@@ -148,8 +148,8 @@ async def force_leave(server: DoorContext, request: ForceLeaveRequest, authorize
 
 
 @server("Agent.Leave", DCSpecificRequest, Rule.AGENT)
-def leave(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Deferred[None]:
-    """Leave all pools, then stop the agent; returns when it has left."""
+def leave(server: DoorContext, request: DCSpecificRequest, authorizer: Authorizer) -> Deferred[str]:
+    """Leave all pools, then stop the agent. Returns why the leave is incomplete, or an empty string."""
     authorizer.require("write", "agent", server.own_name)
     return server.agent.leave()
 
