@@ -10,6 +10,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests import slow
 from tests.cli.exec_agent import ExecAgent, use_clock
 from tests.cli.invoking import answer, invoke
 from tests.waiting import DEADLINE_SECONDS
@@ -124,6 +125,7 @@ class InterruptionTests(SynchronousTestCase):
         keys = json.dumps([{"key": f"k{number}"} for number in range(70)]).encode()
         return invoke(*words, agent=InterruptingAgent(row, interrupt, times), stdin=keys)
 
+    @slow
     def test_lasting(self):
         """An interruption that lasts gives the status 1, and a line with its cause."""
         wrong = []

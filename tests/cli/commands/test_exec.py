@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import json
+import threading
+from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.cli.exec_agent import ExecAgent, use_clock
-from tests.cli.invoking import Outcome, invoke
+from tests.cli.invoking import FakeAgent, Outcome, answer, invoke
+from tests.waiting import DEADLINE_SECONDS
+from txconsul.cli import sessions
+from txconsul.net.http.agent_settings import ClientSettings
 
 
 def run(agent: ExecAgent, *words: str, stdin: bytes = b"") -> Outcome:
@@ -27,6 +32,22 @@ class ExecTests(SynchronousTestCase):
         for steps in ((25, 2, ack, end), (ack, 25, 2, 2, end)):
             found = run(ExecAgent(*steps), "-wait=2s", "job")
             self.assertEqual((found.status, found.err), (0, ""))
+
+    def test_renewalsOutlastTTL(self) -> None:
+        """The session is still renewed after an outage that is longer than its TTL."""
+        self.patch(sessions, "TTL_SECONDS", 0.015)
+        statuses, renewed = [500] * 20 + [200] * 2, threading.Event()
+
+        def renew(request):
+            if not statuses:
+                renewed.set()
+            return answer('[{"ID": "s"}]', statuses.pop(0) if statuses else 200)
+
+        agent = FakeAgent({"PUT /v1/session/create": answer('{"ID": "s"}'), "PUT /v1/session/renew/s": renew})
+        session = sessions.ExecSession(SimpleNamespace(client=lambda: agent.connect(ClientSettings())))
+        session.open({})
+        self.addCleanup(session.end, "p")
+        self.assertTrue(renewed.wait(DEADLINE_SECONDS))
 
     def test_silence(self) -> None:
         """The command ends after -wait if all agents have finished. It waits longer for a silent one, and names it."""
