@@ -34,7 +34,7 @@ CONFIGURATION = {
     },
     "retry_interval": "1s",
     "autopilot": {"server_stabilization_time": "1s"},
-    "performance": {**PATIENT["performance"], "raft_multiplier": 2, "leave_drain_time": "1ms"},
+    "performance": {**PATIENT["performance"], "raft_multiplier": 2, "leave_drain_time": "5s"},
     **PATIENT_GOSSIP,
     "ports": {"dns": -1, "grpc_tls": -1},
     "disable_update_check": True,
