@@ -525,8 +525,8 @@ OPERATIONS = {
         ),
         Usage("GET acl/tokens", "Lists the tokens.", "policy role authmethod servicename"),
         Usage("PUT acl/token", "Creates a token.", body=ACLToken, returns=ACLToken),
-        Usage("GET acl/token/self", "Reads the token of this request.", "dc stale consistent", returns=ACLToken),
-        Usage("GET acl/token/{id}", "Reads a token by its accessor ID.", "dc expanded", returns=ExpandedToken),
+        Usage("GET acl/token/self", "Reads the token of this request.", READ, returns=ACLToken),
+        Usage("GET acl/token/{id}", "Reads a token by its accessor ID.", f"{READ} expanded", returns=ExpandedToken),
         Usage("PUT acl/token/{id}", "Changes a token.", body=ACLToken, returns=ACLToken),
         Usage(
             "PUT acl/token/{id}/clone",

@@ -357,7 +357,9 @@ class Door:
         server = self._server
         authorizer = server.authorize(context, endpoint.checks_token)
         if not isinstance(endpoint, Read):
-            return self._run_timed(endpoint, request, authorizer)
+            if endpoint.waits_for is None or not request.options.min_query_index:
+                return self._run_timed(endpoint, request, authorizer)
+            endpoint = endpoint.as_read(server)
         work = self._forwarded_slices.result if type(context) is Relayed else None
         outcome: Any = self.views.read(endpoint, request, authorizer, work)
         if type(outcome) is Deferred:

@@ -335,11 +335,13 @@ class ServerMethod(Declaration[Declared]):
     C{server} is the door's L{ServerContext}.
 
     @ivar rule: with L{Rule.WRITE}, it runs on the leader; with L{Rule.READ}, it is routed as a read
-        is, and sees as fresh a state, but responds at once.
+        is, and sees as fresh a state.
     @ivar watch: C{(server, request) -> keys}: what changes the response. None, itself or what it returns, where that is
         not known.
     @ivar changes: whether it counts as a write for rate limits; None if that follows from the rule.
     @ivar reads_state: with L{Rule.READ}: it needs only the replicated state, so that a follower may serve it.
+    @ivar waits_for: C{(store, request) -> keys}: with these watch keys, such a read can be a blocking query. It must
+        return a L{ReadResponse} at once.
     """
 
     rule: Rule = Rule.SERVER
@@ -347,6 +349,7 @@ class ServerMethod(Declaration[Declared]):
     _: KW_ONLY
     changes: bool | None = None
     reads_state: bool = False
+    waits_for: Callable[[Store, Declared], Iterable[Key]] | None = None
 
     @overload
     def __call__(
@@ -361,6 +364,22 @@ class ServerMethod(Declaration[Declared]):
     def __call__(self, function: Callable[..., object]) -> Method[Declared, object]:
         """Declare the method."""
         return self._declare(function)
+
+    def as_read(self, server: ServerContext) -> Read:
+        """Return the read that a blocking query for this method repeats."""
+
+        def function(store: Store, request: Declared, authorizer: Authorizer) -> tuple[int, object]:
+            response = self.function(server, request, authorizer)
+            return response.index, response.value
+
+        return Read(
+            self.name,
+            ReadRequest,
+            lambda request: (),
+            watch_state=cast(Any, self.waits_for),
+            checks_token=self.checks_token,
+            function=function,
+        )
 
     @property
     def writes(self) -> bool:

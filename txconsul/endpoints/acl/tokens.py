@@ -55,7 +55,7 @@ from txconsul.records.query import Context, WriteRequest
 from txconsul.records.secrets import same_secret
 from txconsul.state.acl.hashes import policy_hash, token_hash
 from txconsul.state.db.uuid_keys import digits
-from txconsul.state.db.watches import GLOBAL_TOKENS, LINKED_NAMES, Key, table
+from txconsul.state.db.watches import GLOBAL_TOKENS, LINKED_NAMES, Key, acl_token_key, table
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext
@@ -145,6 +145,19 @@ def _redact_secret(token: ACLToken, authorizer: Authorizer) -> ACLToken:
     return token if authorizer.may("write", "acl") else replace(token, secret_id=HIDDEN)
 
 
+def _find_token(store: Store, request: ACLTokenGetRequest) -> ACLToken | None:
+    find = store.acl_tokens.of if request.token_id_type == BY_ACCESSOR else store.acl_tokens.with_secret
+    return find(request.token_id)[1]
+
+
+def _token_keys(store: Store, request: ACLTokenGetRequest) -> tuple[Key, ...]:
+    """Return the watch keys for a token that was just read. Changes of other tokens do not touch them."""
+    stored = _find_token(store, request)
+    assert stored is not None
+    links = (table("acl-policies"), table("acl-roles")) if request.expanded else (LINKED_NAMES,)
+    return acl_token_key(stored.accessor_id), *links
+
+
 @server(
     "ACL.TokenRead",
     ACLTokenGetRequest,
@@ -152,14 +165,13 @@ def _redact_secret(token: ACLToken, authorizer: Authorizer) -> ACLToken:
     redirect=redirect_resolution,
     reply=ACLTokenResponse,
     reads_state=True,
+    waits_for=_token_keys,
 )
 def token(server: ServerContext, request: ACLTokenGetRequest, authorizer: Authorizer) -> ReadResponse[ACLTokenResponse]:
     """One token: by its accessor ID for those who may read tokens, by its secret for anyone who has that."""
     if request.token_id_type == BY_ACCESSOR:
         authorizer.require("read", "acl")
-        index, stored = server.store.acl_tokens.of(request.token_id)
-    else:
-        index, stored = server.store.acl_tokens.with_secret(request.token_id)
+    index, stored = server.store.acl_tokens.index, _find_token(server.store, request)
     if stored is None:
         raise ACLNotFound("token does not exist: ACL not found")
     if has_expired(stored, server.leader):

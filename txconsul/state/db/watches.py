@@ -43,6 +43,11 @@ class DeletedKeys(Protocol):
         """Whether any of the deleted keys has this prefix."""
 
 
+def acl_token_key(accessor: str) -> Key:
+    """Return the watch key of one token, by its accessor ID as it is stored."""
+    return ("acl-token", accessor)
+
+
 def peer_key(peer: str, key: Key) -> Key:
     """The watch key for data imported from a peer, by its name in lower case."""
     return (_IMPORTED, (peer, key))

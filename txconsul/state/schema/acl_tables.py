@@ -13,7 +13,7 @@ from txconsul.state.db.recent_changes import RecentChanges, ReturningLinks
 from txconsul.state.db.sorted_rows import OrderedRows
 from txconsul.state.db.table import Index, Journal, Table
 from txconsul.state.db.uuid_keys import digits
-from txconsul.state.db.watches import GLOBAL_TOKENS, LINKED_NAMES, Key, table
+from txconsul.state.db.watches import GLOBAL_TOKENS, LINKED_NAMES, Key, acl_token_key, table
 
 #: The position of the instant in a time's 15 bytes. Sorting these bytes sorts the times.
 _INSTANT = slice(1, 13)
@@ -162,6 +162,8 @@ def _linked_watch_keys(name: str, *links: Index[str, Any]) -> Callable[[str, Any
 
 def _token_watch_keys(secret: str, before: ACLToken | None, after: ACLToken | None) -> Iterator[Key]:
     yield table("acl-tokens")
+    if before is not None:  # nobody can wait for a token that does not exist
+        yield acl_token_key(before.accessor_id)
     if (before is not None and not before.local) or (after is not None and not after.local):
         yield GLOBAL_TOKENS
 

@@ -142,7 +142,7 @@ function TokenForm({ dc, live }) {
 }
 
 export function Token({ dc, id }) {
-  const result = useStored(dc, "token", id, { polls: true }); // the API does not block for one token
+  const result = useStored(dc, "token", id, { polls: true }); // servers up to 0.5 do not block for it
   // The API responds with 403 for a token that is not there, and 404 for other objects.
   const isMissing = /^token (does not exist|has expired)/.test(result.error?.message);
   const title = id === "create" ? "New token" : result.data ? nameOfToken(result.data) : "Token";
