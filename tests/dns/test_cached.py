@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from random import Random
+from socket import inet_ntoa
 from typing import Any
 
+from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests import slow
@@ -14,7 +16,7 @@ from txconsul.caching.entry import FetchLimits
 from txconsul.dns.message import NXDOMAIN, decode
 from txconsul.dns.server import DNSServer
 from txconsul.dns.settings import DNSSettings
-from txconsul.errors import NoLeader
+from txconsul.errors import NoLeader, PermissionDenied
 from txconsul.records.catalog.prepared_queries import PreparedQuery, PreparedQueryRequest, ServiceQuery
 
 
@@ -41,6 +43,67 @@ class CachedAsking(Asking):
         if not sent:
             self.cached.turn()
         return sent
+
+
+class NearClientTests(SynchronousTestCase):
+    """A prepared query with C{Near = "_ip"}."""
+
+    def setUp(self) -> None:
+        self.asking = asking = CachedAsking()
+        self.clients = [f"10.0.0.{number}" for number in (1, 2, 3)]
+        for number, address in enumerate(self.clients):
+            asking.service(f"n{number}", address, "web")
+        for name, near in (("near", "_ip"), ("plain", "")):
+            query = PreparedQuery(name=name, service=ServiceQuery(service="web", near=near))
+            asking.served.call("PreparedQuery.Apply", PreparedQueryRequest(op="create", query=query))
+
+    def addresses(self, client: str, name: str = "near", seconds: float = 0.0) -> list[str]:
+        """Return the addresses that a client gets within some seconds."""
+        response = maybeDeferred(self.asking.server.respond, question(f"{name}.query.consul"), True, client)
+        self.asking.cached.clock.advance(seconds)
+        return [inet_ntoa(record.data[0]) for record in decode(self.successResultOf(response)).answer]
+
+    def test_sorted(self) -> None:
+        """Each client gets its own node first, with one fetch for each and one for all."""
+        self.assertEqual([self.addresses(client)[0] for client in self.clients * 3], self.clients * 3)
+        self.assertEqual(len(self.asking.cached.counting.asked), 4)
+
+    def test_otherQueries(self) -> None:
+        """Other queries have one entry for all clients."""
+        for client in self.clients:
+            self.addresses(client, "plain")
+        self.assertEqual(len(self.asking.cached.cache), 1)
+
+    def test_outage(self) -> None:
+        """Without servers, a known client keeps its order, and a new one gets the shared result."""
+        before = [self.addresses(client) for client in self.clients]
+        self.asking.cached.counting.error = NoLeader()
+        self.asking.cached.clock.advance(60)
+        self.assertEqual([self.addresses(client, seconds=0.5) for client in self.clients], before)
+        self.assertCountEqual(self.addresses("10.0.0.7", seconds=0.5), self.clients)
+
+    def test_silentServers(self) -> None:
+        """A client waits a second for its order, and not at all after it has waited for the shared result in vain."""
+        self.addresses("10.0.0.1")
+        self.patch(self.asking.cached.counting, "call", lambda *arguments: Deferred())
+        self.assertCountEqual(self.addresses("10.0.0.2", seconds=1), self.clients)
+        self.asking.cached.clock.advance(60)
+        self.assertCountEqual(self.addresses("10.0.0.3", seconds=0.5), self.clients)
+
+    def test_newerSharedResult(self) -> None:
+        """In an outage, a client does not get an instance that the agent knows to be gone."""
+        self.addresses("10.0.0.1")
+        self.asking.deregister("n0")
+        self.asking.cached.clock.advance(60)
+        self.addresses("10.0.0.2")
+        self.asking.cached.counting.error = NoLeader()
+        self.assertCountEqual(self.addresses("10.0.0.1", seconds=1), self.clients[1:])
+
+    def test_refused(self) -> None:
+        """The shared result does not replace a refusal."""
+        self.addresses("10.0.0.1")
+        self.asking.cached.counting.error = PermissionDenied()
+        self.assertEqual(self.addresses("10.0.0.2"), [])
 
 
 class CachedTests(SynchronousTestCase):
@@ -113,7 +176,7 @@ class CachedTests(SynchronousTestCase):
         """A prepared query is answered from what was fetched for it, as long as that is young enough."""
         asking = CachedAsking(cache_max_age=10.0)
         asking.service("n1", "10.0.0.1", "web")
-        query = PreparedQuery(name="q", service=ServiceQuery(service="web", near="_ip"))
+        query = PreparedQuery(name="q", service=ServiceQuery(service="web"))
         asking.served.call("PreparedQuery.Apply", PreparedQueryRequest(op="create", query=query))
         self.assertEqual(len(asking.ask("q.query.consul").answer), 1)
         asking.service("n2", "10.0.0.2", "web")

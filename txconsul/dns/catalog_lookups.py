@@ -27,7 +27,7 @@ from txconsul.records.catalog.dns_lookups import CatalogName, NameSuffixRequest,
 from txconsul.records.catalog.nodes import CheckServiceNode, Node
 from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest, PreparedQueryExecuteResponse
 from txconsul.records.catalog.requests import DCSpecificRequest, NodeSpecificRequest, ServiceSpecificRequest
-from txconsul.records.query import DEFAULT, NOWHERE, Context, QueryOptions, QuerySource
+from txconsul.records.query import DEFAULT, Context, QueryOptions, QuerySource
 
 Value = TypeVar("Value")
 Request = TypeVar(
@@ -240,8 +240,7 @@ class Lookups:
             agent=QuerySource(datacenter=settings.datacenter, node=settings.node_name),
             datacenter=datacenter,
             query_id_or_name=name,
-            # a cached result is shared by clients in different places
-            source=NOWHERE if settings.use_cache else QuerySource(ip=self.client_address),
+            source=QuerySource(ip=self.client_address),
         )
         response: PreparedQueryExecuteResponse = await self._read(query_execution.execute, request)
         if response.failovers or not response.nodes:

@@ -6,7 +6,7 @@ import base64
 import gzip
 import json
 import re
-from itertools import count
+from itertools import count, product
 from typing import Any
 
 from tests import slow
@@ -44,6 +44,8 @@ VARIABLE = re.compile(
 #: Only the presence of these headers is compared.
 VARIABLE_HEADERS = ("date", "content-length", "x-consul-index", "x-consul-lastcontact", "age", "x-cache")
 BACKEND = "x-consul-query-backend"
+#: The reads that return an index but do not wait for it, as in Consul.
+NOT_BLOCKING = re.compile(r"query/.*/(execute|explain)|snapshot")
 
 
 def comparable(response: Response) -> tuple[int, dict[str, str], str]:
@@ -209,6 +211,76 @@ class SameResponseTests(Files):
         for sample in SAMPLES:
             if sample.status == 404 and sample.scope is Scope.FEDERATION:
                 self.assertGreater(self.send(self.agents[2], sample[:3], self.limited).index, 0, sample.target)
+
+    def test_everyIndexBlocks(self) -> None:
+        """A read that returns an index waits for a higher one. Otherwise a watch would poll without a pause."""
+        self.start()
+        client, waiting = self.agents[2], {}
+        for sample in SAMPLES:
+            if sample.method != "GET" or not sample.status or NOT_BLOCKING.match(sample.target):
+                continue
+            if "x-consul-index" in self.response(client, sample, self.limited)[1]:
+                target = re.sub(r"\$[A-Z]+", lambda name: self.variables[name[0]], path(sample.target))
+                waiting[sample.target] = re.sub(r"\b(index|wait)=\w+&?", "", target)
+        self.assertGreater(len(waiting), 50)
+        headers, returned = {"X-Consul-Token": self.limited}, []
+        for name, target in waiting.items():
+            index = self.send(client, ("GET", target, b""), self.limited).index
+            started = self.cluster.clock.seconds()
+            response = client.ask(
+                "GET", f"{target}{'&' if '?' in target else '?'}index={index}&wait=100ms", b"", headers
+            )
+            if self.cluster.clock.seconds() - started < 0.1 and int(response.headers.get("x-consul-index", 0)) <= index:
+                returned.append(name)
+        self.assertEqual(returned, [])
+
+    def test_watchOneToken(self) -> None:
+        """The read of a token waits until that token or its policy changes, and fails when it is deleted."""
+        self.start()
+        leader = self.agents[0]
+        token = self.prepare(leader, ("PUT", "acl/token", {"Policies": [{"Name": "powerless"}]}))
+        target, policy = f"acl/token/{token['AccessorID']}", f"acl/policy/{token['Policies'][0]['ID']}"
+        reads = [(f"{target}?expanded&", ROOT), (f"{target}?", ROOT), ("acl/token/self?", token["SecretID"])]
+        for change, count_of_reads, text in (
+            (("PUT", target, {"Description": "changed", "Policies": token["Policies"]}), 3, "changed"),
+            (("PUT", policy, {"Name": "renamed"}), 3, "renamed"),
+            (("PUT", policy, {"Name": "renamed", "Description": "described"}), 1, "described"),
+            (("DELETE", target, b""), 3, "ACL not found"),
+        ):
+            self.cluster.advance(3)
+            waiting = []
+            for agent in self.agents:
+                for read, secret in reads[:count_of_reads]:
+                    index = self.send(agent, ("GET", read, b""), secret).index
+                    waiting.append(agent.request("GET", f"/v1/{read}index={index}", b"", {"X-Consul-Token": secret}))
+            self.cluster.advance(1)
+            self.prepare(leader, ("PUT", "acl/token", {}))
+            self.cluster.advance(3)
+            for response in waiting:
+                self.assertNoResult(response)
+            self.prepare(leader, change)
+            for response in waiting:
+                self.assertIn(text, self.cluster.result(response, 5).text)
+
+    def test_cachedNearClient(self) -> None:
+        """Each agent sorts a cached result for each client, whether the query or the request asks for that."""
+        self.start()
+        clients = ["10.7.0.1", "10.7.0.2", "10.7.0.3"]
+        for address in clients:
+            node = {"Node": address, "Address": address, "Service": {"Service": "web-near"}}
+            self.prepare(self.agents[0], ("PUT", "catalog/register", node))
+        for name, near in (("near", "_ip"), ("plain", "")):
+            self.prepare(
+                self.agents[0], ("POST", "query", {"Name": name, "Service": {"Service": "web-near", "Near": near}})
+            )
+        self.cluster.advance(1)
+        for agent, target in product(self.agents, ("near/execute?", "plain/execute?near=_ip&")):
+            for status, address in product(("MISS", "HIT"), clients):
+                headers = {"X-Consul-Token": self.limited, "X-Forwarded-For": address}
+                response = agent.ask("GET", f"/v1/query/{target}cached&dc=dc1", b"", headers)
+                first = json.loads(response.body)["Nodes"][0]["Node"]["Address"]
+                self.assertEqual((first, response.headers["x-cache"]), (address, status))
+                self.assertNotIn("NearClient", response.text)
 
     def test_unknownToken(self) -> None:
         """A secondary datacenter, which is never bootstrapped itself, does not ask for that."""

@@ -37,14 +37,18 @@ from txconsul.door.forwarding import CACHE_SOURCE
 from txconsul.door.read_responses import CacheStatus, ReadResponse, View
 from txconsul.door.token_resolver import ACLNotFound
 from txconsul.driver import Driver
+from txconsul.endpoints.catalog.query_execution import Execution
 from txconsul.endpoints.mesh import ca, intentions
 from txconsul.errors import (
+    NotFound,
+    PermissionDenied,
     StoredDataDropped,
     TxconsulError,
     Unavailable,
 )
 from txconsul.interfaces import ICaller
 from txconsul.language.duration import SECOND
+from txconsul.records.catalog.prepared_queries import PreparedQueryExecuteRequest
 from txconsul.records.memory_size import memory_size
 from txconsul.records.query import Context, QueryOptions, ReadRequest
 from txconsul.sized_cache import Budget
@@ -59,6 +63,8 @@ ENTRY_BYTES = 10_000
 #: Seconds after which a response that is not refreshed in the background is fetched again, unless the request names an
 #: age; and how long the request then waits before it gets the old response.
 DEFAULT_MAX_AGE_SECONDS, REVALIDATION_SECONDS = 5.0, 0.5
+#: Seconds that a client waits for a result in its own order, and for which that is kept after its last use.
+SORTING_SECONDS, SORTED_RETENTION_SECONDS = 1.0, 600.0
 
 
 class NoCachedResponse(Unavailable):
@@ -158,12 +164,51 @@ class AgentCache:
         kind = self._kinds.get(method)
         if kind is None or not request.options.use_cache or self._closed:
             return self._door.call(method, request, context)
+        if type(request) is not PreparedQueryExecuteRequest or not request.source.ip:
+            return self._read(method, kind, request, context)
+        for_all = msgspec.structs.replace(request, source=msgspec.structs.replace(request.source, ip=""))
+        shared = self._read(method, kind, for_all, context)
+        if type(shared) is Deferred:
+            return shared.addCallback(self._sort_for_client, method, request, context)
+        return self._sort_for_client(shared, method, request, context)
+
+    def _sort_for_client(
+        self, shared: Execution, method: str, request: PreparedQueryExecuteRequest, context: Context
+    ) -> Any:
+        """
+        Return the result of a prepared query in the order for one client, or a Deferred of it.
+
+        @param shared: the result without a client's address. It serves all clients if the order does not depend on
+            them, and those without a recent result of their own while no server responds.
+        """
+        if not shared.value.near_client or self._closed:
+            return shared
+        kind = msgspec.structs.replace(self._kinds[method], retention_seconds=SORTED_RETENTION_SECONDS)
+        max_age = _cache_options(kind, request.options, True).max_age or 0.0
+        is_outdated = _age(shared) > (max_age or DEFAULT_MAX_AGE_SECONDS)  # so the servers were awaited in vain
+        own = self._read(method, kind, request, context, 0.0 if is_outdated else SORTING_SECONDS)
+
+        def choose(result: Execution | Failure) -> Execution | Failure:
+            if not isinstance(result, Failure):
+                return result if _age(result) <= _age(shared) + max_age else shared
+            return shared if result.check(TxconsulError) and not result.check(PermissionDenied, NotFound) else result
+
+        return own.addBoth(choose) if type(own) is Deferred else choose(own)
+
+    def _read(
+        self, method: str, kind: CachedType, request: Any, context: Context, fallback_after: float | None = None
+    ) -> Any:
+        """
+        Return the response of a request's entry, or a Deferred of it.
+
+        @param fallback_after: the seconds to wait, if the caller has another response. Such an entry is not stored.
+        """
         options = request.options
         key: tuple[str, bytes, str] | tuple[str, bytes, str, int] = self._key(method, request, context.token)
         is_for_proxy, is_for_dns = context.source == PROXY_SOURCE, context.source == DNS_SOURCE
         if not (self._budget.bytes_max or is_for_proxy or self._is_roots(method, request)):
             key = (*key[:3], next(self._numbers))  # caches are off, so no other request shares the entry
-        elif is_for_dns or context.source == intentions.AUTHORIZE_SOURCE:
+        elif fallback_after is None and (is_for_dns or context.source == intentions.AUTHORIZE_SOURCE):
             self._keep(key[:3], request, is_for_dns)
         cached = self._core.ask(
             key,
@@ -182,7 +227,7 @@ class AgentCache:
         entry = cached.entry
         if entry.on_removed is None:
             self._on_new_entry(entry)
-        waiting = self._wait(cached, options)
+        waiting = self._wait(cached, options, fallback_after)
         self._driver.drain()
         return waiting
 
@@ -316,14 +361,18 @@ class AgentCache:
             plain = msgspec.structs.replace(plain, service_tags=tuple(sorted(tags)))
         return method, encode(plain), token if self._kinds[method].by_token else ""
 
-    def _wait(self, waiter: WaitingRequest, options: QueryOptions) -> Deferred[ReadResponse[object]]:
+    def _wait(
+        self, waiter: WaitingRequest, options: QueryOptions, fallback_after: float | None
+    ) -> Deferred[ReadResponse[object]]:
         """
         Respond when a newer value comes, or when the time is up. A request without an index does not wait for a newer
         value.
         """
         requested = options.max_query_time if options.min_query_index else 0
         seconds = bounded_seconds(requested, self._default_query_time, self._max_query_time)
-        if waiter.entry.index and _has_default_age(waiter.entry.kind, options):
+        if fallback_after is not None:
+            seconds = 0.0 if waiter.entry.failures else fallback_after
+        elif waiter.entry.index and _has_default_age(waiter.entry.kind, options):
             seconds = REVALIDATION_SECONDS
         done: Deferred[ReadResponse[object]] = Deferred(lambda _: self._on_cancel(waiter))
         waiter.client = (done, self._clock.callLater(seconds, self._on_timeout, waiter))
@@ -472,6 +521,10 @@ class _Watcher:
             self._core.unwatch(key, self)
         if self.stop_uncached is not None:
             self.stop_uncached()
+
+
+def _age(response: Execution) -> float:
+    return 0.0 if response.cached is None else response.cached.age
 
 
 def _has_default_age(kind: CachedType, options: QueryOptions) -> bool:

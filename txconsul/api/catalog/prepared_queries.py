@@ -138,12 +138,12 @@ def _serve_operation(api: API, call: RouteCall, request: Request) -> HTTPRespons
         return respond(
             api, call, method, record, _render_explanation if method is query_execution.explain else _render_query
         )
-    if record.options.use_cache:  # all clients share the response, so it is not sorted by distance
+    record = replace(record, source=replace(record.source, ip=_client_address(request)))
+    if record.options.use_cache:
         result = call_door(api.cache, method, record, call.context)
         if isinstance(result, Deferred):
             result.addErrback(_translate_not_found)
         return render_result(api, result, call, _render_execution)
-    record = replace(record, source=replace(record.source, ip=_client_address(request)))
     return respond(api, call, method, record, _render_execution)
 
 

@@ -190,7 +190,15 @@ def _execute_here(
 ) -> Execution | Deferred[Execution]:
     near = request.source.node or query.service.near
     source = _distance_source(server, request, near) if near else NOWHERE
-    return _run(server, query, request.connect, request.limit, source, authorizer)
+    response = _run(server, query, request.connect, request.limit, source, authorizer)
+    if near != IP:
+        return response
+    return response.addCallback(_mark_near_client) if isinstance(response, Deferred) else _mark_near_client(response)
+
+
+def _mark_near_client(response: Execution) -> Execution:
+    """Tell the agent's cache that other clients get the instances in another order."""
+    return replace(response, value=replace(response.value, near_client=bool(response.value.nodes)))
 
 
 def _run(
@@ -253,7 +261,7 @@ def _distance_source(server: ServerContext, request: PreparedQueryExecuteRequest
     if node == AGENT:
         node = agent.node
     elif node == IP:
-        if not source.ip:
+        if not (source.ip or request.options.allow_stale):  # a cache first asks without an address
             server.log.warn(
                 "source", "Cannot sort the result of a prepared query by the client's address: it is unknown"
             )

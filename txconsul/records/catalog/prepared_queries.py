@@ -7,9 +7,11 @@ requests.
 
 from __future__ import annotations
 
+from typing import Annotated
+
 import msgspec
 
-from txconsul.records.base import Duration, Record, Uint
+from txconsul.records.base import HIDE_JSON, OMIT_WIRE, Duration, Record, Uint
 from txconsul.records.catalog.nodes import CheckServiceNode
 from txconsul.records.query import NOWHERE, QuerySource, ReadRequest, WriteRequest
 
@@ -159,6 +161,7 @@ class PreparedQueryExecuteResponse(Record, frozen=True):
 
     @ivar datacenter: of the result.
     @ivar failovers: how many other targets were tried.
+    @ivar near_client: the order depends on the client's address. Consul and releases up to 0.5 never set this.
     @ivar peer_name: the peer of the result.
     """
 
@@ -170,6 +173,7 @@ class PreparedQueryExecuteResponse(Record, frozen=True):
     index: Uint = 0
     known_leader: bool = False
     last_contact: Duration = 0
+    near_client: Annotated[bool, HIDE_JSON, OMIT_WIRE] = False
     nodes: tuple[CheckServiceNode, ...] | None = None
     not_modified: bool = False
     peer_name: str = ""
