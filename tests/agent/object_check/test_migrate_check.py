@@ -329,6 +329,16 @@ class CheckTests(SynchronousTestCase):
         self.assertIn(b"Note: Servers run 1.7.3. Move by a snapshot", outcome.out)
         self.assertEqual(outcome.status, 0)
 
+    def test_hostNames(self):
+        """The warning about Unbound is a note, since a snapshot does not show which resolver is used."""
+        state = State().service("v4", address="10.0.0.1").service("v6", address="fd00::1").service("of-node")
+        self.assertNotIn(b"Unbound", invoke("migrate", "check", self.save(state.archive())).out)
+        state.service("db", address="db.example.com")
+        state.tables.nodes.put("n", replace(state.tables.nodes.rows["n"], address="n.example.com"))
+        outcome = invoke("migrate", "check", self.save(state.archive()))
+        self.assertRegex(b" ".join(outcome.out.split()), rb"Unbound .* forward-zone.* host name: db, of-node\.")
+        self.assertEqual(outcome.status, 0)
+
     def test_runningAgent(self):
         agent = FakeAgent({"GET /v1/snapshot": answer(State().policy("key {{").archive())})
         outcome = invoke("migrate", "check", agent=agent)

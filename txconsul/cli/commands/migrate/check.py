@@ -13,6 +13,7 @@ from txconsul.cli.commands.snapshot.object_problems import ProgressLines, format
 from txconsul.cli.http_flags import CLIENT_FLAGS, SERVER_FLAGS
 from txconsul.errors import Corrupt
 from txconsul.language.go.flags import LIST, STRING, Flag
+from txconsul.language.ip_addresses import parse_ip
 from txconsul.records.catalog.services import SERVERS_SERVICE
 from txconsul.records.operator.object_problems import DIFFERS, FAILS, ObjectProblem
 from txconsul.records.operator.snapshot import SnapshotMeta
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
 
 #: The exit status if there are findings.
 _HAS_FINDINGS = 2
+#: A note names this many services.
+_NAMES_MAX = 5
 
 
 @command(
@@ -102,6 +105,12 @@ def _notes(store: Store, has_files: bool) -> Iterator[str]:
         yield f"Servers run {', '.join(others)}. Move by a snapshot: only Consul 1.21 can be mixed with txconsul."
     if store.tables.acl.tokens.rows:
         yield "A write needs permission for all that it changes, such as the sidecar of a service that it deregisters."
+    if names := _services_with_host_names(store):
+        more = f" and {len(names) - _NAMES_MAX} more" if len(names) > _NAMES_MAX else ""
+        yield (
+            "If Unbound has a stub-zone for Consul's domain, replace it with a forward-zone. Otherwise it will find no "
+            f"SRV records of the services whose address is a host name: {', '.join(names[:_NAMES_MAX])}{more}."
+        )
     yield (
         "The requests of your programs were not checked. txconsul limits request bodies to between 128 KiB and 8 MiB, "
         "depending on the route. It also refuses most durations given as small numbers, which Consul reads as "
@@ -109,6 +118,12 @@ def _notes(store: Store, has_files: bool) -> Iterator[str]:
     )
     if not has_files:
         yield "No configuration files were checked. Name them with -config-dir."
+
+
+def _services_with_host_names(store: Store) -> list[str]:
+    rows = store.catalog.all_service_rows()
+    addresses = {(service.service, service.address or node.address) for node, service in rows}
+    return sorted({name for name, address in addresses if address and parse_ip(address) is None})
 
 
 def _summary(problems: Sequence[ObjectProblem]) -> str:
