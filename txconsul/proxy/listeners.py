@@ -7,6 +7,7 @@ Source: Consul's documentation of the built-in proxy, and of C{/v1/agent/connect
 from __future__ import annotations
 
 from contextlib import suppress
+from math import inf
 from random import Random
 from typing import Any, NamedTuple
 
@@ -30,6 +31,8 @@ from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND
 
 #: Seconds after which the cached result of a prepared query is used, if the servers have not responded.
 QUERY_SECONDS = 1.0
+#: The least seconds between two updates of its result in the agent cache.
+REFRESH_SECONDS = 10.0
 
 
 async def _connect(agent: ProxyAgent, target: DialTarget, seconds: float) -> RelayProtocol:
@@ -120,6 +123,7 @@ class OutboundForwarder:
         self._identity = identity
         self._upstream = upstream
         self._rng = rng
+        self._refresh_at = -inf
 
     def factory(self) -> IProtocolFactory:
         """Create the protocol factory for the port."""
@@ -155,10 +159,22 @@ class OutboundForwarder:
                 response = await self._agent.request("GET", path, {**params, "stale": ""}, seconds=QUERY_SECONDS)
             except Unavailable:  # only now, since agents do not keep cached results of prepared queries current
                 response = await self._agent.request("GET", path, {**params, **CACHED})
+            else:
+                self._refresh_cached(path, params)
             return [*filter(None, map(_parse_instance, response["Nodes"] or ()))]
         path = api_path("/v1/health/connect", upstream.name)
         response = await self._agent.request("GET", path, {**params, **CACHED, "passing": "1"})
         return [*filter(None, map(_parse_instance, response or ()))]
+
+    def _refresh_cached(self, path: str, params: dict[str, str]) -> None:
+        """
+        Let the agent cache the result of the prepared query for this proxy's token, for an outage. By itself, the agent
+        does that only for a registered proxy, and for only one token. No connection waits for this request.
+        """
+        now = self._agent.network.clock.seconds()
+        if now >= self._refresh_at:
+            self._refresh_at = now + REFRESH_SECONDS
+            self._agent.request("GET", path, {**params, **CACHED}).addErrback(lambda reason: reason.trap(Unavailable))
 
 
 def _parse_instance(row: Any) -> UpstreamInstance | None:
