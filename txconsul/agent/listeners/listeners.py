@@ -161,6 +161,11 @@ class Listeners:
                 await self._ports.listen("HTTPS", address, secure)
         if url := ui_url(config):
             self._logger.info("The web UI is at {url}", url=url)
+        if config.grpc_tls_addresses and not config.server and not serves_envoys(config):  # servers have it for peers
+            self._logger.warn(
+                "ports.grpc_tls stays closed, since it has no certificate: set {settings}, and restart the agent",
+                settings="tls.grpc.use_auto_cert = true" if config.tls.automatic else "tls.grpc.cert_file and key_file",
+            )
         has_grpc = bool(config.grpc_addresses) or serves_envoys(config)
         if not has_grpc and not config.dns_addresses:
             return
