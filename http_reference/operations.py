@@ -323,7 +323,11 @@ OPERATIONS = {
         Usage("PUT agent/join/{address}", "Joins the gossip pool of another agent.", "wan"),
         Usage("PUT agent/leave", "Leaves the cluster, and stops the agent."),
         Usage("PUT agent/force-leave/{node}", "Marks a failed member as left.", "wan prune"),
-        Usage("PUT agent/reload", "Reads the configuration files again.", "expect-agent"),
+        Usage(
+            "PUT agent/reload",
+            "Reads the configuration files again. `X-Consul-Needs-Restart` names changes that were not applied.",
+            "expect-agent",
+        ),
         Usage(
             "PUT agent/maintenance",
             "Begins or ends the maintenance of the agent's node.",

@@ -6,13 +6,10 @@ import os
 from collections.abc import Callable
 from typing import Any
 
-from twisted.internet.defer import succeed
 from twisted.internet.task import Clock
-from twisted.logger import capturedLogs, formatEvent
 from zope.interface import implementer
 
 from tests.agent.configuring import ConfigurationTestCase
-from txconsul.agent.lifecycle.reloading import Reloading
 from txconsul.agent.lifecycle.startup_validation import validate_configuration
 from txconsul.configuration import AgentConfiguration, ConfigurationError, agent_flags
 from txconsul.interfaces import ITransportProvider
@@ -56,23 +53,6 @@ class SettingTests(ConfigurationTestCase):
             error = str(self.assertRaises(FlagError, agent_flags, ["-transport", text]))
             self.assertIn(cause, error)
             self.assertNotIn("s3cret", error)
-
-    def test_reload(self) -> None:
-        """Each reload says that a change needs a restart, until the change is taken back."""
-        values = iter(["a x=s3cret", "a x=s3cret", "a  x='1'"])
-        reloading = Reloading(
-            self.load("-transport", "lan=a x=1"),
-            lambda: self.load("-transport", f"lan={next(values)}"),
-            list,
-            lambda new: succeed(None),
-        )
-        with capturedLogs() as events:
-            for _ in range(3):
-                self.successResultOf(reloading.reload())
-        self.assertEqual(
-            [line for line in map(formatEvent, events) if "transports" in line],
-            ["A change of transports.lan needs a restart; the agent keeps a with its options"] * 2,
-        )
 
 
 @implementer(ITransportProvider)

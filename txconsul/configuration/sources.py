@@ -33,7 +33,7 @@ FILE_BYTES_MAX = 16 * 1024 * 1024
 #: The name of a program's settings in messages.
 _PROGRAM = "the configuration of make_agent"
 #: The name of the servers' settings in messages.
-_RECEIVED = "the response of the servers"
+RECEIVED = "the response of the servers"
 
 #: Keys of Consul Enterprise, which have no effect, and the names in their warnings.
 _ENTERPRISE = (
@@ -98,7 +98,7 @@ def collect(
         sources.add(DEV)
     lists, values = split_lists(flags.values)
     sources.add(lists)
-    sources.add(_decode_defaults(received), _RECEIVED)
+    sources.add(_decode_defaults(received), RECEIVED)
     sources.add(fold_single(_decode_defaults(caller_defaults)))
     sources.files = [path for path in flags.config_files if os.path.isdir(path)]
     # Which files of a directory are the agent's own is known only when all sources are merged.

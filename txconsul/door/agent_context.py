@@ -372,7 +372,7 @@ class AgentContext:
     @ivar count_requests: counts the HTTP requests of so many seconds.
     @ivar parse_in_thread: for long texts of users.
     @ivar leave: leaves the pools, then stops the agent; a Deferred that fires with why that is incomplete, if it is.
-    @ivar reload: reads the configuration again, and applies what changed; a Deferred that fires when it is done.
+    @ivar reload: reads the configuration again, and applies what changed. Its result has the keys of the changed
     """
 
     pools: MemberPools | None = None
@@ -394,4 +394,4 @@ class AgentContext:
     count_requests: Callable[[int], Deferred[RequestCounts]] | None = None
     parse_in_thread: Parser = maybeDeferred
     leave: Callable[[], Deferred[str]] = lambda: succeed("")
-    reload: Callable[[], Deferred[None] | None] = lambda: None
+    reload: Callable[[], Deferred[tuple[str, ...]] | tuple[str, ...]] = lambda: ()

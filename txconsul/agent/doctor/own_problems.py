@@ -22,6 +22,7 @@ from txconsul.records.operator.client_problems import (
     FULL_DISK,
     HANGING_DISK,
     MISSING_PERMISSION,
+    UNAPPLIED_SETTINGS,
     UNKNOWN_TOKEN,
     ClientProblem,
     is_plain_name,
@@ -32,8 +33,8 @@ from txconsul.records.operator.jobs import CATALOG, FAILING, RETRYING, JobStatus
 
 #: A disk hangs if it does not return its free space within so many seconds.
 HANGING_SECONDS = 10.0
-#: The most services that are named.
-SERVICES_MAX = 5
+#: The most services and settings that are named.
+SERVICES_MAX = SETTINGS_MAX = 5
 #: The jobs that only write to the data directory.
 _DISK_JOBS = ("stored_data",)
 _CERTIFICATES = {purpose: name for name, purpose in CERTIFICATE_NAMES.items()}
@@ -88,6 +89,8 @@ class OwnProblems:
             ClientProblem(code=FAILING_REQUESTS, name=failure.kind, figure=failure.percentage, age=failure.age)
             for failure in self._entrances.failures()
         ]
+        keys = self.warnings.unapplied_settings[:SETTINGS_MAX]
+        problems += [ClientProblem(code=UNAPPLIED_SETTINGS, name=key) for key in keys if is_plain_name(key)]
         first = {(problem.code, problem.name): problem for problem in reversed(problems)}
         # If writes to the catalog fail, this agent's reports to the servers may fail too.
         failed_at = max([job.last_error_time for job in jobs if job.area == CATALOG], default=0)

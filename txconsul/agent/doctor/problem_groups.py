@@ -7,7 +7,13 @@ from dataclasses import dataclass, field
 
 from txconsul.door.authorizer import Authorizer
 from txconsul.endpoints.operator.doctor.clients import worst_figure
-from txconsul.records.operator.client_problems import GROUP_NAMES_MAX, OF_SERVICES, ClientProblem, ProblemGroup
+from txconsul.records.operator.client_problems import (
+    GROUP_NAMES_MAX,
+    OF_SERVICES,
+    UNAPPLIED_SETTINGS,
+    ClientProblem,
+    ProblemGroup,
+)
 
 
 @dataclass
@@ -25,6 +31,7 @@ class _Group:
     nodes: list[str] = field(default_factory=list)
     services: set[str] = field(default_factory=set)
     addresses: set[str] = field(default_factory=set)
+    settings: set[str] = field(default_factory=set)
 
 
 class ProblemGroups:
@@ -58,7 +65,8 @@ class ProblemGroups:
         @param addresses: the member's addresses. They are shown only if its name is shown.
         """
         may, of_service = self._authorizer.may, problem.code in OF_SERVICES
-        kind = problem.code, "" if of_service else problem.name
+        of_setting = problem.code == UNAPPLIED_SETTINGS
+        kind = problem.code, "" if of_service or of_setting else problem.name
         group = self._groups.get(kind) or self._groups.setdefault(kind, _Group(problem.figure, since))
         group.figure = worst_figure(problem.code, group.figure, problem.figure)
         group.since = min(group.since or since, since or group.since)
@@ -67,8 +75,10 @@ class ProblemGroups:
             if len(group.nodes) < GROUP_NAMES_MAX and (is_server or may("read", "node", node)):
                 group.nodes.append(node)
                 group.addresses.update(addresses)
-        is_named = of_service and problem.name and group.nodes[-1:] == [node]
-        if is_named and len(group.services) < GROUP_NAMES_MAX and may("read", "service", problem.name):
+        is_named = problem.name and group.nodes[-1:] == [node]
+        if is_named and of_setting and len(group.settings) < GROUP_NAMES_MAX:
+            group.settings.add(problem.name)
+        if is_named and of_service and len(group.services) < GROUP_NAMES_MAX and may("read", "service", problem.name):
             group.services.add(problem.name)
 
     def result(self) -> tuple[ProblemGroup, ...]:
@@ -83,6 +93,7 @@ class ProblemGroups:
                 figure=group.figure,
                 since=group.since,
                 addresses=tuple(sorted(group.addresses)),
+                settings=tuple(sorted(group.settings)),
             )
             for (code, name), group in sorted(self._groups.items())
         )

@@ -251,6 +251,7 @@ class Reporter:
             members=members,
             obstacle=obstacle,
             warnings=self._warnings.codes,
+            unapplied_settings=self._warnings.unapplied_settings,
             broken_objects=None if self._restored is None else self._restored.report(authorizer),
         )
         return self._with_raft(self.with_public_facts(report))

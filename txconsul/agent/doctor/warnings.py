@@ -14,11 +14,14 @@ class AgentWarnings:
     Keeps the warnings that apply to an agent now, each under a code, and logs them.
 
     The doctor gets only the codes, and has its own text for each code. So paths and IDs appear only in the log.
+
+    @ivar unapplied_settings: the keys of the changed settings that need a restart. The doctor gets these too.
     """
 
     def __init__(self) -> None:
         """Begin with no warnings."""
         self._texts: dict[str, str] = {}
+        self.unapplied_settings: tuple[str, ...] = ()
 
     @property
     def codes(self) -> tuple[str, ...]:

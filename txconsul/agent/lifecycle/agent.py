@@ -31,6 +31,7 @@ from txconsul.agent.lifecycle.parts.external_checks import ExternalCheckParts
 from txconsul.agent.lifecycle.parts.local import LocalParts
 from txconsul.agent.lifecycle.parts.requests import RequestParts
 from txconsul.agent.lifecycle.parts.serving import ServingParts
+from txconsul.agent.lifecycle.unapplied_settings import warn_of_unapplied
 from txconsul.agent.local.catalog_sync import registration_of
 from txconsul.agent.local.check_settings import check_identity, check_tls_limits
 from txconsul.agent.logs.file import LogFile
@@ -98,6 +99,7 @@ class Agent(ReportingMultiService):
         """
         super().__init__()
         clock = network.clock
+        as_read = configuration
         earlier = EarlierStarts(configuration, stores, secured) if configuration.data_dir else None
         configuration = configuration if earlier is None else earlier.restrict(configuration)
         self._configuration = configuration
@@ -116,6 +118,7 @@ class Agent(ReportingMultiService):
             stores.configuration,
             TimeSlicer(clock).run,
             self._reload_job,
+            lambda new: warn_of_unapplied(self._basic.warnings, as_read, new),
         )
 
         self._basic = basic = BasicParts(self, configuration, stores, network, environment, failed, secured)

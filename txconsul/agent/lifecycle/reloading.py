@@ -21,7 +21,6 @@ from twisted.python.failure import Failure
 from txconsul.agent.monitoring.telemetry import Telemetry, rules_for
 from txconsul.agent.reloadable import Change, Part, at_once
 from txconsul.configuration.agent_configuration import AgentConfiguration
-from txconsul.configuration.sections.transports import LINKS
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.metrics.jobs import Job
 from txconsul.steps import Steps, finish
@@ -58,6 +57,7 @@ class Reloading:
         worker: Worker | None = None,
         run_steps: Callable[[Steps[None]], Deferred[None]] = lambda steps: maybeDeferred(finish, steps),
         job: Job | None = None,
+        reloaded: Callable[[AgentConfiguration], object] = lambda configuration: None,
     ) -> None:
         """
         @param reread: reads the configuration; None if there are no files to read.
@@ -66,12 +66,13 @@ class Reloading:
         @param worker: reads the files; None to do that in the caller's thread.
         @param run_steps: runs the steps of a long change.
         @param job: gets the result of each reload.
+        @param reloaded: called with the new configuration after each successful reload.
         """
         self._run_steps = run_steps
         self._job = job or Job("reload", lambda: 0.0)
         self.current = configuration
-        self._transports = configuration.transports
         self._reread = reread
+        self._reloaded = reloaded
         self._parts = parts
         self._check = check
         self._worker = worker or Inline()
@@ -109,13 +110,7 @@ class Reloading:
         self.current = configuration
         for warning in configuration.warnings:
             self._log.warn("{text}", text=warning)
-        for link in LINKS:
-            if configuration.transports.choice(link) != (in_use := self._transports.choice(link)):
-                self._log.warn(
-                    "A change of transports.{link} needs a restart; the agent keeps {name} with its options",
-                    link=link,
-                    name=in_use.name,
-                )
+        self._reloaded(configuration)
         self._log.info("The configuration was read again")
 
     async def _apply(self, configuration: AgentConfiguration, parts: Callable[[], Iterable[Part]]) -> None:

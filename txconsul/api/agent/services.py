@@ -14,7 +14,7 @@ from twisted.internet.defer import Deferred
 from txconsul.api.actions import API, IGNORED, Action, Build, Prepare, Render, RouteCall, V
 from txconsul.api.field_aliases import service_definition, standalone_check
 from txconsul.api.request_target import RequestTarget, read_wait
-from txconsul.api.responses import filtered_head, json_value
+from txconsul.api.responses import JSON, bytes_response, filtered_head, json_value
 from txconsul.api.route_definition import (
     R,
     Route,
@@ -235,6 +235,12 @@ def _puts(method: Method[R, object], build: Build[R]) -> dict[str, Action]:
     return {"PUT": calls(method, build, render_nothing, _check_expected_agent)}
 
 
+def _render_reload(api: API, call: RouteCall, keys: tuple[str, ...]) -> HTTPResponse:
+    """Name the settings that need a restart in a header. The body is empty, as in Consul."""
+    head = f"X-Consul-Needs-Restart: {', '.join(keys)}\r\n".encode() if keys else b""
+    return bytes_response(api.settings, b"", head + JSON)
+
+
 def _check_expected_agent(api: API, target: RequestTarget, path_suffix: bytes) -> None:
     """Refuse a change that is meant for another agent: a load balancer may send the web UI's requests to any."""
     expected = target.get("expect-agent")
@@ -255,7 +261,7 @@ def _token_request(api: API, call: RouteCall, request: Request) -> records.Token
 
 ROUTES = [
     Route(b"/v1/agent/token/", {"PUT": calls(control.token, _token_request, render_nothing, tenancy=IGNORED)}),
-    Route(b"/v1/agent/reload", _puts(services.reload, _request_by_id)),
+    Route(b"/v1/agent/reload", {"PUT": calls(services.reload, _request_by_id, _render_reload, _check_expected_agent)}),
     Route(b"/v1/agent/services", _gets(services.services, _list_request, render_value)),
     Route(b"/v1/agent/checks", _gets(services.checks, _list_request, _render_checks)),
     Route(b"/v1/agent/service/", _gets(services.service, _service_request, _render_service)),

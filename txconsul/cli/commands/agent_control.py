@@ -141,10 +141,13 @@ def reload(call: Call) -> None:
     Usage: txconsul reload
 
       Makes the agent read its configuration files again, as SIGHUP does, and
-      apply what has changed, such as services and checks.
+      apply what has changed, such as services and checks. A warning names the
+      changed settings that need a restart; the exit status is still 0.
     """
-    call.client().call("PUT", "/v1/agent/reload", error_prefix="Error reloading")
+    response = call.client().call("PUT", "/v1/agent/reload", error_prefix="Error reloading")
     call.print("Configuration reload triggered")
+    if keys := response.headers.get("x-consul-needs-restart"):
+        call.print_error(f"Warning: these changed settings need a restart of the agent: {keys}")
 
 
 @command(*CLIENT_FLAGS)

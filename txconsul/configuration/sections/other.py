@@ -34,8 +34,8 @@ def _settings(kind: ValueKind, keys: str, **options: Any) -> Iterator[Setting]:
         yield Setting(key=key, type=Type(kind), **options)
 
 
-def _token(name: str, debug: str, help: str) -> Setting:
-    return Setting(help, debug, key=f"acl.tokens.{name}", reload=True)
+def _token(name: str, debug: str, help: str, *, reload: bool = True) -> Setting:
+    return Setting(help, debug, key=f"acl.tokens.{name}", reload=reload)
 
 
 _SEGMENT = BlockKind(dict.fromkeys(("advertise", "bind", "name"), STRING) | {"port": INT, "rpc_listener": BOOL})
@@ -82,7 +82,12 @@ OTHER_SETTINGS: tuple[Setting, ...] = (
     ),
     _token("default", "ACLTokens.ACLDefaultToken", "Token for requests that have none."),
     _token("dns", "ACLTokens.ACLDNSToken", "Token for DNS queries."),
-    _token("initial_management", "ACLInitialManagementToken", "Initial token of a new cluster, with all permissions."),
+    _token(
+        "initial_management",
+        "ACLInitialManagementToken",
+        "Initial token of a new cluster, with all permissions.",
+        reload=False,
+    ),
     _token(
         "replication",
         "ACLTokens.ACLReplicationToken",

@@ -291,7 +291,9 @@ def maintenance(server: DoorContext, request: MaintenanceRequest, authorizer: Au
 
 
 @server("Agent.Reload", LocalRequest, Rule.AGENT)
-def reload(server: DoorContext, request: LocalRequest, authorizer: Authorizer) -> Deferred[None] | None:
-    """Reload the configuration."""
+def reload(
+    server: DoorContext, request: LocalRequest, authorizer: Authorizer
+) -> Deferred[tuple[str, ...]] | tuple[str, ...]:
+    """Reload the configuration, and return the keys of the changed settings that need a restart."""
     authorizer.require("write", "agent", server.own_name)
     return server.agent.reload()

@@ -18,7 +18,7 @@ FULL_DISK, HANGING_DISK = "full-disk", "hanging-disk"
 REFUSED_TOKEN, REFUSED_CERTIFICATE, UNREACHABLE_SERVERS = "refused-agent-token", "tls-refused", "unreachable-servers"
 #: The codes of warnings, which servers have too. Each has its words in the doctor's table C{WARNINGS}.
 OUTSIDE_GROUP, LOG_SET_ASIDE, FOREIGN_LEADER = "outside-raft-group", "raft-log-set-aside", "foreign-leader"
-ACLS_OFF, NEEDS_RESTART = "acls-off", "needs-restart"
+ACLS_OFF, NEEDS_RESTART, UNAPPLIED_SETTINGS = "acls-off", "needs-restart", "unapplied-settings"
 MANAGEMENT_BY_DEFAULT = "management-by-default"
 WEAKER_ACLS, WEAKER_TLS, WEAKER_GOSSIP = "weaker-acls", "weaker-tls", "weaker-gossip"
 NEW_AUTHORITY, NEW_MANAGEMENT_TOKEN, FOREIGN_INVITATION = "new-authority", "new-management-token", "foreign-invitation"
@@ -59,7 +59,7 @@ class ClientProblem(Record, frozen=True):
     """
     One problem of a client agent.
 
-    @ivar name: that of a service (empty for the node and its checks), of a job, or of a certificate's purpose.
+    @ivar name: that of a service (empty for the node and its checks), a job, a setting, or a certificate's purpose.
     @ivar figure: the end or the beginning of a certificate in seconds since 1970, the milliseconds by which the clock
         is ahead, or the free bytes of a disk.
     @ivar age: the seconds for which it has lasted.
@@ -111,6 +111,7 @@ class ProblemGroup(Record, frozen=True):
     @ivar figure: the worst one; see L{ClientProblem}. For missing gossip keys, the number of members.
     @ivar since: the earliest start, in seconds since 1970; 0 if it is not known.
     @ivar addresses: for agents that run twice, where those in C{nodes} run.
+    @ivar settings: the keys of some changed settings that need a restart at those in C{nodes}.
     """
 
     code: str = ""
@@ -121,6 +122,7 @@ class ProblemGroup(Record, frozen=True):
     figure: Annotated[int, OMIT_JSON] = 0
     since: Annotated[int, OMIT_JSON] = 0
     addresses: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
+    settings: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
 
 
 class MemberProblems(Record, frozen=True):

@@ -209,6 +209,7 @@ class AgentReport(Record, frozen=True):
     @ivar members: what a server knows of the other members; None if it takes no reports.
     @ivar obstacle: the code for why gossip fails, if the cause is this agent's key, certificate or address.
     @ivar warnings: the codes of what it warns of.
+    @ivar unapplied_settings: the keys of its changed settings that need a restart.
     @ivar entrances: the failures of requests that last.
     @ivar broken_objects: at a server that has restored a snapshot.
     @ivar links: those that it has measured.
@@ -264,6 +265,7 @@ class AgentReport(Record, frozen=True):
     unimplemented_gates: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
     not_run: Annotated[ChecksNotRun | None, OMIT_JSON, OMIT_WIRE] = None
     warnings: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
+    unapplied_settings: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
     entrances: Annotated[tuple[EntranceFailure, ...], OMIT_JSON, OMIT_WIRE] = ()
     broken_objects: Annotated[BrokenObjects | None, OMIT_JSON, OMIT_WIRE] = None
     links: Annotated[tuple[LinkMeasurement, ...], OMIT_JSON, OMIT_WIRE] = ()

@@ -117,7 +117,7 @@ class ServingParts:
             ),
             parse_in_thread=self.api.parse_in_thread,
             leave=leaving.leave,
-            reload=reloading.reload,
+            reload=lambda: reloading.reload().addCallback(lambda _: basic.warnings.unapplied_settings),
         )
         basic.tokens.changed = self._on_tokens_changed
         if configuration.acl.sends_tokens:

@@ -118,6 +118,8 @@ def is_known_problem(problem: ClientProblem) -> bool:
         return problem.name in FAILURE_KINDS and 0 <= problem.figure <= 100
     if problem.code == codes.FAILING_JOB:
         return problem.name in KINDS
+    if problem.code == codes.UNAPPLIED_SETTINGS:  # all names share one finding
+        return True
     if problem.code in (codes.CLOCK_SKEW, codes.FULL_DISK, codes.HANGING_DISK, *WARNINGS):
         return not problem.name
     return problem.code in codes.OF_SERVICES
@@ -225,6 +227,7 @@ def merge_groups(examination: Examination) -> list[ProblemGroup]:
                 count=max(group.count, other.count, len(nodes)),
                 services=tuple(sorted({*group.services, *other.services})[:GROUP_NAMES_MAX]),
                 addresses=tuple(sorted({*group.addresses, *other.addresses})[:GROUP_NAMES_MAX]),
+                settings=tuple(sorted({*group.settings, *other.settings})[:GROUP_NAMES_MAX]),
                 figure=worst_figure(group.code, group.figure, other.figure),
                 since=min(group.since or other.since, other.since or group.since),
             )
@@ -247,7 +250,7 @@ def _to_finding(group: ProblemGroup, now: int, datacenter: str) -> Finding:
     elif group.code == codes.FAILING_JOB:
         finding = _job(group, only or counted, names)
     elif group.code in WARNINGS:
-        finding = warning_finding(group.code, only or counted, names, group.nodes)
+        finding = warning_finding(group.code, only or counted, names, group.nodes, group.settings)
     else:
         finding = _other(group, only or counted, names)
     return replace(

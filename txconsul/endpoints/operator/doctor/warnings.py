@@ -53,6 +53,11 @@ WARNINGS: Mapping[str, WarningWords] = {
         "txconsul was installed anew or removed under {}. An agent loads some modules late, so requests may fail.",
         "Restart the agent.",
     ),
+    codes.UNAPPLIED_SETTINGS: WarningWords(
+        "Changed settings need a restart of {}",
+        "A reload at {} found changed settings that only a restart applies. The log there names all of them.",
+        "Restart the agent. Or change the settings back, and reload.",
+    ),
     codes.LOG_SET_ASIDE: WarningWords(
         "The Raft log of {} was set aside",
         "At a start of {}, the Raft log did not continue the newest snapshot. The server uses the snapshot, and keeps "
@@ -161,28 +166,32 @@ def check_warnings(reports: Sequence[AgentReport]) -> Iterator[Finding]:
 
     Servers with the same warning share one finding. A client agent's warning gets a separate finding.
     """
-    nodes: dict[tuple[str, bool], list[str]] = {}
+    groups: dict[tuple[str, bool], list[AgentReport]] = {}
     for report in reports:
         for code in report.warnings:
-            nodes.setdefault((code, bool(report.address)), []).append(report.node)
-    for (code, _), names in nodes.items():
-        finding = warning_finding(code, join_names(names), join_names(names), names)
+            groups.setdefault((code, bool(report.address)), []).append(report)
+    for (code, _), group in groups.items():
+        names = [report.node for report in group]
+        settings = sorted({key for report in group for key in report.unapplied_settings})
+        finding = warning_finding(code, join_names(names), join_names(names), names, settings)
         yield replace(finding, nodes=tuple(names), subject=names[0] if len(names) == 1 else "", area=AGENT)
 
 
-def warning_finding(code: str, who: str, names: str, nodes: Sequence[str]) -> Finding:
+def warning_finding(code: str, who: str, names: str, nodes: Sequence[str], settings: Sequence[str] = ()) -> Finding:
     """
     Return the doctor's finding for a warning with the code C{code}, which the agents C{nodes} have raised.
 
     @param who: the words that name these agents in the finding's title.
     @param names: the words that name these agents in the finding's longer text, its C{cause}.
+    @param settings: the keys of the changed settings that need a restart at these agents.
     """
     unknown = WarningWords("A warning at {}", "A newer release at {} warns of a problem.", "Read the log there.")
     words = WARNINGS.get(code, unknown)
+    changed = f" Changed: {join_names(settings)}." if settings and code == codes.UNAPPLIED_SETTINGS else ""
     return Finding(
         problem=code,
         title=words.title.format(who),
-        cause=words.cause.format(names),
+        cause=words.cause.format(names) + changed,
         action=words.action,
         severity=words.severity,
         needs=tuple(map(conditions.reachable, nodes)) if words.may_follow else (),

@@ -1,0 +1,49 @@
+"""Finds the changed settings that a reload cannot apply, and warns of them."""
+
+from __future__ import annotations
+
+from operator import attrgetter
+
+from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.listeners.https import serves_envoys
+from txconsul.configuration.agent_configuration import AgentConfiguration
+from txconsul.configuration.schema import SETTINGS
+from txconsul.configuration.setting_declaration import Setting
+from txconsul.configuration.sources import RECEIVED
+from txconsul.records.operator.client_problems import UNAPPLIED_SETTINGS
+
+#: Only the first start uses these, so a restart would change nothing.
+_FOR_SETUP = ("secure", "invitation_file")
+#: A reload replaces the certificate for Envoys, but neither opens nor closes their port.
+_OPEN_GRPC_PORT = ("tls.defaults.cert_file", "tls.grpc.cert_file", "tls.grpc.use_auto_cert")
+
+
+def unapplied_settings(started: AgentConfiguration, new: AgentConfiguration) -> tuple[str, ...]:
+    """Return the sorted keys of the settings that have changed since the start, and that only a restart applies."""
+    keys = [key for key, setting in SETTINGS.items() if setting.help and not setting.reload and key not in _FOR_SETUP]
+    if serves_envoys(started) != serves_envoys(new):
+        keys += _OPEN_GRPC_PORT
+    return tuple(sorted(key for key in keys if _has_changed(SETTINGS[key], started, new)))
+
+
+def _has_changed(setting: Setting, started: AgentConfiguration, new: AgentConfiguration) -> bool:
+    """
+    Return whether the user has given a setting another value. Both the written and the resolved value must differ: a
+    default may be written out, and a resolved value may follow another setting or the machine's addresses.
+    """
+    before, now = started.raw.get(setting.key), new.raw.get(setting.key)
+    origins = {started.origins.get(setting.key), new.origins.get(setting.key)}
+    if before == now or origins - {None} == {RECEIVED}:
+        return False
+    if not setting.path or setting.key == "bootstrap_expect":  # 1 is resolved to 0, with bootstrap
+        return bool(before or now)
+    resolved = attrgetter(setting.path)
+    return bool(resolved(started) != resolved(new))
+
+
+def warn_of_unapplied(warnings: AgentWarnings, started: AgentConfiguration, new: AgentConfiguration) -> None:
+    """Name these settings in the log at each reload, and in the doctor. Their values may be secrets."""
+    warnings.remove(UNAPPLIED_SETTINGS)
+    warnings.unapplied_settings = keys = unapplied_settings(started, new)
+    if keys:
+        warnings.add(UNAPPLIED_SETTINGS, f"These changed settings need a restart of the agent: {', '.join(keys)}")
