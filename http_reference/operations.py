@@ -327,6 +327,7 @@ OPERATIONS = {
             "PUT agent/reload",
             "Reads the configuration files again. `X-Consul-Needs-Restart` names changes that were not applied.",
             "expect-agent",
+            returns=None,
         ),
         Usage(
             "PUT agent/maintenance",

@@ -372,7 +372,7 @@ class AgentContext:
     @ivar count_requests: counts the HTTP requests of so many seconds.
     @ivar parse_in_thread: for long texts of users.
     @ivar leave: leaves the pools, then stops the agent; a Deferred that fires with why that is incomplete, if it is.
-    @ivar reload: reads the configuration again, and applies what changed. Its result has the keys of the changed
+    @ivar reload: reloads the configuration. Its result has the keys of the changed settings that need a restart.
     """
 
     pools: MemberPools | None = None

@@ -22,4 +22,4 @@ class Connected:
 
     def _exchange(self, request: APIRequest) -> Any:
         response = self.agent.ask(request.method, request.target, request.body or b"", request.headers)
-        return answer(response.text, response.status)
+        return answer(response.text, response.status, **response.headers)

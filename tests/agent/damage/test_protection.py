@@ -68,7 +68,7 @@ class ByHandTests(DeploymentTestCase):
         self.edit(self.server, "tls", "verify_incoming = true", "")
         self.edit(self.server, "acl", '"deny"', '"allow"')
         self.reload(self.server)
-        self.assertEqual(self.server.warnings, ("weaker-tls",))
+        self.assertEqual(self.server.warnings, ("weaker-tls", "unapplied-settings"))
 
     def test_keyringFiles(self):
         """Gossip stays encrypted by its keyring files. Each pool that loses its file too is named."""
