@@ -58,7 +58,7 @@ class ReloadingTests(ConfigurationTestCase):
             ConfigurationError,
             self.take_up,
             'recursors = ["1.2.3.4:99999"]',
-            reloadable_dns(None),  # type: ignore[arg-type]
+            reloadable_dns(None, self.load()),  # type: ignore[arg-type]
         )
         self.assertIn("1.2.3.4:99999", str(error))
 

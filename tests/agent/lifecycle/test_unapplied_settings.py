@@ -13,6 +13,7 @@ from tests import slow
 from tests.agent.cluster.connected import Connected
 from tests.agent.cluster.problems import ACL, ProblemsTestCase
 from tests.agent.configuring import ConfigurationTestCase
+from tests.agent.stored.restarting import RestartingTestCase
 from tests.cli.invoking import invoke
 from txconsul.agent.lifecycle.unapplied_settings import unapplied_settings
 from txconsul.configuration.schema import SETTINGS
@@ -100,6 +101,14 @@ class ReloadTests(ProblemsTestCase):
             del agent.configuration["alt_domain"], agent.configuration["max_query_time"]
             self.assertEqual(self.reload(agent), [])
             self.assertHealthyAfter(0)
+
+    def test_dnsKeepsDatacenter(self):
+        """DNS does not use a changed datacenter before the restart."""
+        self.make()
+        self.start()
+        self.client.configuration["datacenter"] = "other"
+        self.assertIn("datacenter", self.reload(self.client)[0])
+        self.assertEqual(RestartingTestCase.resolve(self, "consul.service"), [self.server.address])
 
     def test_secured(self):
         """What secured agents add to their settings is no change. A client agent says why a port stays closed."""

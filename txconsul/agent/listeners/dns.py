@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from txconsul.agent.environment import Environment
 from txconsul.agent.reloadable import Change, Part
 from txconsul.configuration.agent_configuration import AgentConfiguration
@@ -108,14 +110,20 @@ def dns_server(
     )
 
 
-def reloadable_dns(server: DNSServer) -> Part:
-    """Reloads C{dns_config} and C{recursors}. The domains do not change."""
+def reloadable_dns(server: DNSServer, started: AgentConfiguration) -> Part:
+    """Reloads C{dns_config} and C{recursors}. Other settings stay as in C{started}."""
 
     def prepare(configuration: AgentConfiguration) -> Change:
         try:
             settings = dns_settings(configuration)
         except ValueError as error:
             raise ConfigurationError(str(error)) from error
+        settings = replace(
+            settings,
+            datacenter=started.datacenter,
+            node_name=started.node_name,
+            translate_wan_addrs=started.translate_wan_addrs,
+        )
         return lambda: server.change(settings)
 
     return prepare

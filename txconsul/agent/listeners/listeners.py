@@ -283,7 +283,7 @@ class Listeners:
         if self._http is not None:
             parts.append(reloaded_parts.connections(self._http))
         if self.dns is not None:
-            parts.append(reloadable_dns(self.dns))
+            parts.append(reloadable_dns(self.dns, self._configuration))
         if self._envoys is not None:
             parts.append(reloaded_parts.xds_updates(self._envoys.rate))
         return parts
