@@ -16,13 +16,13 @@ from txconsul.storage.disk_thread import Inline
 class InstallationTests(SynchronousTestCase):
     def setUp(self):
         self.package, self.warnings, self.clock = Path(self.mktemp()), AgentWarnings(), Clock()
-        self.package.mkdir()
+        (self.package / "part").mkdir(parents=True)
         self.install("1.0", "code")
         InstallationCheck(self.warnings, Inline(), self.clock, str(self.package / "__init__.py")).startService()
 
     def install(self, version, code):
         """Replace the files, and return the warnings after the next check. None removes a file."""
-        for name, text in (("__init__.py", version), ("module.py", code)):
+        for name, text in (("__init__.py", version), ("part/module.py", code)):
             (path := self.package / name).unlink(missing_ok=True)
             if text is not None:
                 path.write_text(text)

@@ -26,7 +26,6 @@ from txconsul.backoff import Backoff
 from txconsul.errors import TxconsulError, Unavailable
 from txconsul.language.duration import SECOND, format_duration
 from txconsul.metrics.jobs import Job
-from txconsul.plugins import ADDRESS_PROVIDERS
 
 #: The pause after the first failed attempt. It doubles each time, up to C{retry_interval}. So agents that start
 #: together find each other soon.
@@ -160,11 +159,9 @@ class RetryJoin(Service):
     async def _join_with_retries(self) -> None:
         settings = self._settings
         self._log.info(
-            "Joining the {pool} by {addresses}; addresses may also come from exec=PROGRAM{providers()}",
+            "Joining the {pool} by {addresses}",
             pool=settings.pool,
             addresses=", ".join(redact_entry(address) for address in settings.addresses),
-            # Plugins are loaded only if this message is shown.
-            providers=lambda: "".join(f", provider={name}" for name in ADDRESS_PROVIDERS.names()),
         )
         retries = 0
         backoff = Backoff(settings.interval if settings.retries_max else FIRST_PAUSE_SECONDS, settings.interval)

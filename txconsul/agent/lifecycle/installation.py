@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 from pathlib import Path
 
-from twisted.application.internet import TimerService
 from twisted.internet.interfaces import IReactorTime
 
 import txconsul
 from txconsul.agent.doctor.warnings import AgentWarnings
+from txconsul.agent.timers import PeriodicService
 from txconsul.metrics.jobs import NoJob
 from txconsul.records.operator.client_problems import NEEDS_RESTART
 from txconsul.storage.disk_thread import Worker
@@ -26,21 +27,28 @@ def _stamp(path: str) -> tuple[int, int] | None:
     return status.st_mtime_ns, status.st_size
 
 
+def _module_sizes(directory: str) -> Iterator[tuple[str, int]]:
+    """Yield the path and the size of each module below a directory. C{Path.rglob} needs more time and memory."""
+    with os.scandir(directory) as entries:
+        for entry in entries:
+            if entry.name.endswith(".py"):
+                yield entry.path, entry.stat().st_size
+            elif entry.name != "__pycache__" and entry.is_dir(follow_symlinks=False):
+                yield from _module_sizes(entry.path)
+
+
 def _identify(path: str) -> int | None:
     """
     Return a hash of the package's first file, which has the version, and of the names and sizes of all modules. To
     read them all would slow down each start. The result is None if a file is missing.
     """
-    first = Path(path)
     try:
-        return hash(
-            (first.read_bytes(), frozenset((str(one), one.stat().st_size) for one in first.parent.rglob("*.py")))
-        )
+        return hash((Path(path).read_bytes(), frozenset(map(hash, _module_sizes(os.path.dirname(path))))))
     except (FileNotFoundError, NotADirectoryError):
         return None
 
 
-class InstallationCheck(TimerService):
+class InstallationCheck(PeriodicService):
     """Warns while the package differs from that of the start. It compares them when the first file was replaced."""
 
     jobs = NoJob("it has a warning of its own")
@@ -48,8 +56,7 @@ class InstallationCheck(TimerService):
     def __init__(
         self, warnings: AgentWarnings, worker: Worker, clock: IReactorTime, path: str = txconsul.__file__
     ) -> None:
-        super().__init__(CHECK_SECONDS, self._check)
-        self.clock = clock
+        super().__init__(clock, CHECK_SECONDS, "The installation cannot be checked")
         self._warnings = warnings
         self._worker = worker
         self._path = path
@@ -58,7 +65,7 @@ class InstallationCheck(TimerService):
         self._stamp: tuple[int, int] | None = None
         self._is_checking = False
 
-    def _check(self) -> None:
+    def _act(self) -> None:
         if not self._is_checking:
             self._is_checking = True
             self._worker.run(self._is_same).addErrback(lambda unknown: True).addCallback(self._report)
