@@ -54,6 +54,7 @@ print(*sys.modules)
         unwanted = {
             *MODULES,
             *NOT_IMPORTED,
+            "automat",
             "twisted.internet.endpoints",
             "txconsul.agent.auto_config",
             "txconsul.agent.certificates.auto_encrypt",
@@ -64,6 +65,10 @@ print(*sys.modules)
             "txconsul.connect.discovery_chain",
             "txconsul.door.server_context",
             "txconsul.raft.autopilot",
+            "txconsul.state.mesh.ca",
+            "txconsul.state.mesh.intentions",
+            "txconsul.state.peerings",
+            "txconsul.state.schema.acl_tables",
             "txconsul.state.schema.gateways",
             "txconsul.state.schema.tables",
             "txconsul.state.store",

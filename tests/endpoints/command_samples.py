@@ -28,7 +28,7 @@ from txconsul.records.mesh.virtual_ip import PeeredServiceName, ServiceName, Ser
 from txconsul.records.operator.autopilot import AutopilotSetConfigRequest, SystemMetadataEntry, SystemMetadataRequest
 from txconsul.records.txn import TxnCheckOp, TxnKVOp, TxnNodeOp, TxnOp, TxnRequest, TxnServiceOp
 from txconsul.serf.coordinate import ORIGIN
-from txconsul.state.mesh.ca import ROOTS
+from txconsul.state.schema.names import ROOTS
 from txconsul.state.store import Store
 
 NODES = ("n1", "n2", "n3.rack")

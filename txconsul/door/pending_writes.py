@@ -15,12 +15,12 @@ import msgspec
 from txconsul.records.catalog.nodes import DeregisterRequest, Node, RegisterRequest, node_of, node_values
 from txconsul.records.catalog.prepared_queries import PreparedQueryRequest
 from txconsul.records.catalog.services import NodeService
+from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.health import HealthCheck
 from txconsul.records.mesh.intentions import IntentionRequest
 from txconsul.records.txn import TxnOp, TxnRequest
 from txconsul.state.db.uuid_keys import query_key
-from txconsul.state.mesh.intentions import KIND as INTENTIONS
 
 if TYPE_CHECKING:
     from txconsul.state.store import Store
@@ -141,7 +141,7 @@ class PendingWrites:
             yield _lowercase_key(CONFIG_ENTRY, command.entry.KIND, command.entry.entry_name), command.entry.entry_name
         elif isinstance(command, IntentionRequest):
             if command.mutation is not None and (name := command.mutation.destination.name):
-                yield _lowercase_key(CONFIG_ENTRY, INTENTIONS, name), name
+                yield _lowercase_key(CONFIG_ENTRY, ServiceIntentionsConfigEntry.KIND, name), name
         elif isinstance(command, PreparedQueryRequest) and command.query is not None:
             query = command.query
             if command.op != "delete" and (query.name or query.template.type):

@@ -22,14 +22,13 @@ from txconsul.errors import InvalidRequest, NotCaughtUp, NotYetWritten, Permissi
 from txconsul.language.go.time import unpack_time
 from txconsul.metrics.metrics import Metrics
 from txconsul.records.acl.builtin_policies import ANONYMOUS, ANONYMOUS_SECRET, MANAGEMENT
-from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
+from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken, expires
 from txconsul.records.acl.requests import BY_SECRET, ACLTokenGetRequest
 from txconsul.records.query import Context
 from txconsul.records.secrets import same_secret
 from txconsul.sized_cache import Budget, SizedCache
 from txconsul.state.db.uuid_keys import digits
 from txconsul.state.db.watches import table
-from txconsul.state.schema.acl_tables import expires
 
 if TYPE_CHECKING:
     from txconsul.door.acl_context import PrimaryTokenCache

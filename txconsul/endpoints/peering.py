@@ -38,7 +38,7 @@ from txconsul.records.query import ITSELF, Context
 from txconsul.state.catalog.metadata_validation import check_service_metadata
 from txconsul.state.db.watches import Key, table
 from txconsul.state.mesh.exported_services import EXPORTED, peers_by_service
-from txconsul.state.peerings import BUNDLES
+from txconsul.state.schema.names import BUNDLES
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext

@@ -30,12 +30,13 @@ from txconsul.records.peering import (
 )
 from txconsul.records.secrets import same_secret
 from txconsul.state.db.uuid_keys import digits
+from txconsul.state.schema.names import BUNDLES
 
 if TYPE_CHECKING:
     from txconsul.state.schema.tables import Tables
 
-#: Entries of the index table.
-INDEX, BUNDLES = "peering", "peering-trust-bundles"
+#: An entry of the index table.
+INDEX = "peering"
 _GOING = "cannot write to peering that is marked for deletion"
 
 

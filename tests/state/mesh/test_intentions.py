@@ -11,9 +11,8 @@ from txconsul.records.command import Command
 from txconsul.records.config_entry.intentions import IntentionHTTPPermission, IntentionPermission, SourceIntention
 from txconsul.records.config_entry.requests import ConfigEntryRequest
 from txconsul.records.config_entry.service_defaults import ServiceConfigEntry
-from txconsul.records.mesh.intentions import Intention, IntentionMutation, IntentionRequest
+from txconsul.records.mesh.intentions import Intention, IntentionMutation, IntentionRequest, precedence_order
 from txconsul.records.mesh.virtual_ip import ServiceName
-from txconsul.state.mesh.intentions import precedence_order
 
 DB = ServiceName(name="db")
 OLD, NEW = pack_time(10**18), pack_time(2 * 10**18)

@@ -13,7 +13,7 @@ from txconsul.leader.state_watcher import StateWatcher
 from txconsul.metrics.jobs import Job
 from txconsul.net.tls.certificates import ANONYMOUS, Identity, pair
 from txconsul.state.db.watches import table
-from txconsul.state.mesh.ca import ROOTS
+from txconsul.state.schema.names import ROOTS
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext

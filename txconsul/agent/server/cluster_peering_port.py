@@ -47,7 +47,7 @@ from txconsul.records.peer_stream import ExchangeSecretRequest, ExchangeSecretRe
 from txconsul.records.peering import Peering
 from txconsul.records.query import Context
 from txconsul.state.db.watches import table
-from txconsul.state.mesh.ca import ROOTS
+from txconsul.state.schema.names import ROOTS
 
 #: Seconds before another attempt, if there was no certificate or no port.
 RETRY_SECONDS = 5.0

@@ -8,8 +8,7 @@ from txconsul.acl.token_policies import policies_of
 from txconsul.agent.tokens.stored_tokens import TokenPermissions
 from txconsul.door.authorizer import TokenAuthorizer
 from txconsul.language.go.time import unpack_time
-from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken
-from txconsul.state.schema.acl_tables import expires
+from txconsul.records.acl.objects import ACLPolicy, ACLRole, ACLToken, expires
 
 
 class OriginalToken(NamedTuple):

@@ -17,12 +17,11 @@ from txconsul.language.duration import MINUTE, format_duration
 from txconsul.language.go.quote import quote
 from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.language.uuids import UUID_TEXT
-from txconsul.records.acl.objects import ACLToken, ACLTokenBatchSetRequest
+from txconsul.records.acl.objects import ACLToken, ACLTokenBatchSetRequest, expires
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.secrets import same_secret
 from txconsul.serf.server_members import NEWER_ENTRIES
 from txconsul.state.acl.hashes import token_hash
-from txconsul.state.schema.acl_tables import expires
 
 if TYPE_CHECKING:
     from txconsul.door.leader_context import LeaderContext

@@ -35,7 +35,7 @@ from txconsul.records.operator.entrances import FAULT, SIGNING
 from txconsul.records.query import Context
 from txconsul.records.raft.log import NO_TIME
 from txconsul.state.db.watches import table
-from txconsul.state.mesh.ca import ROOTS
+from txconsul.state.schema.names import ROOTS
 
 if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext

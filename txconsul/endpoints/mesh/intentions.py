@@ -41,11 +41,11 @@ from txconsul.records.mesh.intentions import (
     IntentionQueryMatch,
     IntentionQueryRequest,
     IntentionRequest,
+    precedence_order,
 )
 from txconsul.records.mesh.virtual_ip import ServiceName
 from txconsul.records.query import Context, QueryOptions
 from txconsul.state.db.watches import Key, config_entries, config_entry
-from txconsul.state.mesh.intentions import KIND, precedence_order
 from txconsul.steps import Steps
 
 if TYPE_CHECKING:
@@ -53,6 +53,7 @@ if TYPE_CHECKING:
     from txconsul.door.server_context import ServerContext
     from txconsul.state.store import Store
 
+KIND = ServiceIntentionsConfigEntry.KIND
 #: The source in the context of the read that authorizes a connection.
 AUTHORIZE_SOURCE = "authorize"
 _CONSUL = "consul"

@@ -21,7 +21,7 @@ from txconsul.providers.verified_ca import VerifiedExternalCA
 from txconsul.records.command import Command
 from txconsul.records.mesh.ca import CAConfiguration, CALeafRequest, CARequest, CARoot
 from txconsul.state.commands import encode_command
-from txconsul.state.mesh.ca import ROOTS
+from txconsul.state.schema.names import ROOTS
 from txconsul.state.schema.tables import Tables
 from txconsul.state.store import Store
 

@@ -25,9 +25,9 @@ from txconsul.records.mesh.discovery_chain import DiscoveryTarget
 from txconsul.records.peer_stream import ExportedInstances, ExportedServiceList, PeeringServerAddresses
 from txconsul.records.peering import PeeringTrustBundle
 from txconsul.state.db.watches import Key, instances_of_kind, mesh, service, table
-from txconsul.state.mesh.ca import ROOTS
 from txconsul.state.mesh.exported_chains import CHAIN_ENTRIES, exported_chain, exported_to, is_in_mesh, local_targets
 from txconsul.state.mesh.exported_services import EXPORTED
+from txconsul.state.schema.names import ROOTS
 from txconsul.state.store import Store
 
 #: The suffix for the service name of mesh gateways that lead to an exported service. Exported services cannot have it.

@@ -249,3 +249,8 @@ class ACLAuthMethodBatchDeleteRequest(Record, frozen=True):
     """Delete auth methods."""
 
     auth_method_names: tuple[str, ...] | None = None
+
+
+def expires(token: ACLToken) -> bool:
+    """Whether the token has an expiration time."""
+    return token.expiration_time not in (None, NO_TIME)

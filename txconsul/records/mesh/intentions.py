@@ -180,3 +180,8 @@ class ConnectAuthorization(Record, frozen=True):
 
     authorized: bool = False
     reason: str = ""
+
+
+def precedence_order(intention: Intention) -> tuple[int, str, str, str]:
+    """The key for sorting by precedence, the highest first, then by names."""
+    return -intention.precedence, intention.source_peer, intention.source_name, intention.destination_name

@@ -18,6 +18,7 @@ from txconsul.records.acl.objects import (
     ACLTokenBatchDeleteRequest,
     ACLTokenBatchSetRequest,
     ACLTokenBootstrapRequest,
+    expires,
 )
 from txconsul.records.acl.requests import ACLTokenListRequest
 from txconsul.records.secrets import same_secret
@@ -25,7 +26,6 @@ from txconsul.state.acl.hashes import token_hash
 from txconsul.state.acl.links import Rows, check_identities, refresh_links, resolve_links
 from txconsul.state.db.table import with_indexes
 from txconsul.state.db.uuid_keys import uuid_key
-from txconsul.state.schema.acl_tables import expires
 from txconsul.state.schema.tables import Tables
 
 #: The entry of the index table with the index of the ACL bootstrap.

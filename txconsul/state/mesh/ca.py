@@ -16,12 +16,13 @@ from msgspec.structs import replace
 from txconsul.errors import InvalidRequest
 from txconsul.records.mesh.ca import CAConfiguration, CAConsulProviderState, CALeafRequest, CARequest, CARoot
 from txconsul.state.db.table import with_indexes
+from txconsul.state.schema.names import ROOTS
 
 if TYPE_CHECKING:
     from txconsul.state.schema.tables import Tables
 
 #: Entries of the index table.
-ROOTS, BUILTIN, SERIAL = "connect-ca-roots", "connect-ca-builtin", "connect-ca-builtin-serial"
+BUILTIN, SERIAL = "connect-ca-builtin", "connect-ca-builtin-serial"
 
 
 class ConnectCA:

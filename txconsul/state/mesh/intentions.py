@@ -25,7 +25,7 @@ from txconsul.language.go.quote import quote
 from txconsul.records.config_entry.base import ConfigEntry, as_kind
 from txconsul.records.config_entry.intentions import ServiceIntentionsConfigEntry, SourceIntention
 from txconsul.records.config_entry.requests import ConfigEntryRequest
-from txconsul.records.mesh.intentions import ANY, DEFAULT_NAMESPACE, Intention, IntentionMutation
+from txconsul.records.mesh.intentions import ANY, DEFAULT_NAMESPACE, Intention, IntentionMutation, precedence_order
 from txconsul.records.raft.log import NO_TIME
 from txconsul.records.ui import IntentionDecision
 from txconsul.state.db.uuid_keys import digits, uuid_key
@@ -291,8 +291,3 @@ def _hash(intention: Intention) -> bytes:
 
 def _sort_by_precedence(intentions: Iterable[Intention]) -> list[Intention]:
     return sorted(intentions, key=precedence_order)
-
-
-def precedence_order(intention: Intention) -> tuple[int, str, str, str]:
-    """The key for sorting by precedence, the highest first, then by names."""
-    return -intention.precedence, intention.source_peer, intention.source_name, intention.destination_name

@@ -7,8 +7,7 @@ from operator import attrgetter
 from typing import Any
 
 from txconsul.records.acl.builtin_policies import SERVICE_TEMPLATE
-from txconsul.records.acl.objects import ACLAuthMethod, ACLBindingRule, ACLLink, ACLPolicy, ACLRole, ACLToken
-from txconsul.records.raft.log import NO_TIME
+from txconsul.records.acl.objects import ACLAuthMethod, ACLBindingRule, ACLLink, ACLPolicy, ACLRole, ACLToken, expires
 from txconsul.state.db.recent_changes import RecentChanges, ReturningLinks
 from txconsul.state.db.sorted_rows import OrderedRows
 from txconsul.state.db.table import Index, Journal, Table
@@ -45,11 +44,6 @@ class Expiring:
             if key[: len(bound)] >= bound:
                 return
             yield key[len(bound) :].decode("utf-8", "surrogateescape")
-
-
-def expires(token: ACLToken) -> bool:
-    """Whether the token has an expiration time."""
-    return token.expiration_time not in (None, NO_TIME)
 
 
 def _expiry_key(secret: str, token: ACLToken) -> bytes:

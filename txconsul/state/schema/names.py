@@ -9,6 +9,8 @@ from txconsul.records.catalog.services import NodeService
 PEER = "peer.~:"
 #: The type of a check that shows whether a session with a certain name exists.
 SESSION_CHECK = "session"
+#: The entries of the index table for the CA's roots, and for the trust bundles of cluster peers.
+ROOTS, BUNDLES = "connect-ca-roots", "peering-trust-bundles"
 
 
 def mesh_name(service: NodeService) -> str | None:
