@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import os
 import threading
+from queue import SimpleQueue
 from typing import Any
 
 from twisted.internet import reactor
 from twisted.internet.defer import Deferred, gatherResults
+from twisted.internet.task import Clock
+from twisted.logger import Logger, formatEvent
 from twisted.trial.unittest import TestCase
 
-from txconsul.storage.disk_thread import DiskThread
+from tests.waiting import DEADLINE_SECONDS
+from txconsul.storage import disk_thread
+from txconsul.storage.disk_thread import DiskThread, HangWatch
 from txconsul.storage.segments import SegmentLog
 from txconsul.testing.contracts.stores import entries
 
@@ -69,3 +74,46 @@ class DiskThreadTests(TestCase):
             again.close()
 
         return gatherResults(synced).addCallback(check).addCallback(reopen)
+
+
+class HangTests(TestCase):
+    """What is logged about tasks that take long."""
+
+    def setUp(self) -> None:
+        self.clock: Any = Clock()
+        self.events: list[Any] = []
+        self.patch(disk_thread, "_log", Logger(observer=self.events.append))  # type: ignore[arg-type]
+        self.patch(HangWatch, "_hanging", set())
+
+    def test_once(self) -> None:
+        """Each hang has one line for all threads, and so has its end. Then no timer remains."""
+        results: SimpleQueue[object] = SimpleQueue()
+        self.clock.callFromThread = lambda call, result: results.put(result)
+        threads = [DiskThread(self.clock, name) for name in ("raft log", "agent files")]
+        for thread in threads:
+            self.addCleanup(lambda thread=thread: thread.close() and None)
+        for _ in range(2):
+            recovered = threading.Event()
+            self.addCleanup(recovered.set)
+            for thread in threads:
+                thread.run(recovered.wait)
+            self.clock.pump([1] * 60)
+            recovered.set()
+            for _ in threads:
+                results.get(timeout=DEADLINE_SECONDS)
+            self.clock.pump([1] * 4)
+        lines = ["The disk hangs: an operation has not ended in 10 s: thread='raft log'", "The disk responds again"]
+        self.assertEqual([*map(formatEvent, self.events)], lines * 2)
+        self.assertEqual(self.clock.getDelayedCalls(), [])
+
+    def test_harmless(self) -> None:
+        """A long queue on a slow disk is no hang. Neither is a pause of the process, or a slow plugin."""
+        HangWatch(self.clock, "plugins").add_task()
+        watch = HangWatch(self.clock, "raft log")
+        for _ in range(10):
+            watch.add_task()
+        for _ in range(9):
+            self.clock.pump([1] * 8)
+            watch.finished += 1
+        self.clock.pump([2, 600])
+        self.assertEqual(self.events, [])

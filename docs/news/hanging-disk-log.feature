@@ -1,0 +1,1 @@
+An agent logs once that its disk hangs.
