@@ -69,7 +69,7 @@ def _read_options(action: Action, path: str) -> list[str]:
         method = METHODS[declared["method"].name]
         if isinstance(method, Read):
             names += READ.split()
-            names += ["max_stale"] * method.group.max_stale
+            names += ["max_stale"]
             names += ["leader"] * path.startswith(("/v1/catalog/", "/v1/health/"))
         elif method.rule is Rule.READ and action.prepare and method.group.feature != "peering":
             names += ["stale", "consistent"]

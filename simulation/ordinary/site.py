@@ -96,6 +96,7 @@ class OrdinarySite:
     @ivar free_addresses: those of servers that have left for good; likewise C{free_names}.
     @ivar skipped: the seconds by which all clocks were stepped.
     @ivar checked: how often each rule applied.
+    @ivar warnings: the warnings and errors in the logs of all agents.
     @ivar until: the time at which L{advance} raises L{TimeIsUp}.
     """
 
@@ -111,6 +112,7 @@ class OrdinarySite:
         self.free_names: list[str] = []
         self.skipped = 0.0
         self.checked: Counter[str] = Counter()
+        self.warnings: list[str] = []
         self.until = float("inf")
         self._machines: list[OrdinaryMachine] = []
         self._addresses = 0

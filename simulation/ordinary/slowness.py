@@ -27,6 +27,8 @@ RATES = (2.0, 100.0)
 IMPATIENT_SECONDS, IMPATIENT_INTERVAL = (0.2, 1.0, 2.0), 0.2
 #: The number of an application's watches. Twice as many exceed the limit of connections.
 WATCHES = 120
+#: An idle follower reports a lower age: two of the longest pauses between heartbeats.
+IDLE_AGE_MS = 2000
 _OVERLOAD_STATUSES = ("429", "503")
 _CACHED = "/v1/catalog/service/consul?cached"
 
@@ -104,10 +106,19 @@ def _leaders_stay(site: OrdinarySite, dc: OrdinaryDatacenter) -> Iterator[None]:
     site.require("leader_stays", before == after, f"the terms were {before}, and are {after}")
 
 
+@contextmanager
+def _nothing_freezes(site: OrdinarySite) -> Iterator[None]:
+    """Require that no agent leaves a server as frozen during the block, or says that its disk hangs."""
+    before = len(site.warnings)
+    yield
+    lines = [line for line in site.warnings[before:] if "stopped applying" in line or "disk hangs" in line]
+    site.require("slow_is_not_frozen", not lines, f"the log has {lines[:1]}")
+
+
 def _while_slow(operator: OrdinaryOperator, dc: OrdinaryDatacenter, slow_down: Callable[[], object]) -> None:
     """Let patient clients use each agent of a datacenter while things are slow. There may also be impatient ones."""
     site, rng, clients = operator.site, operator.rng, _Clients(operator.site, dc)
-    with _leaders_stay(site, dc):
+    with _leaders_stay(site, dc), _nothing_freezes(site):
         for machine in dc.machines:
             for other in dc.cluster.datacenters:
                 clients.add_patient(machine, f"PUT /v1/kv/patient?dc={other.name}")
@@ -134,6 +145,38 @@ def slow_disks(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
         operator.site.disks.sync_seconds = seconds
 
     _while_slow(operator, dc, slow_down)
+
+
+def stay_idle(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Write nothing for a while. No state changes, and yet none is older than the last heartbeat."""
+    site = operator.site
+    with _nothing_freezes(site):
+        for _ in range(4):
+            site.advance(SLOW_SECONDS / 8)
+            for machine in dc.machines:
+                response = site.send(dc, machine, "GET", f"{OWNER_KEY}?stale")
+                age = 0 if isinstance(response, str) else int(response.headers["x-consul-lastcontact"])
+                site.require("slow_is_not_frozen", age < IDLE_AGE_MS, f"the state at {machine} is {age} ms old")
+
+
+def hand_over_on_slow_disks(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:
+    """Transfer the leadership while writes wait for a slow disk. A write that is passed on is applied only once."""
+    site, writes = operator.site, []
+
+    async def create(machine: OrdinaryMachine) -> None:
+        target = f"/v1/kv/once/{machine.name}/{site.clock.now}?cas=0"
+        result = await site.request(dc, machine, "PUT", target, seconds=PATIENT_SECONDS)
+        if not isinstance(result, str):  # the outcome of a write in the former leader's log is open
+            site.require("writes_apply_once", result.json(), f"PUT {target} has found its own key")
+
+    site.disks.sync_seconds = operator.rng.choice(SYNC_SECONDS)
+    for number in range(10):
+        writes += [Deferred.fromCoroutine(create(machine)).addErrback(site.failed) for machine in dc.machines]
+        if number == 2:
+            Deferred.fromCoroutine(site.request(dc, dc.servers[0], "POST", "/v1/operator/raft/transfer-leader"))
+        site.advance(site.disks.sync_seconds / 2)
+    site.disks.sync_seconds = operator.setup.sync_seconds
+    site.memory.result(DeferredList(writes))
 
 
 def slow_links(operator: OrdinaryOperator, dc: OrdinaryDatacenter) -> None:

@@ -70,6 +70,8 @@ STEPS = {
         OrdinaryStep(neighbours.take_over_neighbour, 0.5),
         OrdinaryStep(neighbours.practise_restore),
         OrdinaryStep(slowness.slow_disks, 2),
+        OrdinaryStep(slowness.stay_idle, 0.5),
+        OrdinaryStep(slowness.hand_over_on_slow_disks, 0.5),
         OrdinaryStep(slowness.slow_links),
         OrdinaryStep(slowness.slow_client_link),
         OrdinaryStep(slowness.slow_wan, 3, needs=("federated",)),

@@ -1,13 +1,14 @@
 """
 Takes a cluster through some steps of ordinary life. There is no fault, so no protection may do harm.
 
-The rules use only responses, the doctor and the exits of agents:
+The rules use only responses, the log, the doctor and the exits of agents:
 
   1. C{agents_start}: no agent refuses to start, or exits. C{no_repair_is_needed}: after each step, the cluster works
      again by itself, with its data and its replication. C{clusters_stay_apart}: no server with one cluster's data votes
      or serves in another.
-  2. C{patient_clients_succeed} and C{leader_stays}, while disks or links are evenly slow.
+  2. C{patient_clients_succeed}, C{leader_stays} and C{slow_is_not_frozen}, while disks or links are evenly slow.
   3. C{idle_agents_are_not_overloaded}: nothing is dropped, refused or blamed as overload.
+  4. C{writes_apply_once}, also if a former leader passes them on.
 
 In the end all agents restart, and the doctor must find nothing. An unexpected error in the log is a failure.
 """
@@ -26,6 +27,7 @@ from simulation.failure_report import logged_failures
 from simulation.ordinary.operator import OrdinaryOperator, OrdinarySetup
 from simulation.ordinary.site import CHECK_SECONDS, OrdinarySite
 from simulation.ordinary.steps import STEPS
+from simulation.ordinary.watched_threads import watched_threads
 from simulation.secured.deployment import TimeIsUp
 
 #: What a seed chooses from.
@@ -88,7 +90,13 @@ class OrdinaryWorld:
         """
         site = self._site
         site.until = until or site.until
-        with site.disks.mounted(), logged_failures(site.failed), self._tracing_warnings(), suppress(TimeIsUp):
+        with (
+            site.disks.mounted(),
+            watched_threads(),
+            logged_failures(site.failed),
+            self._tracing_warnings(),
+            suppress(TimeIsUp),
+        ):
             try:
                 self._found()
                 for name in self._steps:
@@ -102,7 +110,8 @@ class OrdinaryWorld:
         @provider(ILogObserver)
         def observe(event: LogEvent) -> None:
             if event.get("log_level") in (LogLevel.warn, LogLevel.error):
-                self._site.trace(f"log> {formatEvent(event)}")
+                self._site.warnings.append(line := formatEvent(event))
+                self._site.trace(f"log> {line}")
 
         globalLogPublisher.addObserver(observe)
         try:

@@ -175,7 +175,7 @@ class PlaceTests(_RoutingTestCase):
             self.assertEqual(self.sent, [(SERVER, datacenter, "boss")])
 
     def test_maxStale(self):
-        """A response that is too old is read again at the leader, by the first agent and for some groups only."""
+        """A response that is too old is read again at the leader, by the first agent only."""
         self.set_status(is_leader=False)
         self.served.consensus.contact = 2.0
         for method, context, seconds, is_sent in (
@@ -183,7 +183,7 @@ class PlaceTests(_RoutingTestCase):
             ("Catalog.ListNodes", BOSS, 3, False),
             ("Catalog.ListNodes", BOSS, 0, False),
             ("Catalog.ListNodes", Relayed(), 1, False),
-            ("KVS.Get", BOSS, 1, False),
+            ("KVS.Get", BOSS, 1, True),
         ):
             options = QueryOptions(allow_stale=True, max_stale_duration=seconds * SECOND)
             self.successResultOf(self.ask(method, context, options=options))

@@ -100,6 +100,14 @@ class Committing:
         """Return the configured result."""
         return self.contact
 
+    def is_frozen(self) -> bool:
+        """Return False: each entry is applied at once."""
+        return False
+
+    def state_age(self) -> float:
+        """Return the configured result."""
+        return self.contact
+
     def remove(self, id: str) -> Deferred[int]:
         """Refuse: there is no other server."""
         return fail(RequestRefused("the last voter cannot be removed"))

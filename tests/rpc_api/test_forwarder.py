@@ -93,10 +93,7 @@ class LeaderTests(SynchronousTestCase):
         self.assertEqual(self.follower.calls.made, [])
 
     def test_maxStale(self) -> None:
-        """
-        If the data is older than max_stale, the read is forwarded to the leader; for keys, this does not apply, as in
-        Consul.
-        """
+        """If the data is older than max_stale, the read is forwarded to the leader."""
         self.follower.consensus.contact = 0.25
         second = 1_000_000_000
 
@@ -104,13 +101,25 @@ class LeaderTests(SynchronousTestCase):
             return DCSpecificRequest(options=QueryOptions(allow_stale=True, max_stale_duration=age))
 
         self.assertEqual(self.follower.call("Catalog.ListNodes", bears(second)).last_contact, 0.25)
-        key = get(allow_stale=True, max_stale_duration=second // 5)
-        self.assertEqual(self.follower.call("KVS.Get", key).last_contact, 0.25)
         asked = self.follower.call("Catalog.ListNodes", bears(second // 5))
         self.assertEqual(self.successResultOf(asked).last_contact, 0.0)
         _, _, body, _ = self.follower.calls.made[0]
         request, _ = SERVED["Catalog.ListNodes"].request.decode(body)
         self.assertEqual(request.options, QueryOptions())
+
+    def test_maxStaleOfKeys(self) -> None:
+        """The leader's response counts, also its refusal. If it is silent or unknown, the old response is used."""
+        follower, key = self.follower, get(allow_stale=True, max_stale_duration=1)
+        follower.consensus.contact = 0.25
+        self.assertEqual(self.successResultOf(follower.call("KVS.Get", key)).last_contact, 0.0)
+        self.patch(follower.calls, "call", lambda *arguments: fail(RemoteError("Permission denied")))
+        self.failureResultOf(follower.call("KVS.Get", key), PermissionDenied)
+        self.patch(follower.calls, "call", lambda *arguments: Deferred())
+        waiting = follower.call("KVS.Get", key)
+        self.advance(1)
+        self.assertEqual(self.successResultOf(waiting).last_contact, 0.25)
+        follower.context.status = follower.context.status._replace(leader_known=False)
+        self.assertEqual(follower.call("KVS.Get", key).last_contact, 0.25)
 
     def test_waits(self) -> None:
         """A blocking query waits at the leader with its timeout; cancelling it also cancels it there."""

@@ -15,11 +15,13 @@ from tests.simulation.planted_errors import PlantedErrorCase
 from txconsul.agent.joining.server_search import ServerSearch
 from txconsul.agent.server.raft_data.checks import RaftData
 from txconsul.agent.server.separate_clusters import SeparateClusters
+from txconsul.consensus.backlog import CommitBacklog
 from txconsul.errors import Corrupt
 from txconsul.load import Load
 from txconsul.raft.slow_disk import DiskAction, DiskWatch
 from txconsul.rpc import suspicion
 from txconsul.serf import swim_delegate
+from txconsul.storage import disk_thread
 
 SINGLE, THREE = OrdinarySetup("open", (1,)), OrdinarySetup("open", (3,))
 FEDERATED, SECURED = OrdinarySetup("acls", (1, 1)), OrdinarySetup("secured", (1,))
@@ -40,7 +42,11 @@ SAMPLE = {
         "practise_restore take_over_neighbour found_neighbour move_to_new_cluster move_to_old_addresses"
         " return_beside_neighbour",
     ),
-    "slow": (THREE, "slow_disks slow_links slow_client_link give_up_during_restart restart_application"),
+    "slow": (
+        THREE,
+        "slow_disks slow_links slow_client_link give_up_during_restart restart_application stay_idle"
+        " hand_over_on_slow_disks",
+    ),
     "federated": (FEDERATED, "slow_wan accept_empty_primary replace_secondary promote_secondary"),
     "secured": (SECURED, "replace_one_by_one rotate_secrets restore_on_new_servers restart_all"),
 }
@@ -83,7 +89,14 @@ class OrdinaryTests(SynchronousTestCase):
     @slow
     def test_slow(self):
         """Disks and links are slow, and clients give up."""
-        self.assertPasses("slow", "patient_clients_succeed", "leader_stays", "idle_agents_are_not_overloaded")
+        self.assertPasses(
+            "slow",
+            "patient_clients_succeed",
+            "leader_stays",
+            "idle_agents_are_not_overloaded",
+            "slow_is_not_frozen",
+            "writes_apply_once",
+        )
 
     @slow
     def test_federated(self):
@@ -175,6 +188,17 @@ class MistakeTests(PlantedErrorCase):
         self.patch(DiskWatch, "check", check)
         self.patch(slowness._Clients, "add_patient", add_tolerant)  # they would notice it first
         self.assertFinds("leader_stays", THREE, "slow_disks")
+
+    def test_waitingIsFrozen(self):
+        """Followers that call themselves frozen whenever an entry waits."""
+        self.patch(CommitBacklog, "is_frozen", lambda backlog, now, installs_snapshot: bool(backlog.commits))
+        self.patch(slowness, "SYNC_SECONDS", (1.5,))
+        self.assertFinds("slow_is_not_frozen", THREE, "slow_disks")
+
+    def test_slowSyncIsHang(self):
+        """Agents that call a second a hang."""
+        self.patch(disk_thread, "CHECK_SECONDS", 0.2)
+        self.assertFinds("slow_is_not_frozen", SINGLE, "slow_disks")
 
     def test_outageIsOverload(self):
         """Agents that count as busy whenever clients give up."""

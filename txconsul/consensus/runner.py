@@ -22,6 +22,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from txconsul.consensus.applier import Applier
+from txconsul.consensus.backlog import CommitBacklog
 from txconsul.consensus.disk_writes import Durability
 from txconsul.consensus.leadership_transfer import LeadershipTransfer
 from txconsul.consensus.linearizable_reads import ReadBarriers
@@ -119,12 +120,14 @@ class RaftRunner(ConsensusStatus):
             log_store,
             machine,
             clock,
-            lambda: self._reads.applied(),
+            self._on_applied,
             self._fail,
             self._on_obstacle,
             self._measures.record_wait,
-            lambda: self._observers.notify(lambda observer: observer.state_replaced()),
+            self._on_state_replaced,
         )
+        self._backlog = CommitBacklog()
+        self._reported_leader = "", ""
         self._reads = ReadBarriers(self._applier, clock)
         self._observers = Observers()
         self._driver: Driver | None = None
@@ -297,9 +300,16 @@ class RaftRunner(ConsensusStatus):
 
     def receive(self, sender: str, message: raft.Message) -> None:
         """Handle a message from the server C{sender}."""
-        if self._driver is not None and not self._stopped:
-            self.core.receive(message, sender, self._seconds())
-            self._driver.schedule_drain()
+        if self._driver is None or self._stopped:
+            return
+        core, now = self.core, self._seconds()
+        core.receive(message, sender, now)
+        self._driver.schedule_drain()
+        if type(message) is raft.AppendEntries and sender == core.leader and message.term == core.term:
+            self._backlog.note_append(message, self._applier.applied, now)
+            if self._durability.held_since is not None and self._caught_up:
+                # The core's outputs wait for the disk. Forwarding a request promises nothing, so it need not wait.
+                self._on_leader_changed(raft.LeaderChanged(sender, core.leader_address))
 
     def receive_snapshot(self, sender: str, message: raft.InstallSnapshot) -> ISnapshotReceiver:
         """
@@ -351,6 +361,15 @@ class RaftRunner(ConsensusStatus):
             self._caught_up = True
             # This fails only when the server stops.
             self._reads.when_applied(self.core.commit_index).addCallbacks(self._on_caught_up, lambda _: None)
+
+    def _on_applied(self) -> None:
+        if self._backlog.commits:
+            self._backlog.note_applied(self._applier.applied, self.applied_entry()[1], self._seconds())
+        self._reads.applied()
+
+    def _on_state_replaced(self) -> None:
+        self._backlog.note_applied(self._applier.applied, 0, self._seconds())
+        self._observers.notify(lambda observer: observer.state_replaced())
 
     def _on_caught_up(self, _: None) -> None:
         self._observers.notify(lambda observer: observer.caught_up())
@@ -405,7 +424,9 @@ class RaftRunner(ConsensusStatus):
             self._on_role_changed(raft.RoleChanged(Role.LEADER, self.core.term))
 
     def _on_leader_changed(self, output: raft.LeaderChanged) -> None:
-        self._observers.notify(lambda observer: observer.leader_changed(output.leader, output.address))
+        if (output.leader, output.address) != self._reported_leader:
+            self._reported_leader = output.leader, output.address
+            self._observers.notify(lambda observer: observer.leader_changed(output.leader, output.address))
 
     def _on_configuration(self, output: raft.ConfigurationChanged) -> None:
         if output.committed:

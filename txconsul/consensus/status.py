@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from txconsul.consensus.applier import Applier
+from txconsul.consensus.backlog import CommitBacklog
 from txconsul.consensus.disk_writes import Durability
 from txconsul.consensus.raft_metrics import RaftMetrics
 from txconsul.consensus.snapshot_transfer import SnapshotTransfer
@@ -40,6 +41,7 @@ class ConsensusStatus:
     is_leader: bool
     has_bootstrapped: bool
     _applier: Applier
+    _backlog: CommitBacklog
     _driver: Driver | None
     _durability: Durability
     _log_store: ILogStore
@@ -193,6 +195,19 @@ class ConsensusStatus:
             contact = min(contact, held_since)
         seconds = self._seconds() - contact
         return seconds if seconds < float("inf") else None
+
+    def state_age(self) -> float | None:
+        """Return L{last_contact}, or for how many seconds a committed entry has waited unapplied if that is longer."""
+        contact, commits = self.last_contact(), self._backlog.commits
+        if contact is None or not commits:
+            return contact
+        return max(contact, self._seconds() - commits[0][2])
+
+    def is_frozen(self) -> bool:
+        """Return whether this follower has stopped applying what the others commit, as with a full or hanging disk."""
+        if self._driver is None or self.is_leader:
+            return False
+        return self._backlog.is_frozen(self._seconds(), installs_snapshot=self.core.installs_snapshot)
 
     def has_committed_within(self, seconds: float) -> bool:
         """Whether this leader has committed a command in the last seconds, and nothing hinders the next one."""

@@ -24,10 +24,10 @@ from txconsul.door.door_context import DoorContext, NextHop
 from txconsul.door.forwarding import Forwarding
 from txconsul.door.method_registry import Endpoint, Read, Rule, ServerMethod, Write, as_server
 from txconsul.door.overload.bounds import refuses_long_read
-from txconsul.door.read_responses import ReadResponse, ReadResult, T
+from txconsul.door.read_responses import ReadResult, T
 from txconsul.door.request_metrics import RequestMetrics, with_timer
 from txconsul.door.request_routing import place
-from txconsul.door.retries import Retry
+from txconsul.door.retries import Retry, read_with_max_stale
 from txconsul.door.token_watches import ACL_KEYS, TokenWatches
 from txconsul.driver import TimeSlicer
 from txconsul.errors import (
@@ -39,7 +39,6 @@ from txconsul.errors import (
     UnknownMethod,
 )
 from txconsul.interfaces import ICaller
-from txconsul.language.duration import SECOND
 from txconsul.metrics.instruments import Sample
 from txconsul.records.base import Record
 from txconsul.records.query import Context, ReadRequest, Relayed
@@ -185,8 +184,8 @@ class Door:
                 request, context = redirected, Context(token=context.token, source=context.source)
         rule = endpoint.rule
         stale = rule is _READ and request.options.allow_stale
-        if stale and request.options.max_stale_duration and type(context) is not Relayed and endpoint.group.max_stale:
-            return self._read_with_max_stale(endpoint, request, context, retry)
+        if stale and request.options.max_stale_duration and type(context) is not Relayed:
+            return read_with_max_stale(self._route, self.context.clock, endpoint, request, context, retry)
         # A redirect must see the datacenter that a client agent's request names.
         if rule is _PRIMARY and (endpoint.redirect is None or self.context.status.is_server):
             if self.context.status.is_server:
@@ -222,26 +221,6 @@ class Door:
         if isinstance(failure.value, TokenUnresolved):
             return failure.value.known.addCallback(lambda _: self._route(endpoint, request, context, retry))
         return self._hold(endpoint, request, context, retry, failure)
-
-    def _read_with_max_stale(
-        self, endpoint: Endpoint, request: ReadRequest, context: Context, retry: Retry | None
-    ) -> object:
-        """Read from this server; if the response is older than the request allows, read from the leader."""
-        max_stale = request.options.max_stale_duration / SECOND
-        options = replace(request.options, max_stale_duration=0)
-
-        def mark_from_leader(response: object) -> object:
-            return replace(response, from_leader=True) if type(response) is ReadResponse else response
-
-        def check_staleness(response: object) -> object:
-            if type(response) is not ReadResponse or response.last_contact <= max_stale:
-                return response
-            fresh = replace(request, options=replace(options, allow_stale=False))
-            reread = self._route(endpoint, fresh, context, None)
-            return reread.addCallback(mark_from_leader) if type(reread) is Deferred else mark_from_leader(reread)
-
-        response = self._route(endpoint, replace(request, options=options), context, retry)
-        return response.addCallback(check_staleness) if type(response) is Deferred else check_staleness(response)
 
     def _hold(
         self, endpoint: Endpoint, request: Record, context: Context, retry: Retry | None, failure: Failure | None = None

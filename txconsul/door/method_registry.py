@@ -97,7 +97,7 @@ class MethodGroup(NamedTuple):
     """
     What the methods of one group (C{KVS}, C{Catalog}) have in common.
 
-    @ivar max_stale: C{?max_stale} applies: the leader is called if a response is older. In other groups, as in
+    @ivar max_stale: a response that is older than C{?max_stale} is never used. In other groups, as in
         Consul, an old response is better than none while there is no leader.
     @ivar rate_limited: C{limits.request_limits} applies.
     @ivar feature: C{connect} or C{peering}: the feature without which these methods refuse.

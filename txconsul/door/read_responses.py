@@ -215,7 +215,7 @@ class ReadResponse(msgspec.Struct, Generic[Value], frozen=True):
     The value of a read, with its index and other metadata.
 
     @ivar index: the index of the state that the value is from.
-    @ivar last_contact: seconds since the responding server's last contact with its leader.
+    @ivar last_contact: for how many seconds the responding server's state may have been behind its leader's.
     @ivar view: has the value and its renderings, if they are cached.
     @ivar hidden: rows were left out that the token may not read.
     @ivar from_leader: the leader responded because another server's response was too old.

@@ -1,5 +1,5 @@
 """
-Retries of requests that failed: which may be repeated, and when.
+Retries of requests that failed, or whose response is too old: which may be repeated, and when.
 
 A request that was certainly not carried out may be repeated. So may a read whose response was lost, but not a write
 that may have been carried out.
@@ -12,13 +12,19 @@ from __future__ import annotations
 from collections.abc import Callable
 from math import inf
 from random import Random
+from typing import Any
 
+from msgspec.structs import replace
+from twisted.internet import defer
+from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.interfaces import IReactorTime
 from twisted.python.failure import Failure
 
 from txconsul.backoff import Backoff
 from txconsul.door.blocking_query import JITTER_SHARE, bounded_seconds
 from txconsul.door.door_context import NextHop
 from txconsul.door.method_registry import Endpoint, Read, ServerMethod
+from txconsul.door.read_responses import ReadResponse
 from txconsul.errors import (
     CallLost,
     LeaderNotTracked,
@@ -26,12 +32,18 @@ from txconsul.errors import (
     RetryElsewhere,
     RetryLater,
     ServerUnreachable,
+    TooManyRequests,
+    Unavailable,
+    drop_frames,
 )
+from txconsul.language.duration import SECOND
 from txconsul.records.base import Record
 from txconsul.records.query import Context, QueryOptions
 
 #: The first pause as a share of C{hold_timeout}. With its jitter it is 1/32 on average, as in Consul.
 FIRST_PAUSE_SHARE = 1 / 48
+#: For how many seconds a read waits for the leader, if an old response is better than none.
+LEADER_SECONDS = 1.0
 
 #: Errors of requests that were certainly not carried out.
 _NOT_CARRIED_OUT = (NoLeader, ServerUnreachable, LeaderNotTracked)
@@ -100,3 +112,38 @@ def blocking_seconds(options: QueryOptions | None, default: float, longest: floa
     if options is None or options.min_query_index <= 0:
         return 0.0
     return bounded_seconds(options.max_query_time, default, longest) * (1 + JITTER_SHARE)
+
+
+def read_with_max_stale(
+    route: RouteAgain, clock: IReactorTime, endpoint: Endpoint, request: Any, context: Context, retry: Retry | None
+) -> object:
+    """Read from any server; if the response is older than the request allows, read from the leader."""
+    max_stale = request.options.max_stale_duration / SECOND
+    options = replace(request.options, max_stale_duration=0)
+
+    def check_age(response: object) -> object:
+        if type(response) is not ReadResponse or response.last_contact <= max_stale:
+            return response
+        if endpoint.group.max_stale:
+            reread = route(endpoint, replace(request, options=replace(options, allow_stale=False)), context, None)
+            return reread.addCallback(_from_leader) if type(reread) is Deferred else _from_leader(reread)
+        if not response.known_leader:
+            return response
+        at_once = replace(request, options=replace(options, allow_stale=False, min_query_index=0))
+        asking = maybeDeferred(route, endpoint, at_once, context, None).addTimeout(LEADER_SECONDS, clock)
+        return asking.addCallback(_from_leader).addErrback(_use_old, response)
+
+    response = route(endpoint, replace(request, options=options), context, retry)
+    return response.addCallback(check_age) if type(response) is Deferred else check_age(response)
+
+
+def _from_leader(response: object) -> object:
+    return replace(response, from_leader=True) if type(response) is ReadResponse else response
+
+
+def _use_old(failure: Failure, response: object) -> object:
+    """Return the old response if the leader has given none. Its refusal of the token stands."""
+    if not failure.check(defer.TimeoutError, Unavailable, TooManyRequests):
+        return failure
+    drop_frames(failure)
+    return response

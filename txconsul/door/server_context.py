@@ -112,6 +112,12 @@ class RaftAccess(Protocol):
     def last_contact(self) -> float | None:
         """Seconds since the last contact with the leader; None if there was none."""
 
+    def state_age(self) -> float | None:
+        """Return for how many seconds the state may have been behind the leader's; None before the first contact."""
+
+    def is_frozen(self) -> bool:
+        """Return whether this follower has stopped applying committed entries."""
+
     def stats(self) -> dict[str, str]:
         """Statistics of the log, under hashicorp/raft's names."""
 
@@ -472,5 +478,5 @@ class ServerContext(DoorContext):
         """Wrap the value of a read in a response with this server's freshness. The index is at least 1."""
         if self.status.is_leader:
             return ReadResponse(index or 1, value, 0.0, True, view, None, False, hidden)
-        contact = self.consensus.last_contact() or 0.0
+        contact = self.consensus.state_age() or 0.0
         return ReadResponse(index or 1, value, contact, self.status.leader_known, view, None, False, hidden)

@@ -198,6 +198,11 @@ class Follower(ServerState):
 
     # ---- snapshots ----
 
+    @property
+    def installs_snapshot(self) -> bool:
+        """Whether a leader's snapshot is being received or loaded."""
+        return self._installing is not None
+
     def _on_snapshot(self, message: InstallSnapshot, sender: str, now: float) -> None:
         """Accept a snapshot that is newer than the log, one at a time (Raft 7)."""
         if message.term < self.term or (message.term == self.term and self.role is Role.LEADER):

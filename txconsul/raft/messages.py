@@ -46,7 +46,7 @@ class AppendEntries(msgspec.Struct, frozen=True):
     @ivar leader_commit_index: up to which entry the follower may commit.
     @ivar round: not on the wire.
     @ivar committed: the leader's own commit index if it is newer than C{leader_commit_index}; else 0. It shows the
-        follower how far it is behind.
+        follower how far it is behind. A heartbeat has it only if the follower has not confirmed that entry.
     """
 
     term: int

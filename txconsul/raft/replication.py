@@ -269,7 +269,8 @@ class Leadership:
     def _heartbeat(self, progress: Progress, now: float) -> None:
         """Send a heartbeat. The next one follows after a random time, a tenth to a fifth of the heartbeat timeout."""
         number = self._start_round(now)
-        self._send(progress, AppendEntries(self.term, self.address, round=number))
+        committed = self._log.commit if self._log.commit > progress.match else 0  # it may get no appends
+        self._send(progress, AppendEntries(self.term, self.address, round=number, committed=committed))
         if progress.awaited_round <= progress.round:
             progress.awaited_round, progress.awaited_since = number, now
         interval = self._timing.heartbeat / 10

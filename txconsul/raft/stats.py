@@ -1,4 +1,4 @@
-"""The progress that a server reports to autopilot."""
+"""The progress that a server reports to autopilot, and to the agents that use it."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ class Stats(NamedTuple):
     What a server reports about itself.
 
     @ivar last_contact: seconds since its last contact with the leader, or L{NEVER}.
+    @ivar is_frozen: it has stopped applying committed entries. Autopilot ignores this.
     """
 
     last_contact: float = 0.0
     last_term: int = 0
     last_index: int = 0
+    is_frozen: bool = False

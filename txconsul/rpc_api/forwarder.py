@@ -52,6 +52,9 @@ from txconsul.steps import Steps, finish
 #: Timeout in seconds for calls that are not blocking queries (Consul's C{rpc_client_timeout}).
 CALL_TIMEOUT = 60.0
 
+#: A server whose state is older may be frozen.
+OLD_SECONDS = 5.0
+
 #: A longer reply is decoded in steps.
 LONG_BYTES = 1 << 16
 
@@ -120,6 +123,7 @@ class Forwarder:
         budget: Budget | None = None,
         count_rows: Callable[[int], object] = lambda rows: None,
         on_plain_call: Callable[[Deferred[Any], RoutableServer], object] = lambda response, server: None,
+        on_old_response: Callable[[RoutableServer], object] = lambda server: None,
     ) -> None:
         """
         @param peer_of: converts a server of the router for C{calls}.
@@ -132,9 +136,11 @@ class Forwarder:
             long replies are decoded at once.
         @param count_rows: see L{ResultCache}.
         @param on_plain_call: gets each call of L{send} that is no blocking query.
+        @param on_old_response: gets a server that knows a leader, but whose response is older than L{OLD_SECONDS}.
         """
         self._calls = calls
         self._on_plain_call = on_plain_call
+        self._on_old_response = on_old_response
         self._router = router
         self._peer_of = peer_of
         #: The last server that was called, and its peer.
@@ -179,12 +185,19 @@ class Forwarder:
             if where is _DATACENTER:
                 response.addErrback(self._try_others, server, method, request, context, router.seconds())
             options = getattr(request, "options", None)
+            if options is not None and options.allow_stale:
+                response.addCallback(self._check_age, server)
             if options is None or options.min_query_index <= 0:
                 self._on_plain_call(response, server)
             elif where is _SERVER:
                 response.addErrback(self._try_alternative, {server.name}, method, request, context, router.seconds())
         if context.token in ("", ANONYMOUS_SECRET):
             response.addCallback(_without_filtered_flag)
+        return response
+
+    def _check_age(self, response: object, server: RoutableServer) -> object:
+        if type(response) is ReadResponse and response.last_contact > OLD_SECONDS and response.known_leader:
+            self._on_old_response(server)
         return response
 
     def resume_waiting(self) -> Steps[None]:

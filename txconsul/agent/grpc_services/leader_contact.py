@@ -57,11 +57,13 @@ class LeaderContact:
             self._checks.cancel()
 
     def _is_current(self) -> bool:
-        return self._server.status.caught_up and is_recent(self._server.consensus.last_contact())
+        return self._server.status.caught_up and is_recent(self._server.consensus.state_age())
 
     def _check(self) -> None:
         self._checks.start(CHECK_SECONDS)
         if not self._is_current():
-            self._server.log.warn("streams", "Ending the streams of dataplanes until this server has a leader again")
+            self._server.log.warn(
+                "streams", "Ending the streams of dataplanes until this server follows a leader again"
+            )
             for outdated in [*self._subscribers]:
                 outdated()

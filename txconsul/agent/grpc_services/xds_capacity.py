@@ -147,7 +147,10 @@ class XDSCapacity:
         ]
         DeferredList(requests, consumeErrors=True).addCallback(
             lambda results: self._decide(
-                sessions, sum(responded and is_recent(stats.last_contact) for responded, stats in results)
+                sessions,
+                sum(
+                    responded and is_recent(stats.last_contact) and not stats.is_frozen for responded, stats in results
+                ),
             )
         )
 

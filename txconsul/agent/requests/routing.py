@@ -67,7 +67,7 @@ class Routing(Service):
     @ivar router: chooses the next server.
     @ivar calls: the connections.
     @ivar forwarder: forwards the door's requests.
-    @ivar leader_checks: moves reads away from a server without a leader.
+    @ivar leader_checks: moves reads away from a server that has no leader or is frozen.
     @ivar refusal: see L{Dialer.refusal}.
     """
 
@@ -130,6 +130,7 @@ class Routing(Service):
             budget=budget,
             count_rows=count_rows,
             on_plain_call=self._slow_calls.add,
+            on_old_response=self.leader_checks.note_old_response,
         )
         self._slices = TimeSlicer(network.clock)
         self._monitor = ServerMonitor(
@@ -202,7 +203,7 @@ class Routing(Service):
             self.router.pinged(ping.number, succeeded, self._clock.seconds())
             self._driver.schedule_drain()
 
-        self.leader_checks.has_leader(ping.server).addCallback(bool).addCallback(report_ping)
+        self.leader_checks.is_current(ping.server).addCallback(report_ping)
 
     def _check_server(self, server: RoutableServer) -> Deferred[Stats]:
         """Ask a server for its statistics. This also tests each connection to it that has calls."""
@@ -283,4 +284,4 @@ def _peer_of(server: ServerParts) -> Peer:
 
 def _to_autopilot_stats(reply: RaftStats) -> Stats:
     contact = NEVER if reply.last_contact == "never" else parse_duration(reply.last_contact) / SECOND
-    return Stats(contact, reply.last_term, reply.last_index)
+    return Stats(contact, reply.last_term, reply.last_index, reply.is_frozen)

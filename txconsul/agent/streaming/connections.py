@@ -110,10 +110,10 @@ class Connections:
         return [server for channel, (server, _) in self._channels.items() if channel.streams]
 
     def leave(self, server: RoutableServer) -> None:
-        """End the subscriptions at a server that has no leader, so that they continue at another."""
+        """End the subscriptions at a server that has no leader or is frozen, so that they continue at another."""
         for channel, (used, _) in [*self._channels.items()]:
             if used.address == server.address:
-                channel.abort(CallLost("the server has no leader"))
+                channel.abort(CallLost("the server does not follow a leader"))
 
     def probe(self) -> None:
         """Send a ping on each connection."""

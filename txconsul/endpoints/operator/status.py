@@ -71,6 +71,7 @@ def raft_stats(server: ServerContext, request: DCSpecificRequest, authorizer: Au
         leader_id=server.consensus.leader_id,
         group_id=server.consensus.group_id,
         servers=tuple([member.id for member in server.consensus.configuration.servers]),
+        is_frozen=server.consensus.is_frozen(),
     )
 
 

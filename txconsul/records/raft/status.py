@@ -90,6 +90,7 @@ class RaftStats(Record, frozen=True):
     @ivar is_starting: it is still reading its data, so its log only seems to be empty. Consul does not send this.
     @ivar leader_id: of its leader, if it has one. Consul and releases up to 0.4.0 do not send this.
     @ivar group_id: of its Raft group, and C{servers} the IDs in it. Consul and releases up to 0.5.0 send neither.
+    @ivar is_frozen: it has stopped applying committed entries. They do not send this either.
     """
 
     last_contact: str = ""
@@ -99,3 +100,4 @@ class RaftStats(Record, frozen=True):
     leader_id: Annotated[str, OMIT_JSON, OMIT_WIRE] = ""
     group_id: Annotated[str, OMIT_JSON, OMIT_WIRE] = ""
     servers: Annotated[tuple[str, ...], OMIT_JSON, OMIT_WIRE] = ()
+    is_frozen: Annotated[bool, OMIT_JSON, OMIT_WIRE] = False
