@@ -259,6 +259,28 @@ class TimeSlicer:
         """
         return maybeDeferred(self.result, _as_generator(steps))
 
+    async def run_with_waits(self, steps: Generator[object, None, R]) -> R:
+        """Run C{steps} as L{run} does. If one yields a Deferred, the next one waits for it."""
+        results: list[R] = []
+        waits: list[Deferred[object]] = []
+
+        def until_wait() -> Steps[None]:
+            try:
+                while not isinstance(step := next(steps), Deferred):
+                    yield
+                waits.append(step)
+            except StopIteration as end:
+                results.append(end.value)
+
+        try:
+            while True:
+                await self.run(until_wait())
+                if results:
+                    return results[0]
+                await waits.pop()
+        finally:
+            steps.close()
+
     def result(self, steps: Generator[object, None, R]) -> R | Deferred[R]:
         """
         Run C{steps}, and return their result. The first slice runs immediately.

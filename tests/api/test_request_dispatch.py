@@ -17,6 +17,7 @@ from txconsul.api.route_table import ROUTES
 from txconsul.http.request import BodyTooLarge, Request
 from txconsul.http.response import HTTPResponse
 from txconsul.records.query import Context
+from txconsul.storage.large_files import ScratchFile
 
 
 class RoutingTests(SynchronousTestCase):
@@ -304,7 +305,7 @@ class BodyTests(SynchronousTestCase):
 
     def test_limits(self) -> None:
         """Values and transactions have limits of their own; whatever else has the default."""
-        bodies = Bodies(settings(), lambda request: None, lambda error, request: None)
+        bodies = Bodies(settings(), lambda request: None, lambda error, request: None, ScratchFile)
         for target in ("/v1/kv/a?x", "/v1/txconsul/kv/a?ttl=1s"):
             self.assertEqual(bodies.take(self.request("PUT", target)), (1000, None))
         self.assertEqual(bodies.take(self.request("PUT", "/v1/txn")), (2000, None))
@@ -312,12 +313,12 @@ class BodyTests(SynchronousTestCase):
 
     def test_refused(self) -> None:
         """The message contains the length, the limit and the address of its documentation."""
-        answer = Bodies(settings(), lambda request: None, lambda error, request: None).refusal_response(
+        answer = Bodies(settings(), lambda request: None, lambda error, request: None, ScratchFile).refusal_response(
             self.request("PUT", "/v1/kv/a"), BodyTooLarge(1001, 1000)
         )
         self.assertEqual(answer.status, 413)
         self.assertIn(b"Request body(1001 bytes) too large, max size: 1000 bytes. See https://", answer.body)
-        answer = Bodies(settings(), lambda request: None, lambda error, request: None).refusal_response(
+        answer = Bodies(settings(), lambda request: None, lambda error, request: None, ScratchFile).refusal_response(
             self.request("PUT", "/v1/config"), BodyTooLarge(9 << 20, 8 << 20)
         )
         self.assertEqual(
@@ -326,10 +327,9 @@ class BodyTests(SynchronousTestCase):
 
     def test_sink(self) -> None:
         """A snapshot archive is written to a file."""
-        bodies = Bodies(settings(), lambda request: None, lambda error, request: None)
+        bodies = Bodies(settings(), lambda request: None, lambda error, request: None, ScratchFile)
         _, sink = bodies.take(self.request("PUT", "/v1/snapshot?dc=dc1"))
         assert isinstance(sink, Spool)
         sink.write(b"ab")
         sink.write(b"c")
-        with sink.file() as file:
-            self.assertEqual(file.read(), b"abc")
+        self.assertEqual(self.successResultOf(sink.file.finish()).read(), b"abc")

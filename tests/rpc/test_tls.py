@@ -23,6 +23,7 @@ from txconsul.rpc.pool import ConnectionPool
 from txconsul.rpc.server_port_protocols import FirstByte
 from txconsul.rpc.snapshot.client import SnapshotClient
 from txconsul.rpc.snapshot.server import SnapshotServer
+from txconsul.storage.large_files import ScratchFile
 from txconsul.yamux.stream import INITIAL_WINDOW
 
 
@@ -73,7 +74,7 @@ class TLSTests(WireCase):
         """
         door = Door()
         door.pieces = archive_of(200)
-        SnapshotServer(self.clock, door, self.port.warnings).register(self.port)  # type: ignore[arg-type]
+        SnapshotServer(self.clock, door, self.port.warnings, ScratchFile).register(self.port)  # type: ignore[arg-type]
         asker = SnapshotClient(self.clock, self.pool.dialer)
         saving = asker.save(PEER, SnapshotRequest("dc1"), "")
         self.until(lambda: saving.called)

@@ -52,6 +52,21 @@ def written(*batches: list[Entry], segment_bytes: int = 1 << 16) -> tuple[FakeDi
     return disk, ends
 
 
+class OldSegmentTests(SynchronousTestCase):
+    def test_writesDoNotWait(self) -> None:
+        """Entries become durable while the deletion of old segments hangs."""
+        disk, _ = written(*[entries(first, 10, size=500) for first in range(1, 60, 10)], segment_bytes=1 << 14)
+        background, before = Stepped(), segments(disk)
+        log = SegmentLog("/log", Inline(), background=background, files=disk)
+        log.compact(60)
+        log.append(entries(61, 1))
+        self.assertEqual(self.successResultOf(log.sync()), 61)
+        self.assertIn(before[0], segments(disk))
+        background.settle()
+        self.assertNotIn(before[0], segments(disk))
+        self.assertEqual(contents(open_log(disk)), contents(log))
+
+
 class ReadInThreadTests(SynchronousTestCase):
     """L{SegmentLog.read_entries}, with entries in several files and in memory."""
 

@@ -51,8 +51,9 @@ class CopyTests(SynchronousTestCase):
     def test_tooLong(self) -> None:
         """A vote that is too long is refused before anything is written."""
         disk = stored((1, "a"))
-        disk.operations.clear()
         store = StableStore(PATH, files=disk)
+        store.load()
+        disk.operations.clear()
         self.assertRaises(ValueError, store.store, 2, "x" * (VOTE_BYTES_MAX + 1))
         self.assertRaises(ValueError, store.store, 2**64, "x")
         self.assertNotIn("write", [operation for operation, _ in disk.operations])
@@ -89,6 +90,7 @@ class StableFaultTests(SynchronousTestCase):
                 for data, allowed in ((torn + old, {(5, "a"), (6, "b")}), (new + torn, {(6, "b")})):
                     disk = stored((1, "z"))
                     disk.names[PATH].shown[:] = data
+                    disk.settle()
                     found = StableStore(PATH, files=disk).load()
                     self.assertIn(found, allowed)
                     self.assertEqual(disk.names[PATH].durable[:COPY_BYTES], disk.names[PATH].durable[COPY_BYTES:])
@@ -155,6 +157,7 @@ class StableFaultTests(SynchronousTestCase):
         """After a failed sync, all calls are refused."""
         disk = stored((1, "a"))
         store = StableStore(PATH, files=disk)
+        store.load()
         disk.fail("sync", errno.EIO)
         self.assertIn(PATH, str(self.assertRaises(DiskFailed, store.store, 2, "b")))
         disk.heal()

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Callable
 from functools import partial
-from typing import IO
+from typing import BinaryIO, Protocol
 
-from twisted.internet.defer import maybeDeferred
+from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -24,7 +23,7 @@ from txconsul.records.txn import DATA_BYTES
 BODY_BYTES_MAX = 8 << 20
 #: The limit for a snapshot archive. It is stored in a temporary file; the limit keeps a client from filling the disk.
 ARCHIVE_BYTES_MAX = 64 * 1024**3
-#: Archives up to this size are kept in memory.
+#: Archives up to this size are kept in memory, so their token is checked only at their end.
 SPOOL_MEMORY_BYTES = 1 << 20
 
 _SETTINGS_PAGE = "https://developer.hashicorp.com/docs/agent/config/config-files"
@@ -38,36 +37,41 @@ def too_large(text: str, limit: int, default: int) -> TooLarge:
     return AboveLoweredLimit(text) if limit < default else TooLarge(text)
 
 
+class SpoolFile(Protocol):
+    """The methods of a L{txconsul.storage.large_files.ScratchFile} that a request uses."""
+
+    def write(self, data: bytes) -> None: ...
+    def wait(self) -> Deferred[None] | None: ...
+    def finish(self) -> Deferred[BinaryIO]: ...
+    def close(self) -> None: ...
+
+
 class Spool:
     """A L{txconsul.http.request.BodySink} that stores a body in a temporary file."""
 
-    def __init__(self, authorize: Callable[[], object]) -> None:
+    def __init__(self, file: SpoolFile, authorize: Callable[[], object]) -> None:
         """@param authorize: called once, before the disk is used. If it fails, now or later, the rest is refused."""
         self._authorize = authorize
         self._size = 0
         self._refusal: Failure | None = None
-        self._file: IO[bytes] = tempfile.SpooledTemporaryFile(SPOOL_MEMORY_BYTES)  # noqa: SIM115
+        self.file = file
 
-    def write(self, data: bytes) -> None:
+    def write(self, data: bytes) -> Deferred[None] | None:
         """Store the next part."""
         if self._size <= SPOOL_MEMORY_BYTES < self._size + len(data):
             maybeDeferred(self._authorize).addErrback(self._on_refused)
         if self._refusal is not None:
             self._refusal.raiseException()
         self._size += len(data)
-        self._file.write(data)
+        self.file.write(data)
+        return self.file.wait()
 
     def _on_refused(self, reason: Failure) -> None:
         self._refusal = reason
 
     def abandon(self) -> None:
         """Delete the file: the rest of the body will not arrive."""
-        self._file.close()
-
-    def file(self) -> IO[bytes]:
-        """The whole body, positioned at its start. The caller must close it."""
-        self._file.seek(0)
-        return self._file
+        self.file.close()
 
 
 class Bodies:
@@ -80,13 +84,16 @@ class Bodies:
         settings: HTTPSettings,
         authorize: Callable[[Request], object],
         count_failure: Callable[[TxconsulError, Request], None],
+        new_file: Callable[[], SpoolFile],
     ) -> None:
         """
         Use the limits of some settings.
 
         @param authorize: checks the token of a request with a large snapshot. It may return a Deferred.
         @param count_failure: is told of each body that is too large.
+        @param new_file: makes the file for a snapshot.
         """
+        self._new_file = new_file
         self._count_failure = count_failure
         self._settings = settings
         self._authorize = authorize
@@ -99,7 +106,8 @@ class Bodies:
         if path == _TXN:
             return self._settings.txn_max_req_len, None
         if path == _SNAPSHOT:
-            return ARCHIVE_BYTES_MAX, Spool(partial(self._authorize, request)) if request.method == b"PUT" else None
+            spool = Spool(self._new_file(), partial(self._authorize, request)) if request.method == b"PUT" else None
+            return ARCHIVE_BYTES_MAX, spool
         return min(self._settings.body_bytes_max or BODY_BYTES_MAX, BODY_BYTES_MAX), None
 
     def refusal_response(self, request: Request, reason: Exception) -> HTTPResponse:

@@ -296,9 +296,10 @@ class SnapshotTransfer:
         async def work() -> None:
             try:
                 meta: SnapshotMeta = await sink.finish()
-            except DiskFull as error:
+            except (DiskFull, DiskFailed) as error:
                 self.log.error("Cannot store the leader's snapshot: {error}", error=error)
-                self._disk_full(error)
+                if isinstance(error, DiskFull):
+                    self._disk_full(error)
                 self._report(self._core.snapshot_refused)
                 return
             self._cancel_saving()

@@ -18,7 +18,7 @@ from zope.interface import implementer
 
 from txconsul.consensus.raft_metrics import RaftMetrics
 from txconsul.driver import TimeSlicer
-from txconsul.errors import DiskFull
+from txconsul.errors import DiskFailed, DiskFull
 from txconsul.interfaces import ISnapshotReceiver, ISnapshotSink, ISnapshotStore, IStateMachine
 from txconsul.raft.messages import InstallSnapshot
 from txconsul.records.operator.snapshot import SnapshotMeta
@@ -160,7 +160,7 @@ class Snapshots:
 
     async def _write_to_sink(self, sink: ISnapshotSink, pieces: Iterator[bytes]) -> None:
         try:
-            await self._slices.run(sink.write(piece) for piece in pieces)
+            await self._slices.run_with_waits(sink.write(piece) for piece in pieces)
         except BaseException:
             sink.abort()
             raise
@@ -240,18 +240,20 @@ class IncomingSnapshot:
         self._size = 0
         self._over = False
 
-    def write(self, data: bytes) -> None:
+    def write(self, data: bytes) -> Deferred[None] | None:
         if self._over:
-            return
+            return None
         self._size += len(data)
         try:
             if self._sink is None:
                 self._sink = self._create()
-            self._sink.write(data)
-        except DiskFull as error:
+            wait = self._sink.write(data)
+        except (DiskFull, DiskFailed) as error:
             self.log.warn("Cannot store the snapshot from the leader: {error}", error=error)
-            self.disk_full = error
+            self.disk_full = error if isinstance(error, DiskFull) else None
             self.lost()
+            return None
+        return wait if isinstance(wait, Deferred) else None
 
     def finished(self) -> None:
         if self._over:

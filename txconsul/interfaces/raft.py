@@ -33,7 +33,11 @@ class ISnapshotReceiver(Interface):
     """Receives the data of one snapshot. L{finished} or L{lost} is the last call."""
 
     def write(data):
-        """Receive the next bytes. Those of an unwanted snapshot are dropped."""
+        """
+        Receive the next bytes. Those of an unwanted snapshot are dropped.
+
+        @return: None, or a Deferred if the disk is behind. Stop reading until it fires: more bytes stay in memory.
+        """
 
     def finished():
         """

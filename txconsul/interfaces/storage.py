@@ -127,9 +127,10 @@ class ISnapshotSink(Interface):
 
     def write(data):
         """
-        Write a part of the state.
+        Write a part of the state. This is called in the reactor's thread, so it should not wait for a disk.
 
-        @raise DiskFull: the caller must call L{abort}.
+        @return: None, or a Deferred that the caller waits for before it writes more. The Deferred must not fail.
+        @raise DiskFull: this or an earlier part had no space; the caller must call L{abort}.
         """
 
     def finish():

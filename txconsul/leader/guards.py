@@ -8,9 +8,10 @@ from typing import BinaryIO, Protocol
 from txconsul.door.server_context import SecureAccess, ServerContext
 from txconsul.raft.autopilot import ServerChange
 from txconsul.serf.members import Member
+from txconsul.storage.large_files import ScratchFile
 
 #: C{(source, target, install)}: writes a changed copy of a snapshot's stream, and awaits C{install} with its length.
-Rewriter = Callable[[BinaryIO, BinaryIO, Callable[[int], Awaitable[None]]], Awaitable[None]]
+Rewriter = Callable[[BinaryIO, ScratchFile, Callable[[int], Awaitable[None]]], Awaitable[None]]
 
 
 class Admission(Protocol):

@@ -68,6 +68,11 @@ class Files:
         with open_descriptor(self, path, os.O_RDONLY | os.O_DIRECTORY) as descriptor:
             system_files.sync(descriptor)
 
+    def drop_cache(self, descriptor: int) -> None:
+        """Ask the system to read a synced file from the disk again."""
+        with system_files.uncached(descriptor):
+            pass
+
     def rename(self, old: str, new: str) -> None:
         """Rename a file atomically."""
         os.rename(old, new)
@@ -144,6 +149,40 @@ def replace_file(files: Files, path: str, data: bytes) -> None:
     write_file(files, new, data)
     files.rename(new, path)
     files.sync_directory(os.path.dirname(path) or ".")
+
+
+def sync_found_bytes(files: Files, path: str, data: bytes, offset: int) -> None:
+    """
+    Make bytes durable that a start has read from a file.
+
+    A sync is not enough: after a failed one, Linux keeps the pages readable but never writes them. So the same bytes
+    are written to the same place, which changes nothing if they were durable. A full disk may refuse even that. Then
+    they are compared with what it has.
+
+    @raise DiskFailed: they may not be durable.
+    """
+    with DiskErrors(path, is_lost=True), open_descriptor(files, path, os.O_RDWR) as descriptor:
+        try:
+            try:
+                write_all(files, descriptor, data, offset)
+            finally:
+                files.sync_data(descriptor)
+        except OSError as error:
+            if error.errno not in _NO_ROOM:
+                raise
+            files.drop_cache(descriptor)
+            if files.read(descriptor, len(data), offset) != data:
+                raise
+
+
+def sync_found_names(files: Files, directory: str) -> None:
+    """
+    Make the names durable that a start has found. The last process may have ended between a rename and its sync.
+
+    @raise DiskFailed: the sync failed. A full disk is no error, since the server must start on it.
+    """
+    with suppress(DiskFull), DiskErrors(directory):
+        files.sync_directory(directory)
 
 
 def disk_error(error: OSError, path: str) -> DiskFull | DiskFailed:

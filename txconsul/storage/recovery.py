@@ -6,6 +6,8 @@ A batch is written only after the previous one was synced. So damage in the last
 a crash during its write. It was never reported as durable, so it is removed. Damage before it affects data that was
 durable: L{Corrupt}. The last batch is recognised by what follows: neither the header of a later batch nor a later
 segment. Headers have a checksum over their position and a salt, so old bytes or values are not mistaken for one.
+
+A complete last batch may be only in the kernel's memory. It is made durable before anything builds on it.
 """
 
 from __future__ import annotations
@@ -18,7 +20,16 @@ from typing import NamedTuple
 from twisted.logger import Logger
 
 from txconsul.errors import Corrupt
-from txconsul.storage.file_system import DiskErrors, Files, disk_error, open_descriptor, replace_file, write_all
+from txconsul.storage.file_system import (
+    DiskErrors,
+    Files,
+    disk_error,
+    open_descriptor,
+    replace_file,
+    sync_found_bytes,
+    sync_found_names,
+    write_all,
+)
 from txconsul.storage.log_index import LogIndex, Segment, TermRuns
 from txconsul.storage.log_segment_format import (
     BATCH_MAGIC,
@@ -138,6 +149,8 @@ class _Recovery:
         self._note: str | None = None
         self._unfinished_segments: list[str] = []
         self._unfinished_batch: tuple[str, int, int] | None = None  # path, offset, bytes
+        self._last_batch: tuple[str, bytes, int] | None = None  # path, content, offset
+        self._last_batch_at = 0
         self._new_note: Newest | None = None
 
     def read(self) -> Recovered:
@@ -166,15 +179,21 @@ class _Recovery:
             self._read_segment(sequence, data, header, None if following is None else following[1].previous_end)
             if following is not None:
                 data, header = following
+        if sequences:
+            last, at = self._index.segments[-1], self._last_batch_at
+            self._last_batch = last.path, data[at : last.end], at
         if sequences and (newest is None or newest.sequence < sequences[-1]):
             self._new_note = Newest(sequences[-1], len(data))
         return Recovered(self._index, self._terms, self._number, self._note)
 
     def repair(self) -> None:
-        """Remove the unfinished writes that L{read} has found, and bring the note up to date."""
+        """Remove the unfinished writes that L{read} has found, make the rest durable, and bring the note up to date."""
         for path in self._unfinished_segments:
             with DiskErrors(path):
                 self._files.unlink(path)
+        if self._last_batch is not None:
+            sync_found_bytes(self._files, *self._last_batch)
+            sync_found_names(self._files, self._directory)
         if self._unfinished_batch is not None:
             path, at, size = self._unfinished_batch
             with DiskErrors(path), open_descriptor(self._files, path, os.O_RDWR) as descriptor:
@@ -224,6 +243,7 @@ class _Recovery:
             raise Corrupt(f"{path}: the first batch is {header.first_batch}, not {self._number + 1}")
         self._index.segments.append(segment)
         at, stop = BATCHES_FROM, len(data) if end is None else end
+        self._last_batch_at = at
         while at < stop:
             try:
                 batch = decode_batch(data, at, header.salt, at)
@@ -233,7 +253,7 @@ class _Recovery:
                 self._read_tail(path, data, at, header.salt, str(error))
                 return
             self._add_batch(path, at, batch)
-            at = batch.header.end
+            self._last_batch_at, at = at, batch.header.end
         if end is not None and at != end:
             raise Corrupt(f"{path}: damaged at offset {at}: its batches must end at {end}")
 

@@ -37,6 +37,7 @@ class SegmentBackend:
         log = SegmentLog(
             str(context.directory),
             context.new_worker("raft log"),
+            background=context.new_worker("old raft log"),
             segment_bytes=int(options.get("segment_bytes", SEGMENT_BYTES)),
             tail_bytes_max=context.cache_bytes,
             counts=counts,

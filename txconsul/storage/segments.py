@@ -4,7 +4,7 @@ The log on disk: preallocated segment files, to which batches of entries are app
 Rule 1: only one batch is written at a time, in the log's own thread: one write, one fdatasync. Entries appended
 meanwhile form the next batch (group commit).
 
-Rule 2: written data is never overwritten. Truncations and resets are recorded in the header of the next batch. So a
+Rule 2: written data is never changed. Truncations and resets are recorded in the header of the next batch. So a
 crash at any moment leaves either the log before or the log after the change.
 
 Rule 3: the state in memory (C{first}, C{last}, the tail, the terms) is the log as the caller sees it; L{LogIndex} is
@@ -100,6 +100,7 @@ class SegmentLog:
         directory: str,
         worker: Worker,
         *,
+        background: Worker | None = None,
         segment_bytes: int = SEGMENT_BYTES,
         tail_bytes_max: int = TAIL_BYTES_MAX,
         files: Files | None = None,
@@ -113,13 +114,16 @@ class SegmentLog:
 
         @param directory: it must exist; the log uses only its own file names in it.
         @param worker: a thread for this log alone (L{DiskThread}); closed with the log.
+        @param background: deletes old segments and serves L{read_entries}, so that no batch waits for that. The caller
+            closes it after the log. By default, C{worker} does this too.
         @param salt: returns this many random bytes.
         @param repair: gets that removal, which must be done before the first write.
         @raise Corrupt: the log has damage that no crash can cause; the message has the file and the offset.
         """
         self._directory = directory
         self._worker = worker
-        self._reads = LimitedWorker(worker)
+        self._background = background or worker
+        self._reads = LimitedWorker(self._background)
         self._segment_bytes = segment_bytes
         self._reserve_bytes = segment_bytes // _RESERVE_RATIO
         self._files = files or Files()
@@ -153,7 +157,7 @@ class SegmentLog:
         self._write_descriptor: int | None = None  # of the last segment; used only in the thread
         self._zeros_end = 0  # of the zeros written ahead in that segment; used only in the thread
         self._reading: tuple[Segment, int] | None = None
-        self._to_delete: list[str] = []  # files to delete, the oldest first; used only in the thread
+        self._to_delete: list[str] = []  # files to delete, the oldest first; used only in the background thread
 
     # ---- the log as the caller sees it ----
 
@@ -302,7 +306,7 @@ class SegmentLog:
             else:
                 self.first = newest + 1
                 self._terms.drop_before(self.first)
-        self._worker.run(self._unlink, [segment.path for segment in old]).addErrback(
+        self._background.run(self._unlink, [segment.path for segment in old]).addErrback(
             lambda failure: self.log.warn("Cannot delete old log segments: {reason}", reason=failure.value)
         )
 

@@ -37,8 +37,9 @@ from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.records.raft.log import Configuration, Suffrage
 from txconsul.storage.crc64 import CheckedReader, crc64
 from txconsul.storage.disk_thread import Worker
-from txconsul.storage.file_system import DiskErrors, Files, disk_error, write_all, write_file
+from txconsul.storage.file_system import DiskErrors, Files, disk_error, sync_found_names, write_all, write_file
 from txconsul.storage.group_id import GROUP_ID_NAME, encode_group_id
+from txconsul.storage.large_files import WriteQueue
 from txconsul.storage.repairs import Repair, repair_now
 
 #: As in Consul: the newest, and the previous one as a reserve.
@@ -86,14 +87,13 @@ def encode_peers(configuration: Configuration) -> bytes:
 
 @implementer(ISnapshotSink)
 class SnapshotSink:
-    """A snapshot that is being written to C{ID.tmp}. After a failed write only L{abort} may be called."""
+    """A snapshot that the store's thread writes to C{ID.tmp}. After a failed write only L{abort} may be called."""
 
     def __init__(self, store: SnapshotStore, meta: SnapshotMeta, last_entry: str) -> None:
         """
         Created by L{SnapshotStore.create}.
 
         @param last_entry: the checksum of its last entry, or empty.
-        @raise DiskFull: there is no space even for the directory.
         """
         self._store = store
         self._files = store.files
@@ -105,13 +105,15 @@ class SnapshotSink:
         self._done = False
         self._path = os.path.join(self._directory, STATE_NAME)
         self._descriptor: int | None = None
-        try:
-            self._make_missing(store.directory)
+        self._queue = WriteQueue(store.worker, self._append)
+
+    def _state_file(self) -> int:
+        """In the thread: return the descriptor of C{state.bin}, which the first call creates."""
+        if self._descriptor is None:
+            self._make_missing(self._store.directory)
             self._files.make_directory(self._directory)
             self._descriptor = self._files.open(self._path, os.O_RDWR | os.O_CREAT | os.O_EXCL)
-        except OSError as error:
-            self._remove()
-            raise disk_error(error, self._directory) from None
+        return self._descriptor
 
     def _make_missing(self, directory: str) -> None:
         """Make the directories that were deleted while the server ran, so that its state can still be saved."""
@@ -125,25 +127,34 @@ class SnapshotSink:
         """The id of the snapshot."""
         return self._meta.id
 
-    def write(self, data: bytes) -> None:
-        if self._descriptor is None:
+    def write(self, data: bytes) -> Deferred[None] | None:
+        if self._done:
             raise ValueError("the snapshot was already finished or aborted")
-        with DiskErrors(self._path):
-            write_all(self._files, self._descriptor, data, self._size)
-        self._size += len(data)
         self._crc.update(data)
+        self._queue.add(data)
+        return self._queue.wait()
+
+    def _append(self, data: bytes) -> None:
+        """In the thread: write the next bytes of the state."""
+        try:
+            write_all(self._files, self._state_file(), data, self._size)
+        except OSError as error:
+            self._remove()
+            raise disk_error(error, self._path) from None
+        self._size += len(data)
 
     def finish(self) -> Deferred[SnapshotMeta]:
         """See L{ISnapshotSink.finish}. If it fails, the snapshot is deleted."""
         if self._done:
             return fail(ValueError("the snapshot was already finished or aborted"))
         self._done = True
-        return self._store.worker.run(self._finish)
+        return self._queue.finish(self._finish)
 
     def abort(self) -> None:
         """See L{ISnapshotSink.abort}. Has no effect after L{finish}."""
         if not self._done:
             self._done = True
+            self._queue.abort()
             self._store.worker.run(self._remove)
 
     def _finish(self) -> SnapshotMeta:
@@ -159,8 +170,7 @@ class SnapshotSink:
         if group_id := store.own_group_id():
             contents[GROUP_ID_NAME] = encode_group_id(group_id)
         try:
-            assert self._descriptor is not None
-            files.sync(self._descriptor)
+            files.sync(self._state_file())
             self._close_state_file()
             for name, data in contents.items():
                 write_file(files, os.path.join(self._directory, name), data)
@@ -203,10 +213,10 @@ class SnapshotStore:
         repair: Repair = repair_now,
     ) -> None:
         """
-        Remove what an interrupted write left.
+        Remove what an interrupted write left, and make the names of the complete snapshots durable.
 
         @param directory: it must exist.
-        @param worker: does the syncs. It must not be the log's, because commits must not wait for a snapshot.
+        @param worker: changes the files. It must not be the log's, because commits must not wait for a snapshot.
         @param kept: how many snapshots are kept.
         @param wall: the wall clock in Unix seconds, for the third part of an id.
         @param entry_checksum: returns 8 hex digits for the log's entry with an index and a term; empty if it has none.
@@ -228,6 +238,7 @@ class SnapshotStore:
         self.own_group_id = own_group_id
         self._repair = repair
         repair(self._remove_unfinished)
+        repair(partial(sync_found_names, self.files, directory))
 
     def _remove_unfinished(self) -> None:
         with DiskErrors(self.directory):
@@ -279,11 +290,7 @@ class SnapshotStore:
             )
 
     def create(self, index: int, term: int, configuration: Configuration, configuration_index: int) -> SnapshotSink:
-        """
-        See L{ISnapshotStore.create}.
-
-        @raise DiskFull: the disk is full.
-        """
+        """See L{ISnapshotStore.create}. Only the sink uses the disk."""
         self._newest_millis = max(self._newest_millis + 1, int(self._wall() * 1000))
         meta = SnapshotMeta(
             id=f"{term}-{index}-{self._newest_millis}",

@@ -28,7 +28,14 @@ from zope.interface import implementer
 
 from txconsul.errors import Corrupt, DiskFailed
 from txconsul.interfaces import IStableStore
-from txconsul.storage.file_system import DiskErrors, Files, open_descriptor, write_all
+from txconsul.storage.file_system import (
+    DiskErrors,
+    Files,
+    open_descriptor,
+    sync_found_bytes,
+    sync_found_names,
+    write_all,
+)
 from txconsul.storage.log_metrics import LogCounts
 from txconsul.storage.repairs import Repair, repair_now
 
@@ -117,7 +124,7 @@ class StableStore:
         self._counts = counts or LogCounts()
 
     def load(self) -> tuple[int, str]:
-        """See L{IStableStore.load}. An interrupted store is completed or undone."""
+        """See L{IStableStore.load}. An interrupted store is completed or undone, and the result is durable."""
         self._counts.stable_gets += 1
         with DiskErrors(self._path):
             data = self._read()
@@ -126,10 +133,14 @@ class StableStore:
             self._generation = 0
             return 0, ""
         newest = self._newest_valid_copy(data)
-        self._generation = newest.generation
+        is_first, self._generation = self._generation is None, newest.generation
         whole = encode_copy(newest)
         if data != whole * 2:
             self._repair(partial(self._write, whole))
+        elif is_first:  # the first copy was synced before the second one was written
+            self._repair(partial(sync_found_bytes, self._files, self._path, whole, COPY_BYTES))
+        if is_first:
+            self._repair(partial(sync_found_names, self._files, os.path.dirname(self._path) or "."))
         return newest.term, newest.vote
 
     def store(self, term: int, vote: str) -> None:

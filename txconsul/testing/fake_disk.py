@@ -1,10 +1,16 @@
-"""An in-memory disk with faults, which loses unsynced data in a crash."""
+"""
+An in-memory disk with faults, which loses unsynced data in a crash.
+
+As in Linux, unsynced data stays readable when a process is killed. After a failed sync it stays readable too, but no
+later sync writes it.
+"""
 
 from __future__ import annotations
 
 import errno
 import os
 from collections.abc import Callable
+from copy import deepcopy
 from io import BytesIO
 from random import Random
 from typing import BinaryIO
@@ -30,8 +36,9 @@ class FileBytes:
         self.writes.append((offset, bytes(data)))
 
     def sync(self) -> None:
-        """Make all writes durable."""
-        self.durable = bytearray(self.shown)
+        """Make the writes since the last sync durable, whether that one failed or not."""
+        for offset, written in self.writes:
+            _put(self.durable, written, offset)
         self.writes.clear()
 
     def after_crash(self, rng: Random, sector: int) -> bytes:
@@ -108,12 +115,20 @@ class FakeDisk(Files):
         disk.settle()
         return disk
 
+    def after_kill(self) -> FakeDisk:
+        """Return the disk as the next process finds it: without open files and faults, and no more durable than now."""
+        disk = FakeDisk()
+        disk.directories, disk.durable_directories = set(self.directories), set(self.durable_directories)
+        disk.names, disk.durable_names = deepcopy((self.names, self.durable_names))
+        return disk
+
     def settle(self) -> None:
         """Make everything durable."""
         self.durable_directories = set(self.directories)
         self.durable_names = dict(self.names)
         for content in self.names.values():
-            content.sync()
+            content.durable = bytearray(content.shown)
+            content.writes.clear()
 
     def _do(self, operation: str, path: str) -> None:
         self.operations.append((operation, path))
@@ -168,10 +183,20 @@ class FakeDisk(Files):
 
     def sync_data(self, descriptor: int) -> None:
         path, content = self.descriptors[descriptor]
-        self._do("sync", path)
+        try:
+            self._do("sync", path)
+        except OSError:
+            content.writes.clear()
+            raise
         content.sync()
 
     sync = sync_data
+
+    def drop_cache(self, descriptor: int) -> None:
+        content = self.descriptors[descriptor][1]
+        content.shown = content.durable.ljust(len(content.shown), b"\0")
+        for offset, written in content.writes:
+            _put(content.shown, written, offset)
 
     def sync_directory(self, path: str) -> None:
         self._do("sync_directory", path)

@@ -23,6 +23,7 @@ from txconsul.rpc.snapshot.client import RemoteArchive, SnapshotClient
 from txconsul.rpc.snapshot.incoming_archive import INCOMING_BYTES_MAX
 from txconsul.rpc.snapshot.messages import MESSAGE_BYTES_MAX, HeaderReader, Op, SnapshotOptions, SnapshotReply
 from txconsul.rpc.snapshot.server import OPERATIONS_MAX, SILENCE_TIMEOUT, SnapshotServer
+from txconsul.storage.large_files import ScratchFile
 
 
 class Operations:
@@ -32,7 +33,7 @@ class Operations:
         """Also serve byte 5."""
         super().setUp()
         self.door = Door()
-        SnapshotServer(self.clock, self.door, self.port.warnings).register(self.port)  # type: ignore[arg-type]
+        SnapshotServer(self.clock, self.door, self.port.warnings, ScratchFile).register(self.port)  # type: ignore[arg-type]
         self.asker = SnapshotClient(self.clock, Dialer(self.client, no_tls))
 
     def save(self, token: str = "") -> Deferred[RemoteArchive]:

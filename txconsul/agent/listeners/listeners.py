@@ -27,7 +27,7 @@ from txconsul.agent.listeners.ports import Ports
 from txconsul.agent.logs.formatting import LEVELS
 from txconsul.agent.logs.streams import LogStreams
 from txconsul.agent.reloadable import Change, Part, at_once
-from txconsul.api.body_limits import Bodies
+from txconsul.api.body_limits import Bodies, SpoolFile
 from txconsul.api.client_request_counts import RequestCounting
 from txconsul.api.large_bodies import authorize_archive
 from txconsul.api.request_dispatch import APIDispatcher
@@ -88,6 +88,7 @@ class Listeners:
         load: Load,
         log: LogStreams,
         auditing: Auditing,
+        new_scratch_file: Callable[[], SpoolFile],
     ) -> None:
         """
         @param ports_network: has the ports; C{network} reaches DNS recursors.
@@ -116,7 +117,10 @@ class Listeners:
         self._auditing = auditing
         self._log_level = configuration.log.level
         self._bodies = Bodies(
-            api.settings, lambda request: authorize_archive(api, api.token_of(request)), api.count_failure
+            api.settings,
+            lambda request: authorize_archive(api, api.token_of(request)),
+            api.count_failure,
+            new_scratch_file,
         )
         self._ports = Ports(ports_network, configuration)
         self._http: HTTPFactory | None = None

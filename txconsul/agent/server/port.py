@@ -155,7 +155,7 @@ class OwnPort(Service):
         )
         self.port.protocols[FirstByte.TLS_INSECURE] = calls_without_certificate.single
         self._calls = [calls, calls_without_certificate]
-        SnapshotServer(self._network.clock, door, self.port.warnings).register(self.port)
+        SnapshotServer(self._network.clock, door, self.port.warnings, server.new_scratch_file).register(self.port)
         grpc = GRPCMethods(door).methods | forwarded_methods(door, server.context)
         if self._configuration.enable_streaming:
             grpc = {**grpc, **HealthSubscriptions(door, server.context).methods}

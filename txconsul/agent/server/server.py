@@ -245,7 +245,10 @@ class ServerService(ReportingMultiService, Observer):
         if settings.follower_reads and leaders is not None:
             read_indexes = ReadIndexes(self.consensus, leaders, clock, settings.hold_timeout, metrics)
             read_indexes.setServiceParent(self)
-        archives = SnapshotArchives(self.consensus, slices, lambda: self.guards.rewriter, self._on_restore)
+        self.new_scratch_file = stores.new_scratch_file
+        archives = SnapshotArchives(
+            self.consensus, slices, self.new_scratch_file, lambda: self.guards.rewriter, self._on_restore
+        )
         self.context = ServerContext(
             status=AgentStatus(settings.datacenter, True, False, False, False, settings.read_replica),
             ask=self._ask,

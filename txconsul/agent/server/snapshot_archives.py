@@ -4,12 +4,10 @@ Consul's snapshot archives, made from the snapshot store, and restored.
 
 from __future__ import annotations
 
-import io
-import tempfile
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from functools import partial
-from typing import BinaryIO
+from typing import BinaryIO, cast
 
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
@@ -22,12 +20,11 @@ from txconsul.errors import Corrupt, InvalidRequest, drop_frames
 from txconsul.leader.guards import Rewriter
 from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.steps import Steps
+from txconsul.storage.large_files import ScratchFile
 from txconsul.storage.snapshot_archive import ArchiveReader, write_archive
 
-#: Bytes of a temporary file that are truncated in one turn of the reactor.
-_CUT_BYTES = 1 << 20
-#: Bytes of an archive that are unpacked in one turn of the reactor, at least.
-_PIECE_BYTES = 1 << 16
+#: Bytes of an archive that are unpacked in one step. They may expand a thousandfold.
+_PIECE_BYTES = 1 << 13
 
 
 class SnapshotArchives:
@@ -37,6 +34,7 @@ class SnapshotArchives:
         self,
         consensus: Consensus,
         slices: TimeSlicer,
+        new_file: Callable[[], ScratchFile],
         rewriter: Callable[[], Rewriter | None],
         restored: Callable[[], object],
     ) -> None:
@@ -48,6 +46,7 @@ class SnapshotArchives:
         """
         self._consensus = consensus
         self._slices = slices
+        self._new_file = new_file
         self._restored = restored
         self._rewriter = rewriter
 
@@ -63,54 +62,40 @@ class SnapshotArchives:
         """Replace the whole state by that of an archive."""
         return self._with_state_file(partial(self._restore, archive))
 
-    def _with_state_file(self, use: Callable[[BinaryIO], Coroutine[Deferred[None], object, None]]) -> Deferred[None]:
-        state = tempfile.TemporaryFile()  # noqa: SIM115
+    def _with_state_file(self, use: Callable[[ScratchFile], Coroutine[Deferred[None], object, None]]) -> Deferred[None]:
+        state = self._new_file()
 
-        def discard_state_file(result: Failure | None) -> Deferred[None]:
-            return (
-                self._slices.run(_truncate_in_steps(state))
-                .addBoth(lambda _: state.close())
-                .addCallback(lambda _: result)
-            )
+        def discard_state_file(result: Failure | None) -> Failure | None:
+            state.close()
+            return result
 
         # Not by a "finally" of the coroutine: that also runs when the coroutine is collected unfinished.
         return Deferred.fromCoroutine(use(state)).addBoth(discard_state_file)
 
-    async def _restore(self, archive: BinaryIO, state: BinaryIO) -> None:
-        reader = ArchiveReader(state)
+    async def _restore(self, archive: BinaryIO, state: ScratchFile) -> None:
+        reader = ArchiveReader(cast(BinaryIO, state))
         try:
-            await self._slices.run(_feed_in_steps(reader, archive))
+            await self._slices.run_with_waits(state.with_waits(_feed_in_steps(reader, archive)))
             meta = reader.finish()
-            await self._slices.run(_truncate_in_steps(archive))
             if (rewriter := self._rewriter()) is None:
                 await self._install(meta, state, meta.size)
             else:
-                await self._with_state_file(partial(self._rewrite, rewriter, meta, state))
+                await self._with_state_file(partial(self._rewrite, rewriter, meta, await state.finish()))
         except Corrupt as error:
             drop_frames(error)
             raise InvalidRequest(str(error)) from None
 
-    async def _rewrite(self, rewriter: Rewriter, meta: SnapshotMeta, source: BinaryIO, target: BinaryIO) -> None:
+    async def _rewrite(self, rewriter: Rewriter, meta: SnapshotMeta, source: BinaryIO, target: ScratchFile) -> None:
         await rewriter(source, target, partial(self._install, meta, target))
 
-    async def _install(self, meta: SnapshotMeta, state: BinaryIO, size: int) -> None:
-        state.seek(0)
-        await self._consensus.restore(replace(meta, size=size), state)
+    async def _install(self, meta: SnapshotMeta, state: ScratchFile, size: int) -> None:
+        await self._consensus.restore(replace(meta, size=size), await state.finish())
         self._restored()
 
 
 def _feed_in_steps(reader: ArchiveReader, archive: BinaryIO) -> Steps[None]:
     while piece := archive.read(_PIECE_BYTES):
         reader.feed(piece)
-        yield
-
-
-def _truncate_in_steps(file: BinaryIO) -> Steps[None]:
-    """Truncate a temporary file piece by piece: closing a file of 100 MB at once takes 0.1 s."""
-    size = file.seek(0, io.SEEK_END)
-    while size:
-        size = max(0, size - _CUT_BYTES)
-        file.truncate(size)
         yield
 
 

@@ -27,6 +27,7 @@ from txconsul.records.operator.snapshot import SnapshotMeta
 from txconsul.storage.directory import DataDirectory, DirectoryRefused, load_node_id, store_node_id
 from txconsul.storage.disk_thread import DiskThread, Inline, Worker
 from txconsul.storage.file_system import Files
+from txconsul.storage.large_files import ScratchFile
 from txconsul.storage.log_metrics import LogCounts
 from txconsul.storage.memory import MemoryDisk, MemoryLogStore, MemorySnapshotStore, MemoryStableStore
 from txconsul.storage.named_files import FilesInDirectory, FilesInMemory, NamedFiles
@@ -66,6 +67,7 @@ class Stores(NamedTuple):
     @ivar named_files: those of a secured agent. C{files} reads and writes them.
     @ivar raft_files: those in C{raft/}, which belong to the log. C{worker} writes them.
     @ivar data_directory: None if Raft's data is in memory.
+    @ivar new_scratch_file: makes a temporary file for a restore.
     """
 
     node_id: str
@@ -90,6 +92,7 @@ class Stores(NamedTuple):
     named_files: NamedFiles = _NO_FILES
     data_directory: Path | None = None
     raft_files: NamedFiles = _NO_FILES
+    new_scratch_file: Callable[[], ScratchFile] = ScratchFile
 
 
 class _Threads:
@@ -104,10 +107,11 @@ class _Threads:
         self.audit = DiskThread(reactor, "audit")
         self.plugins = DiskThread(reactor, "plugins")
         self.cache = DiskThread(reactor, "cache")
+        self.scratch = DiskThread(reactor, "scratch files")
 
     async def close_file_threads(self) -> None:
         """Close all but C{signing}. Only C{files} must finish its work; the others' storage may not respond."""
-        for thread in (self.archives, self.configuration, self.audit, self.plugins, self.cache):
+        for thread in (self.archives, self.configuration, self.audit, self.plugins, self.cache, self.scratch):
             with suppress(DeferredTimeout):
                 await thread.close().addTimeout(ARCHIVES_SECONDS, self._clock)
         await self.files.close()
@@ -144,6 +148,7 @@ def volatile(reactor: IReactor, node_id: str, *, kv_events: bool = False, disk: 
         audit=threads.audit,
         plugins=threads.plugins,
         raft_files=FilesInMemory(disk.raft_files),
+        new_scratch_file=partial(ScratchFile, threads.scratch),
     )
 
 
@@ -227,6 +232,7 @@ def on_disk(
         FilesInDirectory(path),
         data_directory=directory.path,
         raft_files=FilesInDirectory(str(directory.raft)),
+        new_scratch_file=partial(ScratchFile, threads.scratch, str(directory.path)),
     )
 
 

@@ -7,7 +7,7 @@ Source: Consul's documentation of the snapshot HTTP API.
 from __future__ import annotations
 
 from io import BytesIO
-from typing import IO, TYPE_CHECKING
+from typing import TYPE_CHECKING, BinaryIO
 
 from twisted.internet.defer import Deferred
 
@@ -38,22 +38,21 @@ def _render_archive(api: API, call: RouteCall, saved: SnapshotDownload) -> HTTPR
 
 
 def _serve_restore(api: API, call: RouteCall, request: Request) -> HTTPResponse | Deferred[HTTPResponse]:
-    archive = request.sink.file() if request.sink is not None else BytesIO(request.body)
-    target = call.target
-    snapshot_request = SnapshotRequest(
-        datacenter=datacenter(api, target), allow_stale=target.has("stale"), archive=archive
-    )
-    try:
-        result = call_door(api.door, snapshot.restore, snapshot_request, call.context)
-    except Exception:
-        archive.close()
-        raise
-    if type(result) is Deferred:
-        result.addBoth(_close_archive, archive)
+    def restore(archive: BinaryIO) -> object:
+        snapshot_request = SnapshotRequest(
+            datacenter=datacenter(api, call.target), allow_stale=call.target.has("stale"), archive=archive
+        )
+        return call_door(api.door, snapshot.restore, snapshot_request, call.context)
+
+    if request.sink is None:
+        result = restore(BytesIO(request.body))
+    else:
+        file = request.sink.file
+        result = file.finish().addCallback(restore).addBoth(_close_archive, file)
     return render_result(api, result, call, _render_restore)
 
 
-def _close_archive(result: V, archive: IO[bytes]) -> V:
+def _close_archive(result: V, archive: BinaryIO) -> V:
     archive.close()
     return result
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import BinaryIO
+from typing import BinaryIO, cast
 
 from msgspec.structs import replace
 from twisted.logger import Logger
@@ -30,6 +30,7 @@ from txconsul.state.db.uuid_keys import uuid_key
 from txconsul.state.secure import PREFIX, Row, SecureState, entry_of
 from txconsul.state.snapshot_editing import copy_edited, find_records
 from txconsul.steps import Steps
+from txconsul.storage.large_files import ScratchFile
 
 _Span = tuple[int, int]
 _READ = frozenset({Command.SYSTEM_METADATA, Command.ACL_TOKEN_SET, Command.ACL_POLICY_SET, Command.INDEX})
@@ -84,7 +85,7 @@ class SecuredRestore:
         """Keep the writer of the running cluster's state, whose records will be put into each restored snapshot."""
         self._writer = writer
 
-    async def __call__(self, source: BinaryIO, target: BinaryIO, install: Callable[[int], Awaitable[None]]) -> None:
+    async def __call__(self, source: BinaryIO, target: ScratchFile, install: Callable[[int], Awaitable[None]]) -> None:
         """
         Rewrite the snapshot from C{source} to C{target}, and install it. No agent is admitted or removed between the
         rewriting and the installation.
@@ -93,7 +94,8 @@ class SecuredRestore:
 
         async def rewrite_and_install() -> None:
             merge = _Merge(self._writer, contents)
-            await install(await slices.run(merge.write(source, target)))
+            steps = merge.write(source, cast(BinaryIO, target))
+            await install(await slices.run_with_waits(target.with_waits(steps)))
             merge.log()
 
         contents = await slices.run(_read_contents(source))

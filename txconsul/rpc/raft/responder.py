@@ -68,6 +68,7 @@ class RaftResponder(TimeoutMixin, Protocol):
         self._receiver: ISnapshotReceiver | None = None
         self._reading = True
         self._congested = False
+        self._waits_for_disk = False
         self._broken = False
         self._host = ""
         self._held = 0
@@ -158,7 +159,7 @@ class RaftResponder(TimeoutMixin, Protocol):
         """The connection ends."""
 
     def _update_reading(self) -> None:
-        should_read = not self._congested and len(self._slots) < PENDING_MAX
+        should_read = not self._congested and not self._waits_for_disk and len(self._slots) < PENDING_MAX
         if should_read is not self._reading and not self._broken:
             self._reading = should_read
             if should_read:
@@ -212,10 +213,16 @@ class RaftResponder(TimeoutMixin, Protocol):
 
     def _on_snapshot_data(self, data: bytes) -> None:
         receiver = self._receiver
-        if receiver is not None:
-            receiver.write(data)
+        if receiver is not None and (wait := receiver.write(data)) is not None:
+            self._waits_for_disk = True
+            wait.addCallback(self._on_disk_ready)
         if not self._requests.snapshot_left:
             self._finish_snapshot()
+
+    def _on_disk_ready(self, _: None) -> None:
+        self._waits_for_disk = False
+        self.resetTimeout()
+        self._update_reading()
 
     def _finish_snapshot(self) -> None:
         receiver, self._receiver = self._receiver, None

@@ -9,9 +9,8 @@ Source: docs/internals/wire/rpc.md, section 7.
 
 from __future__ import annotations
 
-import tempfile
-from collections.abc import Iterator
-from typing import IO
+from collections.abc import Callable, Iterator
+from typing import BinaryIO
 from typing import Protocol as Interface
 
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
@@ -37,6 +36,7 @@ from txconsul.records.query import Context
 from txconsul.rpc.pieces import STUCK_SECONDS, PeerStalled, Piece, PieceWriter
 from txconsul.rpc.server_port_protocols import FirstByte, ServerPort
 from txconsul.rpc.snapshot.messages import HeaderReader, Op, SnapshotOptions, SnapshotReply
+from txconsul.storage.large_files import MEMORY_BYTES_MAX, ScratchFile
 
 #: Seconds without expected data after which the connection is closed.
 SILENCE_TIMEOUT = 60.0
@@ -45,8 +45,6 @@ SILENCE_TIMEOUT = 60.0
 ARCHIVE_BYTES_MAX = 64 * 1024**3
 #: Maximum number of concurrent operations. Each keeps an old state in memory, or an archive on the disk.
 OPERATIONS_MAX = 16
-#: Archives up to this size are kept in memory.
-SPOOL_MEMORY_BYTES = 1 << 20
 
 _log = Logger()
 
@@ -63,10 +61,13 @@ class _Saved(Interface):
 class SnapshotServer:
     """Saves and restores snapshots for other agents."""
 
-    def __init__(self, clock: IReactorTime, door: ICaller, warnings: ThrottledLog) -> None:
+    def __init__(
+        self, clock: IReactorTime, door: ICaller, warnings: ThrottledLog, new_file: Callable[[], ScratchFile]
+    ) -> None:
         """@param door: handles C{Snapshot.Save} and C{Snapshot.Restore}."""
         self.clock = clock
         self.door = door
+        self.new_file = new_file
         self.warnings = warnings
         self.operations = FairQuota(OPERATIONS_MAX)
 
@@ -90,12 +91,13 @@ class _Operation(TimeoutMixin, Protocol):
         self._peer = peer
         self._header_reader: HeaderReader | None = HeaderReader()
         self._options = SnapshotOptions()
-        self._archive: IO[bytes] | None = None
+        self._archive: ScratchFile | None = None
         self._archive_bytes = 0
         self._pump: PieceWriter | None = None
         self._pending_response: Deferred[_Saved | None] | None = None
         self.callLater = server.clock.callLater  # type: ignore[assignment, method-assign]
         self._counted = False
+        self._waits_for_disk = False
         self._lost = False
 
     # ---- the connection ----
@@ -163,7 +165,7 @@ class _Operation(TimeoutMixin, Protocol):
                 self.transport.pauseProducing()  # a transport may take the half-close for the end of the connection
             self._call_method("Snapshot.Save", SnapshotRequest(self._options.datacenter, self._options.allow_stale))
         elif self._options.op == Op.RESTORE:
-            self._archive = tempfile.SpooledTemporaryFile(SPOOL_MEMORY_BYTES)  # noqa: SIM115
+            self._archive = self._server.new_file()
         else:
             self.setTimeout(None)
             self._send_error(Failure(RequestRefused(f"unrecognized snapshot op {self._options.op}")))
@@ -176,16 +178,27 @@ class _Operation(TimeoutMixin, Protocol):
             if self._archive_bytes > ARCHIVE_BYTES_MAX:
                 raise TooLarge(f"a snapshot of more than {ARCHIVE_BYTES_MAX} bytes")
             archive.write(data)
-        except (OSError, TooLarge) as error:
-            reported = error if isinstance(error, TooLarge) else TxconsulError(f"failed to take the snapshot: {error}")
-            self._refuse_archive(Failure(reported))
+        except TxconsulError:
+            self._refuse_archive(Failure())
             return
-        if before <= SPOOL_MEMORY_BYTES < self._archive_bytes:  # a token without the permission must not fill the disk
+        if not self._waits_for_disk and (wait := archive.wait()) is not None:
+            self._waits_for_disk = True
+            self.setTimeout(None)
+            self.transport.pauseProducing()
+            wait.addCallback(self._on_disk_ready)
+        if before <= MEMORY_BYTES_MAX < self._archive_bytes:  # a token without the permission must not fill the disk
             context = Context(self._options.token, format_address(self._peer))
             request = LargeRequest(resources=("acl",))
             maybeDeferred(self._server.door.call, "Agent.AuthorizeLarge", request, context).addErrback(
                 self._refuse_archive
             )
+
+    def _on_disk_ready(self, _: None) -> None:
+        self._waits_for_disk = False
+        if self._archive is not None:
+            self.setTimeout(SILENCE_TIMEOUT)
+        if not self._lost:
+            self.transport.resumeProducing()
 
     def _refuse_archive(self, failure: Failure) -> None:
         """End the operation, unless the archive is complete."""
@@ -198,10 +211,17 @@ class _Operation(TimeoutMixin, Protocol):
     def _restore(self) -> None:
         archive, self._archive = self._archive, None
         assert archive is not None
-        archive.seek(0)
         self.setTimeout(None)
-        request = SnapshotRequest(self._options.datacenter, self._options.allow_stale, archive)
-        self._call_method("Snapshot.Restore", request)
+
+        def on_written(file: BinaryIO) -> None:
+            request = SnapshotRequest(self._options.datacenter, self._options.allow_stale, file)
+            self._call_method("Snapshot.Restore", request)
+
+        def on_failed(failure: Failure) -> None:
+            archive.close()
+            self._send_error(failure)
+
+        archive.finish().addCallbacks(on_written, on_failed)
 
     def _call_method(self, method: str, request: SnapshotRequest) -> None:
         """Call the method, close the request's archive when it has ended, and send the response."""

@@ -147,6 +147,7 @@ class ServingParts:
             basic.network,
             basic.environment,
             api,
+            new_scratch_file=basic.stores.new_scratch_file,
             ports_network=cluster.links.clients,
             dns_door=with_token(requests.cache, lambda: basic.tokens.dns, configuration.acl),
             dns_hides_all=partial(hides_all_from_dns, requests.context, basic.tokens),
