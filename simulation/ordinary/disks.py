@@ -21,6 +21,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.internet.interfaces import IReactorTime
 
 from txconsul.agent.server import stores
+from txconsul.storage import file_writer
 from txconsul.storage.directory import DataDirectory
 from txconsul.storage.file_system import Files
 from txconsul.system import files as system_files
@@ -62,6 +63,7 @@ class SimulatedDisks:
             TemporaryDirectory(prefix="ordinary-") as root,
             patch.multiple(Files, open=open_and_note, close=close_and_forget),
             patch.multiple(system_files, sync=self._count_sync, sync_data=self._count_sync),
+            patch.multiple(file_writer, start_new_thread=lambda work, arguments: work(*arguments)),
             patch.multiple(stores, DiskThread=self._new_thread, DataDirectory=self._new_directory),
         ):
             self.root = Path(root)

@@ -57,7 +57,7 @@ class OwnFilesTests(ConfigurationTestCase):
         """A new file causes a reload, but not an own file that the agent writes."""
         configuration, clock, reloads = self.load(*self.flags, hcl=self.hcl), Clock(), []
         ChangedFiles(lambda: files_of(configuration), lambda: reloads.append(True), clock).startService()
-        for name, expected in (("acl-tokens.json.new", []), ("more.json", [True])):
+        for name, expected in (("acl-tokens.json.tmp", []), ("more.json", [True])):
             self.write(name, "{}", self.data)
             os.utime(self.data, (len(name), len(name)))
             clock.advance(INTERVAL_SECONDS)

@@ -17,10 +17,11 @@ class HangingDiskTests(ProcessTestCase):
         process = self.started(checks=[{"id": "beat", "name": "beat", "ttl": "1h"}])
         states = Path(self.data, "checks", "state")
         states.mkdir(parents=True, exist_ok=True)
-        fifo = states / f"{hashlib.sha256(b'beat').hexdigest()}.tmp"
+        fifo = states / hashlib.sha256(b"beat").hexdigest()
         os.mkfifo(fifo)
         self.assertEqual(self.ask("PUT", "/v1/agent/check/pass/beat").status, 200)
         self.assertEqual(self.ask("GET", "/v1/agent/checks").json()["beat"]["Status"], "passing")
         self.assertEqual(self.ask("PUT", "/v1/agent/reload").status, 200)
-        self.assertIn(b'"Status":"passing"', fifo.read_bytes())
+        self.assertEqual(fifo.read_bytes(), b"")  # the agent goes on, and replaces it
         self.stopped(process)
+        self.assertIn(b'"Status":"passing"', fifo.read_bytes())

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from pathlib import Path
+from threading import Barrier
+from unittest.mock import Mock
 
-from twisted.internet.defer import CancelledError
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.storage.held_worker import HeldWorker
+from txconsul.storage import file_writer
+from txconsul.storage.file_system import Files
 from txconsul.storage.file_writer import SECTOR_BYTES, Content, FileWriter, WriteFailed
 
 
@@ -52,6 +56,50 @@ class FileWriterTests(SynchronousTestCase):
         self.worker.release()
         self.assertEqual(self.failureResultOf(bad, WriteFailed).getErrorMessage(), "File exists")
         self.successResultOf(good)
+
+    def write_durably(self, *names: str) -> Deferred[None]:
+        """Write files whose content is their name."""
+        done = self.writer.write({self.root / name: Content(name.encode(), sync=True) for name in names})
+        self.worker.release()
+        return done
+
+    def test_syncedTogether(self) -> None:
+        """No sync of a file waits for another. One that fails leaves no file."""
+        barrier = Barrier(3, timeout=120)
+
+        def sync(files: Files, descriptor: int) -> None:
+            barrier.wait()
+            if files.size(descriptor) == len("bad"):
+                raise OSError("broken")
+
+        self.patch(Files, "sync_data", sync)
+        self.failureResultOf(self.write_durably("b", "c", "bad"), WriteFailed)
+        self.assertEqual({path.name for path in self.root.iterdir()}, {*"abc"})
+
+    def test_noThreads(self) -> None:
+        """Files are also synced if no thread can start."""
+        self.patch(file_writer, "start_new_thread", Mock(side_effect=RuntimeError))
+        self.patch(Files, "sync_data", sync := Mock())
+        self.successResultOf(self.write_durably("b", "c"))
+        self.assertEqual(sync.call_count, 2)
+
+    def test_changedByOthers(self) -> None:
+        """Content that was synced is written again if its file was changed or deleted since."""
+        self.write_durably("b", "c")
+        (self.root / "b").unlink()
+        (self.root / "c").write_text("cc")
+        self.write_durably("b", "c")
+        self.assertEqual([(self.root / name).read_text() for name in "bc"], ["b", "c"])
+
+    def test_retryKeepsLaterChange(self) -> None:
+        """A failed change is not repeated after a later one, even if that was still under way."""
+        path = self.root / "a" / "below"
+        self.failureResultOf(self.write_durably("a/below"), WriteFailed)
+        path.parent.unlink()
+        self.writer.write_unobserved({path: Content(b"later")})
+        self.writer.retry_unobserved([path])
+        self.worker.release()
+        self.assertEqual((path.read_text(), self.writer.failed), ("later", {}))
 
     def test_inPlace(self) -> None:
         """A file is overwritten only if it is short and keeps its length. Otherwise it is replaced."""

@@ -157,14 +157,17 @@ class DataDirectory:
         except BaseException:
             os.close(descriptor)
             raise
-        os.ftruncate(descriptor, 0)
-        os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
         self._lock = descriptor
+        # The file keeps its block, since a full disk has no other. The ID is only for the message above.
+        with suppress(OSError):
+            os.ftruncate(descriptor, os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0))
 
     def _check_format(self) -> None:
         path = self.path / "format"
         text = _read(path)
         if text is None:
+            with suppress(OSError):  # the parent may belong to another user, or be read-only
+                sync_directory(self.path.parent)
             self._write_format(PLUGIN_FORMAT if self.backend_marker.exists() or self.backends.exists() else FORMAT)
             return
         if not text.strip().isascii() or not text.strip().isdigit() or int(text) < 1:

@@ -8,9 +8,12 @@ one that is still queued. So a hanging disk costs memory for one change per file
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
-from contextlib import suppress
+from _thread import start_new_thread
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
+from queue import SimpleQueue
 from typing import NamedTuple
 
 from twisted.internet.defer import Deferred
@@ -19,10 +22,14 @@ from twisted.python.failure import Failure
 
 from txconsul.errors import TxconsulError
 from txconsul.storage.disk_thread import Inline, Worker
-from txconsul.storage.file_system import Files, open_descriptor, replace_file
+from txconsul.storage.file_system import Files, open_descriptor, write_all
 
 #: A disk writes so many bytes completely or not at all.
 SECTOR_BYTES = 512
+#: So many new files are open, and are synced, at a time.
+OPEN_FILES_MAX = 16
+#: The suffix of a file that may be incomplete.
+TEMPORARY = ".tmp"
 
 
 class WriteFailed(TxconsulError):
@@ -47,12 +54,17 @@ class Content(NamedTuple):
 
 #: A string costs less than a C{Path}. All changes of one file must name it in the same way.
 FileName = str | Path
-#: The new contents of files; None to delete one.
+#: The new contents of files; None to delete one, durably.
 Changes = Mapping[FileName, Content | None]
 
 
 class FileWriter:
-    """Writes for all parts of an agent. Failures are logged."""
+    """
+    Writes for all parts of an agent. Failures are logged.
+
+    @ivar failed: the changes that failed, until a later change of the same file is made.
+    @ivar failure_listeners: are called when C{failed} may have changed.
+    """
 
     _log = Logger("txconsul.storage")
 
@@ -63,6 +75,10 @@ class FileWriter:
         #: The Deferreds of the queued changes, with the paths that each one waits for.
         self._waiting: dict[Deferred[None], tuple[FileName, ...]] = {}
         self._busy = False
+        self._batches = _BatchWriter()
+        self._to_retry: set[FileName] = set()
+        self.failed: dict[FileName, Content | None] = {}
+        self.failure_listeners: list[Callable[[], object]] = []
 
     def write(self, changes: Changes) -> Deferred[None]:
         """
@@ -71,9 +87,24 @@ class FileWriter:
         @return: a Deferred that fires when they, or later changes of the same files, are made. It fails with
             L{WriteFailed}. Cancelling it does not stop the changes.
         """
-        done: Deferred[None] = Deferred(lambda cancelled: self._waiting.pop(cancelled, None))  # type: ignore[arg-type]
-        self._waiting[done] = tuple(changes)
+        done = self._wait_for(changes)
         self.write_unobserved(changes)
+        return done
+
+    def retry(self, paths: list[FileName]) -> Deferred[None]:
+        """Repeat the last change of each of these files, if it has failed. The result is that of L{write}."""
+        done = self._wait_for(paths)
+        self.retry_unobserved(paths)
+        return done
+
+    def retry_unobserved(self, paths: list[FileName]) -> None:
+        """Like L{retry}, for callers that do not wait for the result."""
+        self._to_retry.update(paths)
+        self._write_queued_if_idle()
+
+    def _wait_for(self, paths: Iterable[FileName]) -> Deferred[None]:
+        done: Deferred[None] = Deferred(lambda cancelled: self._waiting.pop(cancelled, None))  # type: ignore[arg-type]
+        self._waiting[done] = tuple(paths)
         return done
 
     def write_unobserved(self, changes: Changes) -> None:
@@ -88,21 +119,27 @@ class FileWriter:
         return self.write({})
 
     def _write_queued_if_idle(self) -> None:
-        if self._busy or not (self._queued or self._waiting):
+        if self._busy or not (self._queued or self._waiting or self._to_retry):
             return
         self._busy = True
         changes, self._queued = self._queued, {}
+        if self._to_retry:
+            changes = {path: content for path, content in self.failed.items() if path in self._to_retry} | changes
+            self._to_retry.clear()
         waiting, self._waiting = self._waiting, {}
-        self._worker.run(_make_changes, changes).addBoth(self._on_written, waiting)
+        self._worker.run(self._batches.write, changes).addBoth(self._on_written, changes, waiting)
 
     def _on_written(
-        self, errors: dict[FileName, str] | Failure, waiting: dict[Deferred[None], tuple[FileName, ...]]
+        self,
+        errors: dict[FileName, str] | Failure,
+        changes: Changes,
+        waiting: dict[Deferred[None], tuple[FileName, ...]],
     ) -> None:
         if isinstance(errors, Failure):
             self._log.failure("Cannot write files", errors)
-            errors = {path: errors.getErrorMessage() for paths in waiting.values() for path in paths}
-        for path, error in errors.items():
-            self._log.error("Cannot write or delete a file: path={path}: {error}", path=str(path), error=error)
+            errors = dict.fromkeys(changes, errors.getErrorMessage())
+        if errors or self.failed:
+            self._update_failed(changes, errors)
         for done, paths in waiting.items():
             if done.called:  # it was cancelled
                 continue
@@ -114,20 +151,151 @@ class FileWriter:
         self._busy = False
         self._write_queued_if_idle()
 
+    def _update_failed(self, changes: Changes, errors: dict[FileName, str]) -> None:
+        for path, content in changes.items():
+            if (error := errors.get(path)) is None:
+                self.failed.pop(path, None)
+                continue
+            if path not in self.failed:
+                self._log.error("Cannot write or delete a file: path={path}: {error}", path=str(path), error=error)
+            self.failed[path] = content
+        for listener in self.failure_listeners:
+            listener()
 
-def _make_changes(changes: Changes) -> dict[FileName, str]:
-    """Write and delete files, and return the reason for each change that failed."""
-    errors = {}
-    for path, content in changes.items():
+
+class _BatchWriter:
+    """
+    Makes the changes, in the worker's thread.
+
+    It syncs several files at the same time, so that they share the commits of the file system. Each directory
+    is synced once for a batch.
+    """
+
+    def __init__(self) -> None:
+        self._files = Files()
+        #: The files whose content and name this process has synced. What another one has left may be only in memory.
+        self._synced: set[FileName] = set()
+        #: The files that were renamed or deleted, and wait for the sync of their directory.
+        self._unsynced: set[FileName] = set()
+        #: The directories whose own names are not synced yet.
+        self._new_directories: set[str] = set()
+        self._errors: dict[FileName, str] = {}
+
+    def write(self, changes: Changes) -> dict[FileName, str]:
+        """Write and delete files, and return the reason for each change that failed."""
+        self._errors = {}
+        items = [*changes.items()]
+        for start in range(0, len(items), OPEN_FILES_MAX):
+            self._write_group(items[start : start + OPEN_FILES_MAX])
+        by_directory: dict[str, list[FileName]] = {}
+        for path in changes:
+            if path in self._unsynced and path not in self._errors:
+                by_directory.setdefault(os.path.dirname(path), []).append(path)
+        for directory, paths in by_directory.items():
+            with self._noting_error(*paths):
+                self._sync_directory(directory)
+                self._unsynced.difference_update(paths)
+                self._synced.update(path for path in paths if (content := changes[path]) and content.sync)
+        return self._errors
+
+    @contextmanager
+    def _noting_error(self, *paths: FileName) -> Iterator[None]:
         try:
-            if content is None:
-                with suppress(FileNotFoundError, NotADirectoryError):
-                    os.unlink(path)
-            elif not (content.in_place and _overwrite(str(path), content.data)):
-                _replace(str(path), content)
+            yield
         except OSError as error:
-            errors[path] = error.strerror or str(error)
-    return errors
+            for path in paths:
+                self._errors[path] = error.strerror or str(error)
+                with suppress(OSError):
+                    self._files.unlink(f"{path}{TEMPORARY}")
+
+    def _write_group(self, changes: list[tuple[FileName, Content | None]]) -> None:
+        new: dict[FileName, int] = {}
+        for path, content in changes:
+            with self._noting_error(path):
+                if content is not None and not self._keep_file(path, content):
+                    new[path] = self._create(f"{path}{TEMPORARY}")
+                    write_all(self._files, new[path], content.data, 0)
+        durable = [path for path, content in changes if content and content.sync and path in new]
+        run_together([partial(self._sync, path, new[path]) for path in durable if path not in self._errors])
+        for path, descriptor in new.items():
+            with self._noting_error(path):
+                self._files.close(descriptor)
+        for path, content in changes:
+            if content is None or (path in new and path not in self._errors):
+                with self._noting_error(path):
+                    self._change_name(path, content)
+
+    def _sync(self, path: FileName, descriptor: int) -> None:
+        with self._noting_error(path):
+            self._files.sync_data(descriptor)
+
+    def _keep_file(self, path: FileName, content: Content) -> bool:
+        """Return whether no new file is needed: the content is durable already, or was written in place."""
+        if not content.sync:
+            self._synced.discard(path)
+            return content.in_place and _overwrite(str(path), content.data)
+        if path in self._synced:
+            with suppress(OSError), open_descriptor(self._files, str(path), os.O_RDONLY) as descriptor:
+                return self._files.read(descriptor, len(content.data) + 1, 0) == content.data
+        return False
+
+    def _create(self, path: str) -> int:
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
+        try:
+            return self._files.open(path, flags)
+        except FileExistsError:  # another user may have created it with a wider mode
+            self._files.unlink(path)
+        except (FileNotFoundError, NotADirectoryError):
+            self._make_directory(os.path.dirname(path))
+        return self._files.open(path, flags)
+
+    def _make_directory(self, path: str) -> None:
+        if path and not self._files.is_directory(path):
+            self._make_directory(os.path.dirname(path))
+            self._files.make_directory(path)
+            self._new_directories.add(path)
+
+    def _change_name(self, path: FileName, content: Content | None) -> None:
+        """Give a new file its name, or delete a file."""
+        self._synced.discard(path)
+        if content is None:
+            with suppress(FileNotFoundError, NotADirectoryError):
+                os.lstat(path)  # a read-only disk refuses to delete even a file that does not exist
+                self._files.unlink(str(path))
+                self._unsynced.add(path)
+        else:
+            self._files.rename(f"{path}{TEMPORARY}", str(path))
+            if content.sync:
+                self._unsynced.add(path)
+
+    def _sync_directory(self, path: str) -> None:
+        self._files.sync_directory(path or os.curdir)
+        if path in self._new_directories:
+            self._sync_directory(os.path.dirname(path))
+            self._new_directories.remove(path)
+
+
+def run_together(tasks: list[Callable[[], None]]) -> None:
+    """Run blocking tasks at the same time, and return when all have ended. A single one needs no thread."""
+    errors: SimpleQueue[Exception | None] = SimpleQueue()
+
+    def run(task: Callable[[], None]) -> None:
+        try:
+            task()
+            errors.put(None)
+        except Exception as error:
+            errors.put(error)
+
+    for task in tasks[1:]:
+        try:
+            start_new_thread(run, (task,))  # Thread.start would wait until each one runs
+        except RuntimeError:  # the system allows no more threads
+            run(task)
+    if tasks:
+        run(tasks[0])
+    for error in [errors.get() for _ in tasks]:
+        if error is not None:
+            raise error
 
 
 def _overwrite(path: str, data: bytes) -> bool:
@@ -138,24 +306,3 @@ def _overwrite(path: str, data: bytes) -> bool:
     with suppress(OSError), open_descriptor(files, path, os.O_WRONLY | os.O_NOFOLLOW) as descriptor:
         return files.size(descriptor) == len(data) and files.write(descriptor, data, 0) == len(data)
     return False
-
-
-def _replace(path: str, content: Content) -> None:
-    try:
-        _replace_in_directory(path, content)
-    except (FileNotFoundError, NotADirectoryError):
-        Path(path).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        _replace_in_directory(path, content)
-
-
-def _replace_in_directory(path: str, content: Content) -> None:
-    files = Files()
-    if content.sync:
-        replace_file(files, path, content.data)
-        return
-    temporary = f"{path}.tmp"
-    with open_descriptor(files, temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC) as descriptor:
-        rest = content.data
-        while rest:
-            rest = rest[os.write(descriptor, rest) :]
-    os.replace(temporary, path)

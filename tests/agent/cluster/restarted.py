@@ -9,7 +9,7 @@ from random import Random
 from twisted.internet.task import deferLater
 from twisted.trial.unittest import SynchronousTestCase
 
-from simulation.ordinary.disks import SimulatedDisks
+from simulation.ordinary.faulty_disks import FaultyDisks
 from simulation.ordinary.machine import OrdinaryMachine
 from txconsul.agent.checks import check_types
 from txconsul.agent.mesh import proxy_state
@@ -91,7 +91,8 @@ class RestartCase(SynchronousTestCase):
         self.patch(check_types, "_MAKERS", dict.fromkeys(check_types._MAKERS, lambda options: _Target(self, options)))
         self.patch(check_types, "find_plugin", lambda name, given: None)
         self.patch(actions, "_program_handler", lambda words, start: self._handle)
-        disks, stack = SimulatedDisks(Random(1)), ExitStack()
+        self.disks = disks = FaultyDisks(Random(1))
+        stack = ExitStack()
         self.addCleanup(stack.close)
         stack.enter_context(disks.mounted())
         acl = {**_ACL, "tokens": {"initial_management": ROOT, "agent": ROOT}}

@@ -19,7 +19,7 @@ class ReservedTests(EndpointTestCase):
     def setUp(self):
         self.local = LocalState(0.0, False, Random(1))
         self.local.add_service(NodeService(id="web", service="web"))
-        self.permissions = Permissions("n", self.local, lambda id: None)
+        self.permissions = Permissions("n", self.local, lambda id: None, {})
 
     def test_mesh(self):
         """A mesh gateway with an unusual name, and Envoy's own JSON, need C{mesh:write}."""

@@ -87,6 +87,16 @@ class SlowDiskTests(SynchronousTestCase):
         self.register("c")
         self.assertEqual({*self.own.services()}, {"a", "b", "c"})
 
+    def test_tooManyFailed(self) -> None:
+        """The failed changes that are kept are limited. Maintenance mode is never refused."""
+        self.patch(stored_changes, "FAILED_MAX", 1)
+        Path(self.directory).touch()
+        for _ in range(2):
+            result: Any = self.own.set_node_maintenance(True, "", "")
+            self.disk.release()
+            self.successResultOf(result)
+        self.assertRaises(Unavailable, self.register, "web")
+
     def test_undone(self) -> None:
         """A registration that cannot be stored fails, and the agent runs what it ran before."""
         self.register("web", "old", port=1)

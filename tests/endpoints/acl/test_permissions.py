@@ -297,7 +297,7 @@ class _Running:
         local = LocalState(0.0, False, Random(1))
         local.add_service(SERVICE)
         local.add_check(CHECK, 0.0)
-        self.permissions = Permissions(self.node, local, lambda id: None)
+        self.permissions = Permissions(self.node, local, lambda id: None, {})
 
     def services(self) -> dict[str, NodeService]:
         """One service."""

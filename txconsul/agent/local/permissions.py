@@ -8,7 +8,7 @@ the letter case of IDs, so an ID stands for all its spellings here.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 
 from txconsul.agent.local.local_state import LocalState
 from txconsul.agent.local.maintenance import is_maintenance_id, maintenance_id
@@ -19,7 +19,7 @@ from txconsul.endpoints.acl.write_permissions import require_for_mesh_gateway, r
 from txconsul.endpoints.mesh.envoy_customizations import require_for_service
 from txconsul.records.agent import CheckDefinition
 from txconsul.records.catalog.services import SERVERS_SERVICE, NodeService, ServiceDefinition
-from txconsul.records.health import SERF_HEALTH
+from txconsul.records.health import SERF_HEALTH, HealthCheck
 
 
 class Permissions:
@@ -29,8 +29,18 @@ class Permissions:
     Services and checks that were removed count until the catalog has removed them, too.
     """
 
-    def __init__(self, node: str, local: LocalState, unmerged: Callable[[str], NodeService | None]) -> None:
-        """@param unmerged: returns a service without the values of config entries."""
+    def __init__(
+        self,
+        node: str,
+        local: LocalState,
+        unmerged: Callable[[str], NodeService | None],
+        failed_deregistrations: Mapping[tuple[str, str], NodeService | HealthCheck],
+    ) -> None:
+        """
+        @param unmerged: returns a service without the values of config entries.
+        @param failed_deregistrations: what was removed, but can be deregistered again, by kind and ID.
+        """
+        self._failed_deregistrations = failed_deregistrations
         self._unmerged = unmerged
         self._node = node
         self._local = local
@@ -61,6 +71,8 @@ class Permissions:
 
     def deregister_service(self, id: str, authorizer: Authorizer) -> None:
         """Authorize the deregistration of a service, with its checks and its sidecar."""
+        if self._local.service(id) is None:
+            self._require_removed("services", id, authorizer)
         for service in with_sidecars(id, self._local.service):
             self._require_services(service.id, authorizer)
             self._require_checks([check.check_id for check in self._local.checks_of(service.id)], authorizer)
@@ -76,11 +88,23 @@ class Permissions:
         """Authorize the update or deregistration of a check."""
         if self._local.check(id) is not None:
             self._require_checks([id], authorizer)
+        else:
+            self._require_removed("checks", id, authorizer)
 
     def set_maintenance(self, service_id: str, authorizer: Authorizer) -> None:
         """Authorize a change of the maintenance mode of a service, or of the node if the ID is empty."""
         self._require_owner(service_id, authorizer)
         self._require_checks([maintenance_id(service_id)], authorizer)
+
+    def _require_removed(self, kind: str, id: str, authorizer: Authorizer) -> None:
+        """Require the permission to repeat a deregistration that has failed, if there is one."""
+        removed = self._failed_deregistrations.get((kind, id))
+        if isinstance(removed, NodeService):
+            require_service_write(authorizer, removed)
+        elif removed is not None and removed.service_id:
+            authorizer.require("write", "service", removed.service_name)
+        elif removed is not None:
+            authorizer.require("write", "node", self._node)
 
     def _require_services(self, id: str, authorizer: Authorizer) -> None:
         """Require the permission for the stored services with this ID."""

@@ -15,9 +15,10 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
-from typing import Annotated, TypeVar
+from typing import Annotated, Literal, TypeVar
 from zlib import crc32
 
 from twisted.internet.defer import Deferred
@@ -28,12 +29,14 @@ from txconsul.errors import Corrupt
 from txconsul.records.base import OMIT_JSON, Record
 from txconsul.records.catalog.services import CheckType, NodeService
 from txconsul.records.health import HealthCheck
-from txconsul.storage.file_writer import Content, FileName, FileWriter
+from txconsul.storage.directory import sync_directory
+from txconsul.storage.file_writer import TEMPORARY, Content, FileName, FileWriter
 
 R = TypeVar("R", bound=Record)
 
 _CHECKSUM = re.compile(rb',"Checksum":"([0-9a-f]{8})"}\s*\Z')
 _OLD_NAME_LENGTH = 32
+_KINDS = ("services", "checks", "sidecar-ports", "exposed-ports")
 
 
 class PersistedService(Record, frozen=True):
@@ -85,6 +88,7 @@ class DefinitionFiles:
 
     @param directory: the data directory; None to store nothing.
     @param on_damage: is told whether a service or check is missing because its file is damaged, when that changes.
+    @param on_unstored: is told whether a restart would undo a change, because it could not be stored.
     """
 
     _log = Logger("txconsul.agent")
@@ -94,6 +98,7 @@ class DefinitionFiles:
         directory: str | None,
         writer: FileWriter | None = None,
         on_damage: Callable[[bool], object] = lambda is_damaged: None,
+        on_unstored: Callable[[bool], object] = lambda is_unstored: None,
     ) -> None:
         self._on_damage = on_damage
         #: The paths of the services and checks that could not be read, and were not registered again.
@@ -101,6 +106,8 @@ class DefinitionFiles:
         self._root = None if directory is None else Path(directory)
         self._writer = writer or FileWriter()
         self._changes: dict[FileName, Content | None] = {}
+        self._folders = tuple(f"{self._root}/{kind}/" for kind in _KINDS)
+        self._writer.failure_listeners.append(lambda: on_unstored(any(self._failed())))
 
     def store_service(self, persisted: PersistedService) -> None:
         """Store a service."""
@@ -153,6 +160,28 @@ class DefinitionFiles:
         changes, self._changes = self._changes, {}
         self._writer.write_unobserved(changes)
 
+    @property
+    def failed_count(self) -> int:
+        """Return the number of the agent's files whose last change has failed."""
+        return len(self._writer.failed)
+
+    def retry(self) -> bool:
+        """Start to repeat the changes that have failed, and return whether there are any."""
+        paths = [*self._failed()]
+        self._writer.retry_unobserved(paths)
+        return bool(paths)
+
+    def retry_deletions(self, kind: Literal["services", "checks"], id: str) -> Deferred[None]:
+        """Repeat the failed deletion of a service or check, and all others, which include those of its parts."""
+        others = [path for path in self._failed() if self._writer.failed[path] is None]
+        return self._writer.retry([self._path(kind, id), *others])
+
+    def _failed(self) -> Iterator[FileName]:
+        """Yield the files whose change had to be durable, and has failed."""
+        for path, content in self._writer.failed.items():
+            if str(path).startswith(self._folders) and (content is None or content.sync):
+                yield path
+
     def services(self) -> list[PersistedService]:
         """Return all stored services."""
         return self._read_all("services", PersistedService, lambda persisted: persisted.service.id)
@@ -200,8 +229,10 @@ class DefinitionFiles:
 
     def _queue_change(self, kind: str, id: str, record: Record | None) -> None:
         if self._root is not None:
-            in_place = isinstance(record, CheckState)  # it changes with each heartbeat
-            content = None if record is None else Content(_with_checksum(json.encode(record)), in_place=in_place)
+            content = None
+            if record is not None:
+                is_state = isinstance(record, CheckState)  # it changes with each heartbeat
+                content = Content(_with_checksum(json.encode(record)), sync=not is_state, in_place=is_state)
             path = self._path(kind, id)
             self._changes[path] = content
             if path in self._damaged:
@@ -212,6 +243,9 @@ class DefinitionFiles:
         for path in self._paths(kind):
             if len(path.name) == _OLD_NAME_LENGTH and (old := self._read(path, record)) is not None:
                 self._rename_old_file(kind, id_of(old))
+        if self._root is not None:
+            with suppress(OSError):  # a process that was killed may have deleted a file without a sync
+                sync_directory(self._root / kind)
         return [loaded for path in self._paths(kind) if (loaded := self._read(path, record)) is not None]
 
     def _paths(self, kind: str) -> list[Path]:
@@ -223,7 +257,7 @@ class DefinitionFiles:
                 names = sorted(entry.name for entry in entries if entry.is_file())
         except FileNotFoundError:
             return []
-        return [self._root / kind / name for name in names if not name.endswith(".tmp")]
+        return [self._root / kind / name for name in names if not name.endswith(TEMPORARY)]
 
     def _read(self, path: Path, record: type[R]) -> R | None:
         try:

@@ -39,6 +39,7 @@ from txconsul.records.catalog.services import (
     ServiceDefinition,
 )
 from txconsul.records.health import HealthCheck
+from txconsul.storage.file_writer import WriteFailed
 
 #: Seconds between two searches for services that have been critical for too long (Consul's C{check_reap_interval}).
 REAP_SECONDS = 30.0
@@ -78,7 +79,6 @@ class Registrations(PeriodicService):
     ) -> None:
         super().__init__(clock, REAP_SECONDS, "Deregistering critical services", now=False)
         self.node = node
-        self.permissions = Permissions(node, local, entries.unmerged_service)
         self._local = local
         self._running = running
         self._entries = entries
@@ -99,12 +99,14 @@ class Registrations(PeriodicService):
             dual_stack,
         )
         self._changes = StoredChanges(self._table, local, files)
+        self.permissions = Permissions(node, local, entries.unmerged_service, self._changes.failed_deregistrations)
         self.loader = DefinitionLoader(self._table, local, running, files)
 
     def stopService(self) -> None:
-        """Stop all checks."""
+        """Stop all checks, and try once more to store the changes that have failed."""
         super().stopService()
         self._running.stop_all()
+        self._changes.retry()
 
     # ---- services ----
 
@@ -146,8 +148,9 @@ class Registrations(PeriodicService):
 
         @raise NotFound: it does not exist.
         """
-        self._require_service(id)
-        return self._changes.make(lambda: self._table.remove_service(id))
+        if ("services", id) not in self._changes.failed_deregistrations:
+            self._require_service(id)
+        return self._changes.deregister("services", id)
 
     def _require_service(self, id: str) -> None:
         if self._local.service(id) is None:
@@ -188,8 +191,9 @@ class Registrations(PeriodicService):
 
         @raise NotFound: it does not exist.
         """
-        self._require_check(id)
-        return self._changes.make(lambda: self._table.remove_check(id))
+        if ("checks", id) not in self._changes.failed_deregistrations:
+            self._require_check(id)
+        return self._changes.deregister("checks", id)
 
     def update_check(self, id: str, status: str, output: str) -> Stored:
         """
@@ -229,20 +233,40 @@ class Registrations(PeriodicService):
         return self._set_maintenance("", enable, reason, token)
 
     def _set_maintenance(self, service_id: str, enable: bool, reason: str, token: str) -> Stored:
+        """Change the mode even if it cannot be stored, since it is needed most on a broken machine."""
+
+        def warn(failure: Failure) -> None:
+            failure.trap(WriteFailed)
+            self._log.warn(
+                "Maintenance mode is {mode}, but this was not stored: check={id}: {error}",
+                mode="enabled" if enable else "disabled",
+                id=maintenance_id(service_id),
+                error=failure.getErrorMessage(),
+            )
+
+        stored = self._change_maintenance(service_id, enable, reason, token)
+        return None if stored is None else stored.addErrback(warn)
+
+    def _change_maintenance(self, service_id: str, enable: bool, reason: str, token: str) -> Stored:
+        # A repeated request changes the file again, since the first one may have failed, or still wait for the disk.
         id = maintenance_id(service_id)
         if not enable:
+            self._files.forget_check(id)
             return self._changes.make(lambda: self._table.remove_check(id))
         registered = self._table.checks.get(id)
         if registered is None or registered.definition is not None:
             registered = RegisteredCheck(
                 maintenance_check(self.node, service_id, reason), None, token, configured=False
             )
-        # A repeated request stores the check again, since the first one may still wait for the disk.
-        return self._changes.make_or_undo(lambda: self._table.store_check(registered))
+        return self._changes.make(lambda: self._table.store_check(registered))
 
     # ---- critical services ----
 
     def _act(self) -> None:
+        self._changes.retry()
+        self._deregister_critical_services()
+
+    def _deregister_critical_services(self) -> None:
         """Deregister services that have been critical for longer than one of their checks allows."""
         now = self._clock.seconds()
         expired_ids = set()

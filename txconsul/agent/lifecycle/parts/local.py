@@ -15,7 +15,7 @@ from txconsul.agent.pools.recent_user_events import UserEvents
 from txconsul.agent.tokens.default_token import with_token
 from txconsul.endpoints.mesh.central_config import resolve_service_config
 from txconsul.language.duration import SECOND
-from txconsul.records.operator.client_problems import LOST_REGISTRATION
+from txconsul.records.operator.client_problems import LOST_REGISTRATION, UNSTORED_CHANGE
 from txconsul.records.operator.entrances import CHECKS
 from txconsul.records.query import ReadRequest
 
@@ -51,6 +51,12 @@ class LocalParts:
             else:
                 basic.warnings.remove(LOST_REGISTRATION)
 
+        def warn_of_unstored(is_unstored: bool) -> None:
+            if is_unstored:
+                basic.warnings.add(UNSTORED_CHANGE, "A change of a service or a check was not stored")
+            else:
+                basic.warnings.remove(UNSTORED_CHANGE)
+
         def keep_defaults(id: str, token: str, request: ReadRequest) -> None:
             token = token or (tokens.agent if configuration.acl.sends_tokens else "")
             requests.proxy_tokens.add(id, token, "defaults")
@@ -73,7 +79,7 @@ class LocalParts:
             local,
             self.running_checks,
             entries,
-            DefinitionFiles(configuration.data_dir or None, basic.file_writer, warn_of_damage),
+            DefinitionFiles(configuration.data_dir or None, basic.file_writer, warn_of_damage, warn_of_unstored),
             clock,
             basic.environment.now_utc,
             (ports.sidecar_min, ports.sidecar_max),

@@ -145,6 +145,12 @@ WARNINGS: Mapping[str, WarningWords] = {
         "The log there names the file.",
         "Register the service or check again. If it is not needed any more, delete the file, and restart the agent.",
     ),
+    codes.UNSTORED_CHANGE: WarningWords(
+        "{} has not stored a change",
+        "A change of maintenance mode, a service or a check is in effect at {}, but was not stored. A restart may undo "
+        "it. The log there has the disk's error.",
+        "Make space in the data directory, or repair its disk. The agent then stores the change within 30 seconds.",
+    ),
     codes.LOST_SOCKET: WarningWords(
         "A Unix socket of {} was deleted",
         "The file of a Unix socket at which {} listens was deleted, so no client can connect there. The log there "
