@@ -240,3 +240,14 @@ class SecuredDiskTests(SynchronousTestCase):
         self.cluster.advance(15)
         self.write()
         self.restart(power_cut=True)
+
+    def test_failedSync(self):
+        """Writes after a failed sync and a restart do not depend on the pages that were never written."""
+        self.write()
+        self.disks.fails_sync = lambda data: b"lost" * 100 in data
+        self.server.request("PUT", f"/v1/kv/lost?token={self.token}", b"lost" * 5000).addErrback(lambda _: None)
+        self.cluster.until(lambda: not self.server.is_up)
+        self.disks.repair()
+        self.restart(power_cut=False)
+        self.write()
+        self.restart(power_cut=True)
