@@ -15,6 +15,7 @@ from tests.agent.damage.deployments import ALONE, AUTO_ENCRYPT, INVITATION, THRE
 from tests.agent.damage.disk_agents import without_threads
 from tests.storage.held_worker import HeldWorker
 from txconsul.agent.server import stores
+from txconsul.storage import file_writer
 from txconsul.storage.large_files import QUEUED_BYTES_MAX, WriteQueue
 
 #: The functions that may change files in the reactor's thread, with the reasons.
@@ -62,6 +63,7 @@ class ReactorThreadTests(SynchronousTestCase):
         self.enterContext(without_threads())
         self.hanging, self.threads, self.faults, self.written = set(), [], set(), set()
         self.patch(stores, "DiskThread", self.new_thread)
+        self.patch(file_writer, "start_new_thread", lambda work, arguments: work(*arguments))
         self.patch(stores, "verify_in_child", stores.verify_in_process)
         for name in _CHANGES.split():
             if hasattr(os, name):
