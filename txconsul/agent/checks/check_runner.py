@@ -16,6 +16,7 @@ from twisted.internet.interfaces import IDelayedCall, IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.agent.checks.grace import CheckTimeout
 from txconsul.agent.timers import cancel
 from txconsul.errors import drop_frames
 from txconsul.interfaces import ICheck
@@ -125,7 +126,7 @@ class CheckRunner:
 
     def _run_check(self) -> None:
         self._current = current = maybeDeferred(self._check.run)
-        self._call = self._clock.callLater(self._timeout, self._time_out)
+        self._call = CheckTimeout(self._clock, self._timeout, self._time_out)
         current.addBoth(self._result_received, current)
 
     def _result_received(self, result: object, run: Deferred[CheckResult]) -> None:

@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from txconsul.agent.checks.docker import DEFAULT_HOST, Daemon, DockerCheck, daemon_of
+from txconsul.agent.checks.grace import CheckNetwork
 from txconsul.agent.checks.http import HTTPCheck
 from txconsul.agent.checks.ports import H2PingCheck, TCPCheck, UDPCheck
 from txconsul.agent.checks.programs import Start
@@ -264,7 +265,10 @@ def make_check(definition: CheckType, environment: CheckEnvironment, output_size
 
     @raise TxconsulError: the check type is not supported.
     """
-    return _MAKERS[runs_as(definition)](CheckOptions(definition, environment, timeout_of(definition), output_size_max))
+    kind = runs_as(definition)
+    if kind != "plugin":  # a plugin may need the reactor itself, and the runner has its timeout
+        environment = environment._replace(network=CheckNetwork(environment.network))
+    return _MAKERS[kind](CheckOptions(definition, environment, timeout_of(definition), output_size_max))
 
 
 def timeout_of(definition: CheckType) -> float:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
 
+from txconsul.agent.checks.grace import CheckTimeout
 from txconsul.agent.timers import cancel
 from txconsul.records.health import CRITICAL
 
@@ -47,7 +48,7 @@ class TTLCheck:
 
         @param seconds: the remaining time after a restart; None for the whole TTL.
         """
-        self._call = self._clock.callLater(self.ttl if seconds is None else seconds, self._expire)
+        self._call = CheckTimeout(self._clock, self.ttl if seconds is None else seconds, self._expire)
 
     def stop(self) -> None:
         """Stop the timer."""

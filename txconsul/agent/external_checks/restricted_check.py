@@ -15,6 +15,7 @@ from twisted.internet.error import DNSLookupError
 from zope.interface import implementer
 
 from txconsul.agent.checks.check_types import CheckEnvironment, UnsupportedCheck, make_check, timeout_of
+from txconsul.agent.checks.grace import CheckClock
 from txconsul.agent.external_checks.address_rule import AddressRule, RestrictedNetwork
 from txconsul.agent.external_checks.ping import CannotPing
 from txconsul.interfaces import ICheck, INetwork
@@ -112,7 +113,7 @@ class _NodeProbe:
             try:
                 addresses = await self._network.resolve_all(self._host)
                 pinging = maybeDeferred(self._ping, addresses[attempt % len(addresses)])
-                await pinging.addTimeout(_PING_SECONDS, self._network.clock)
+                await pinging.addTimeout(_PING_SECONDS, CheckClock(self._network.clock))
             except CannotPing as error:
                 self._network.refusal = str(error)
                 break
