@@ -47,15 +47,16 @@ class FactoryTests(Case):
         factory = self.make_factory(connections_per_client_max=2)
         first, _ = self.open(factory)
         self.open(factory)
-        _, refused = self.open(factory)
+        third, refused = self.open(factory)
+        third.dataReceived(b"GET / HTTP/1.1\r\n")
         self.assertTrue(refused.value().startswith(b"HTTP/1.1 429 Too Many Requests\r\n"))
         self.assertIn(b"Your IP is issuing too many concurrent connections", refused.value())
         self.assertTrue(refused.disconnecting)
-        _, other = self.open(factory, "10.0.0.2")
-        self.assertEqual(other.value(), b"")
+        other, _ = self.open(factory, "10.0.0.2")
+        self.assertIn(other, factory.connections)
         self.close(first)
-        _, again = self.open(factory)
-        self.assertEqual(again.value(), b"")
+        again, _ = self.open(factory)
+        self.assertIn(again, factory.connections)
 
     def test_closedFirst(self) -> None:
         """At the limit, each new connection ends the oldest that its client has closed, and none of another client."""
@@ -67,7 +68,7 @@ class FactoryTests(Case):
         for number in (0, 1, 3, 2):
             watches[number][0].readConnectionLost()
         for is_accepted, aborted in ((True, [3]), (True, [2, 3]), (False, [2, 3])):
-            self.assertEqual(self.open(factory)[1].value() == b"", is_accepted)
+            self.assertEqual(self.open(factory)[0] in factory.connections, is_accepted)
             self.assertEqual([number for number, (_, transport) in enumerate(watches) if transport.aborted], aborted)
         for connection, _ in watches:
             self.close(connection)

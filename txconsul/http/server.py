@@ -9,9 +9,8 @@ from email.utils import formatdate
 from operator import methodcaller
 from typing import TYPE_CHECKING, Any
 
-from twisted.internet.defer import CancelledError, Deferred, succeed
+from twisted.internet.defer import CancelledError, Deferred, maybeDeferred, succeed
 from twisted.internet.interfaces import IAddress, IDelayedCall, INegotiated, IProtocol, IProtocolFactory, IReactorTime
-from twisted.internet.protocol import Protocol, connectionDone
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -22,13 +21,12 @@ from txconsul.http.connection_time_limits import TimeLimits
 from txconsul.http.deadlines import Deadlines
 from txconsul.http.parser import Rules
 from txconsul.http.request import BodySink, Request, RequestUnreadable
+from txconsul.http.reserve import ConnectionReserve
 from txconsul.http.response import HTTPResponse, plain, reason_phrase, status_line, unreadable
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.connection_limit import ClientRefusals
-from txconsul.net.interfaces import IStreamTransport
 from txconsul.net.remote_address import format_address
 from txconsul.net.throttled_log import ThrottledLog
-from txconsul.net.tls.contexts import withhold_protocol
 from txconsul.net.tls.transport import TLSTransport
 from txconsul.records.operator.entrances import CONNECTIONS
 from txconsul.sized_cache import Budget
@@ -94,27 +92,6 @@ class GoneClients:
         return True
 
 
-class _Refusal(Protocol):
-    """A connection that is refused with a response. With TLS, that waits for a handshake, which may never come."""
-
-    transport: IStreamTransport
-
-    def __init__(self, response: bytes, clock: IReactorTime) -> None:
-        self._response = response
-        self._clock = clock
-
-    def connectionMade(self) -> None:
-        self._timeout = self._clock.callLater(LINGER_SECONDS, self.transport.abortConnection)
-        if isinstance(self.transport, TLSTransport):  # the response is HTTP/1.1
-            withhold_protocol(self.transport.getHandle(), _HTTP2)
-        self.transport.write(self._response)
-        self.transport.loseConnection()
-
-    def connectionLost(self, reason: Failure = connectionDone) -> None:
-        if self._timeout.active():
-            self._timeout.cancel()
-
-
 def _refusal(status: int, text: str) -> bytes:
     body = text.encode("ascii")
     return b"%bContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%b" % (
@@ -148,6 +125,7 @@ class HTTPFactory:
     @param now_utc: wall time for the C{Date} header, in seconds since 1970.
 
     @ivar connections: all open connections, and one for each stream of HTTP/2.
+    @ivar reserve: creates the connections for which the limit of open files has no room.
     @ivar http2_usage: what the streams of HTTP/2 hold, by the client's address.
     @ivar unreadable: returns the response to a client whose bytes are no request; see L{refuse_unreadable}.
     """
@@ -179,6 +157,8 @@ class HTTPFactory:
         self.clock = clock
         self.log = ThrottledLog(clock, "txconsul.http")
         self.refused = refused
+        self.reserve = ConnectionReserve(TOO_MANY_CONNECTIONS, self._respond, clock, lacks_files=True)
+        self._client_reserve = ConnectionReserve(_TOO_MANY_OF_ONE, self._respond, clock, lacks_files=False)
         self.unreadable: Callable[[str, RequestUnreadable], HTTPResponse] = refuse_unreadable
         self.rules = Rules(header_bytes_max, take_body, budget)
         self.connections_per_client_max = connections_per_client_max
@@ -222,16 +202,20 @@ class HTTPFactory:
         """See L{IProtocolFactory}."""
 
     def buildProtocol(self, address: IAddress) -> IProtocol | None:
-        """Return a new connection, or one that only sends a refusal if its client has too many open ones."""
+        """Return a new connection, or one of the reserve if its client has too many open ones."""
         host = getattr(address, "host", "")
         if not host:
             return self.connect(self, "unix", "")
         limit = self.connections_per_client_max
         if limit > 0 and self._of_client.get(host, 0) >= limit and not self.drop_closed(host):
             self.refusals.refused(host, limit)
-            return _Refusal(_TOO_MANY_OF_ONE, self.clock)
+            return self._client_reserve.buildProtocol(address)
         self.refusals.accepted(host)
         return self.connect(self, format_address(address), host)
+
+    def _respond(self, request: Request) -> Deferred[HTTPResponse]:
+        responding: Deferred[Any] = maybeDeferred(self.application, request)
+        return responding.addErrback(lambda reason: self.failed(request, reason))
 
     def drop_closed(self, group: str | bool) -> bool:
         """

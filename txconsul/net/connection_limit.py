@@ -79,9 +79,9 @@ class ConnectionLimit:
         self._has_spare = has_spare
         self._warn_at = 0.0
 
-    def apply_to(self, factory: IProtocolFactory) -> LimitedFactory:
+    def apply_to(self, factory: IProtocolFactory, reserve: IProtocolFactory | None = None) -> LimitedFactory:
         """Wrap a protocol factory. With TLS, wrap the TLS factory, so that unfinished handshakes count."""
-        return factory if isinstance(factory, LimitedFactory) else LimitedFactory(self, factory)
+        return factory if isinstance(factory, LimitedFactory) else LimitedFactory(self, factory, reserve)
 
     def is_reached(self) -> bool:
         """Whether the next connection must be refused."""
@@ -117,19 +117,22 @@ class LimitedFactory(FactoryWrapper):
     """
     A factory whose connections count for a limit.
 
+    @param reserve: gets the connections above the limit, and must bound them itself.
     @ivar is_counted_below: whether the network below a transport counts them already.
     """
 
-    def __init__(self, limit: ConnectionLimit, factory: IProtocolFactory) -> None:
+    def __init__(self, limit: ConnectionLimit, factory: IProtocolFactory, reserve: IProtocolFactory | None) -> None:
         super().__init__(factory)
         self.limit = limit
+        self._reserve = reserve
         self.is_counted_below = False
 
     def buildProtocol(self, addr: IAddress) -> IProtocol | None:
         if self.is_counted_below:  # not None: Twisted's WrappingFactory would take it for a protocol
             return self._factory.buildProtocol(addr) or _Refusal(b"")
         if self.limit.is_reached():
-            return self.limit.refuse()
+            refusal = self.limit.refuse()
+            return refusal if self._reserve is None else self._reserve.buildProtocol(addr)
         return _counted(self._factory.buildProtocol(addr), self.limit.add)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 from twisted.internet.protocol import Factory
@@ -9,11 +10,14 @@ from twisted.internet.protocol import Factory
 from tests import slow
 from tests.agent.certificates.issued import SERVER, Files
 from tests.net.protocols import Idle
-from txconsul.http.server import LINGER_SECONDS
+from txconsul.http import reserve
+from txconsul.http.reserve import RESERVED_CONNECTIONS, RESERVED_SECONDS
 from txconsul.net.connection_limit import connections_allowed
+from txconsul.net.dialing import DialTarget, OutgoingTLS, TLSOptions, dial
 from txconsul.testing import MemoryCluster, memory_agent
 
 FILES = 256
+PROBE = b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n"
 PORTS = {"http": 8500, "https": 8501, "grpc": 8502, "grpc_tls": 8503, "dns": 8600, "server": 8300, "serf_lan": 8301}
 
 
@@ -42,6 +46,7 @@ class LimitTests(Files):
     def test_allPorts(self) -> None:
         """With all ports full, descriptors remain, and each port has got its share. Closed connections make room."""
         self.start(limits={"http_max_conns_per_client": 0})
+        self.patch(reserve, "RESERVED_CONNECTIONS", 0)
         clients = {name: self.connect(port, FILES) for name, port in PORTS.items()}
         counts = {name: sum(client.is_open for client in clients[name]) for name in PORTS}
         self.assertGreater(counts["http"], connections_allowed(FILES) // 2)
@@ -57,8 +62,48 @@ class LimitTests(Files):
         """A connection above the limit for its address is closed, also if its TLS handshake never begins."""
         self.start(limits={"http_max_conns_per_client": 1})
         clients = self.connect(PORTS["https"], 3)
-        self.cluster.advance(LINGER_SECONDS)
+        self.cluster.advance(2 * RESERVED_SECONDS)
         self.assertEqual(sum(client.is_open for client in clients), 1)
+
+    def statuses(self, *pieces: bytes) -> list[bytes]:
+        """Send bytes on a new connection, which must then be closed. Return the statuses of the responses."""
+        [client] = self.connect(PORTS["http"], 1)
+        for piece in pieces:
+            client.transport.write(piece)
+            self.cluster.advance(0.01)
+        self.assertFalse(client.is_open)
+        return re.findall(rb"HTTP/1.1 (\d+)", client.received)
+
+    def test_livez(self) -> None:
+        """At either limit, a probe passes although idle connections fill the reserve. Nothing else is served."""
+        other = b"GET /v1/agent/self HTTP/1.1\r\nHost: a\r\n\r\n"
+        for limit, refusal in ((3, b"429"), (0, b"503")):
+            self.start(limits={"http_max_conns_per_client": limit})
+            clients = self.connect(PORTS["http"], FILES)
+            with_reserve = sum(client.is_open for client in clients)
+            self.assertEqual(self.statuses(PROBE[:7], PROBE[7:] + other), [b"200"])
+            for request in (other, PROBE.replace(b"z", b"z/../v1/agent/self"), b"GET /livez?" + b"a" * 9000):
+                self.assertEqual(self.statuses(request), [refusal])
+            self.cluster.advance(RESERVED_SECONDS)
+            self.assertEqual(with_reserve - sum(client.is_open for client in clients), RESERVED_CONNECTIONS)
+
+    def test_livezWithTLS(self) -> None:
+        """A probe also passes with TLS, and unfinished handshakes take no more files than the reserve has."""
+        self.start(limits={"http_max_conns_per_client": 0})
+        clients = self.connect(PORTS["https"], FILES)
+        with_reserve = sum(client.is_open for client in clients)
+        target = DialTarget(self.cluster["server1"].address, PORTS["https"], TLSOptions(OutgoingTLS(), verify=False))
+        probe = self.cluster.result(dial(self.cluster.client, target, Factory.forProtocol(Idle), 1))
+        probe.transport.write(PROBE)
+        self.cluster.advance(2 * RESERVED_SECONDS)
+        self.assertEqual(probe.received[:12], b"HTTP/1.1 200")
+        self.assertEqual(with_reserve - sum(client.is_open for client in clients), RESERVED_CONNECTIONS)
+
+    def test_blockedLivez(self) -> None:
+        """The reserve does not serve a path that is blocked."""
+        self.start(limits={"http_max_conns_per_client": 1}, http_config={"block_endpoints": ["/livez"]})
+        self.connect(PORTS["http"], 1)
+        self.assertEqual(self.statuses(PROBE), [b"403"])
 
     def test_grpcPerClient(self) -> None:
         """The gRPC ports share a limit for each address, which counts unfinished handshakes, and can be reloaded."""

@@ -28,6 +28,7 @@ class LimitedNetwork:
     The agent's network. Everything that listens on it has a connection limit.
 
     @ivar drop_closed: by the name of a port, aborts a connection that its client has closed, and says if there is one.
+    @ivar reserves: pairs of a factory, and the one that gets its connections above the limit.
     """
 
     def __init__(self, network: INetwork, configuration: AgentConfiguration, entrance: Entrance | None = None) -> None:
@@ -44,6 +45,7 @@ class LimitedNetwork:
         self._names = {_without_mode(address.endpoint()): name for name in addresses for address in addresses[name]}
         self._spare = 0
         self.drop_closed: dict[str, Callable[[], bool]] = {}
+        self.reserves: list[tuple[IProtocolFactory, IProtocolFactory]] = []
         # The factory for which a transport is opening a port now. Copies share this list.
         self._opening: list[LimitedFactory] = []
         self._limits = {
@@ -89,7 +91,8 @@ class LimitedNetwork:
             limit = self._opening[-1].limit
         else:
             limit = self._limits[self._names.get(_without_mode(description), "gossip")]
-        self._opening.append(limit.apply_to(factory))
+        reserve = next((second for first, second in self.reserves if first is factory), None)
+        self._opening.append(limit.apply_to(factory, reserve))
         try:
             listening: Deferred[IListeningPort] = self._network.listen(description, self._opening[-1])
         finally:

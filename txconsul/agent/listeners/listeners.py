@@ -147,6 +147,7 @@ class Listeners:
         self._auditing.start(config)
         self._http = http = self._http_factory()
         self._network.drop_closed.update(HTTP=partial(http.drop_closed, False), HTTPS=partial(http.drop_closed, True))
+        self._network.reserves.append((http, http.reserve))
         self._choose_application()
         for address in wildcard_last(config.http_addresses):
             await self._ports.listen("HTTP", address, http)
@@ -161,6 +162,7 @@ class Listeners:
                 self._https_renewal = ServerCertificateRenewal(self._server, self._environment.now_utc, self._https.use)
                 self._https_renewal.startService()
             secure = wrap(self._https, http, self._network.clock)
+            self._network.reserves.append((secure, wrap(self._https, http.reserve, self._network.clock)))
             for address in wildcard_last(config.https_addresses):
                 await self._ports.listen("HTTPS", address, secure)
         if url := ui_url(config):
