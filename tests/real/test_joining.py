@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 
-from tests.real.process import DEADLINE_SECONDS, ESTABLISHED, ProcessTestCase
+from tests.real.process import DEADLINE_SECONDS, ProcessTestCase
 
 
 class RetryJoinTests(ProcessTestCase):
@@ -30,9 +30,10 @@ class RetryJoinTests(ProcessTestCase):
         path, addresses = str(self.directory / "notify.sock"), self.directory / "addresses"
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as link:
             link.bind(path)
-            file = self.configuration(retry_join=[f"exec=/bin/cat {addresses}"], retry_interval="50ms")
+            file = self.configuration(
+                retry_join=[f"exec=/bin/cat {addresses}"], retry_interval="50ms", bootstrap=False, bootstrap_expect=0
+            )
             process = self.run_agent("-config-file", file, env={"NOTIFY_SOCKET": path})
-            process.wait_for(ESTABLISHED)
             process.wait_for("cannot be joined, which is tried again in 50ms: No servers to join")
             link.setblocking(False)
             self.assertRaises(BlockingIOError, link.recv, 1000)

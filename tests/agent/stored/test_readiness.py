@@ -1,10 +1,10 @@
-"""What a client agent tells systemd during an outage."""
+"""When an agent tells systemd that it is ready."""
 
 from __future__ import annotations
 
 from tests.agent.stored.restarting import RestartingTestCase
 from txconsul.agent.environment import Environment
-from txconsul.testing import memory_agent
+from txconsul.testing import MemoryCluster, memory_agent
 from txconsul.testing.cache_disk import CacheDisk
 
 
@@ -24,3 +24,22 @@ class ReadinessTests(RestartingTestCase):
             self.client.start()
             self.cluster.advance(5)
             self.assertEqual(states, expected)
+
+    def test_outdatedRetryJoin(self):
+        """An agent whose C{retry_join} leads nowhere is ready once its cluster has found it, and not before."""
+        cluster = MemoryCluster(1, 1).start()
+        self.addCleanup(cluster.stop)
+        server, client, states = cluster["server1"], cluster["client1"], []
+        server.kill()
+        client.kill()
+        client.configuration |= {"retry_join": ["10.9.9.9"]}
+        patch = self.patch(memory_agent, "Environment", lambda **keys: Environment(**keys | {"notify": states.append}))
+        client.start()
+        patch.restore()
+        cluster.advance(5)
+        self.assertEqual(states, [])
+        server.start()
+        cluster.advance(5)
+        server.ask("PUT", f"/v1/agent/join/{client.address}")
+        cluster.advance(1)
+        self.assertEqual(states, ["READY=1"])

@@ -313,7 +313,7 @@ class Agent(ReportingMultiService):
         if self._protection is not None:
             self._protection.compare()
         super().startService()
-        self._has_servers.addCallback(self._servers_ready)
+        DeferredList([self._has_servers, self.listening]).addCallback(self._servers_ready)
         DeferredList([self._has_servers, self._loaded]).addCallback(self._write_to_catalog)
         Deferred.fromCoroutine(self._open()).addErrback(self._basic.failed)
 
@@ -356,7 +356,7 @@ class Agent(ReportingMultiService):
             self.listening.callback(None)
 
     def _servers_ready(self, _: object) -> None:
-        if not self._configuration.retry_join:  # otherwise the first join does
+        if not self._is_stopping:
             self._basic.environment.notify("READY=1")
 
     def _write_to_catalog(self, _: object) -> None:
