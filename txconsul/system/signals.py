@@ -10,10 +10,16 @@ _held: set[int] = set()
 
 
 def hold_signals() -> None:
-    """Keep SIGHUP and SIGUSR1 until L{raise_held_signals}. By default they would end the process."""
+    """
+    Keep SIGHUP and SIGUSR1 until L{raise_held_signals}. By default they would end the process.
+
+    Let SIGTERM end the first process of a container like any other. Without a handler, the kernel would drop it.
+    """
     with suppress(ValueError):  # this is not the main thread
         for number in (signal.SIGHUP, signal.SIGUSR1):
             signal.signal(number, lambda number, frame: _held.add(number))
+        if os.getpid() == 1:
+            signal.signal(signal.SIGTERM, lambda number, frame: os._exit(128 + number))
 
 
 def raise_held_signals() -> None:

@@ -1,0 +1,23 @@
+"""Tests for L{txconsul.system.signals}."""
+
+from __future__ import annotations
+
+import signal
+from types import SimpleNamespace
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from txconsul.system import signals
+
+
+class HeldSignalTests(SynchronousTestCase):
+    def test_firstProcess(self):
+        """Only the first process of a container gets a handler for SIGTERM, which ends it."""
+        handlers, statuses = {}, []
+        self.patch(signals, "signal", SimpleNamespace(**vars(signal) | {"signal": handlers.__setitem__}))
+        for pid in (2, 1):
+            self.patch(signals, "os", SimpleNamespace(getpid=lambda pid=pid: pid, _exit=statuses.append))
+            signals.hold_signals()
+            self.assertEqual(signal.SIGTERM in handlers, pid == 1)
+        handlers[signal.SIGTERM](signal.SIGTERM, None)
+        self.assertEqual(statuses, [143])
