@@ -48,6 +48,7 @@ OPTIONAL = {
     "HTTPFactory.unreadable": "it words an error",
     "LazyConverter.function": "it converts records",
     "Load.ask_servers": "it only measures, and the bounds apply without it",
+    "Load.cpu_seconds": "it only measures, for the doctor",
     "OwnPort.auto_config": "without it, the request is refused",
     "Pools.keeps_failed": "see GossipPool.keeps_failed",
     "Read.absent": "it declares which results are empty",

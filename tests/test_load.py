@@ -50,6 +50,28 @@ class LoadTests(SynchronousTestCase):
         self.assertTrue(self.is_busy_after(HOLD_SECONDS - 0.5))
         self.assertFalse(self.is_busy_after(2))
 
+    def test_shortage(self):
+        """Only work that keeps waiting while the process hardly runs is a lack of CPU time."""
+        for turn, lateness, share, seconds, percent in (
+            (0.01, 0.05, 0.1, 3, 10),
+            (0.01, 0.05, 0.1, 1, None),  # a burst
+            (0.0, 0.05, 0.0, 3, None),  # an idle agent on a busy machine
+            (0.01, 0.005, 0.1, 3, None),  # short waits for the scheduler
+            (0.1, 0.1, 0.6, 3, None),  # much work, and most of a core
+        ):
+            self.setUp()
+            self.reactor.turn, self.reactor.lateness = turn, lateness
+            self.load.cpu_seconds = lambda share=share: share * self.clock.seconds()
+            self.is_busy_after(seconds)
+            self.assertEqual(self.load.shortage and self.load.shortage.percent, percent, (turn, lateness, share))
+
+    def test_singlePause(self):
+        """One pause of a busy agent is no lack of CPU time."""
+        self.reactor.turn = 0.005
+        self.is_busy_after(0.5)
+        self.reactor.pause(3)
+        self.assertEqual((self.is_busy_after(3.1), self.load.shortage), (True, None))
+
     def test_harmless(self):
         """Short turns, late timers, a short burst and a suspended process are no load."""
         self.reactor.turn, self.reactor.lateness = 0.002, 0.02

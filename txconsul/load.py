@@ -4,13 +4,17 @@ Measures whether an agent is busy: whether its work keeps waiting for its turn, 
 Each kind of work gets one slice of a reactor's turn, and the rest waits. So while any queue stands, each turn takes at
 least a slice. A request that waits for a far or absent server, or for a disk, makes no turn longer.
 
+A busy agent lacks CPU time if its samples take much longer than the CPU time that the process uses meanwhile.
+
 Nothing is measured until something asks. So requests cost no more, and an idle agent has no timer.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable
 from math import inf
+from typing import NamedTuple
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.interfaces import IDelayedCall, IReactorTime
@@ -19,13 +23,22 @@ from twisted.python.failure import Failure
 
 from txconsul.driver import TimeSlicer
 from txconsul.errors import drop_frames
+from txconsul.language.duration import SECOND
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.throttled_log import ThrottledLog
+from txconsul.records.raft.status import CPUShortage
 from txconsul.steps import SLICE_SECONDS
 
 #: An agent is busy if so many of its samples, which are so many seconds apart, wait at least a slice for their turn.
 #: Not all need to, as they do in CoDel: large requests load one agent after the other.
 WAITING_SAMPLES, SAMPLES, SAMPLE_SECONDS = 5, 20, 0.05
+#: A busy agent lacks CPU time if it did not run for so many seconds in half of its latest samples, and got less than
+#: this share of a core. So a single pause is no lack, and neither are a scheduler's short waits.
+STALL_SECONDS, CORE_SHARE_MIN = 0.02, 0.4
+#: Its work must have kept waiting for so many seconds, so that a burst is no lack. At most so many samples count.
+SHORTAGE_SECONDS, SHORTAGE_SAMPLES = 1.5, 30
+#: So many samples show whether a longer measurement of that is worth waiting for.
+_FIRST_SAMPLES = 2
 #: For so many seconds an agent stays busy although it finds no queue, since pressure may be why there is none.
 HOLD_SECONDS = 1.5
 #: The seconds between two requests for the servers' load. A later reply than the second number means no load.
@@ -41,6 +54,7 @@ class Load:
     Says whether this agent, or a server that gets its requests, is busy.
 
     @ivar ask_servers: asks the servers that get the requests for a datacenter whether they are busy.
+    @ivar cpu_seconds: returns the CPU time of all threads of the process.
     """
 
     def __init__(self, clock: IReactorTime, metrics: Metrics) -> None:
@@ -51,6 +65,35 @@ class Load:
         self._own = _Signal(clock, lambda: Deferred.fromCoroutine(self._sample()), SAMPLE_SECONDS, HOLD_SECONDS)
         self._servers: dict[str, _Signal] = {}
         self._is_stopped = False
+        self.cpu_seconds: Callable[[], float] = lambda: 0.0
+        self._samples: deque[_Sample] = deque(maxlen=SHORTAGE_SAMPLES)
+
+    @property
+    def shortage(self) -> CPUShortage | None:
+        """Return what is known now of this agent's lack of CPU time."""
+        samples = self._samples
+        waits = [sample for sample in samples if sample.has_waited]
+        if not (self._own.is_busy and self._stalls() and waits and waits[-1].end - waits[0].start >= SHORTAGE_SECONDS):
+            return None
+        share = sum([one.cpu for one in samples]) / sum([one.end - one.start for one in samples])
+        longest = int(max([sample.stall for sample in samples]) * SECOND)
+        return CPUShortage(percent=round(100 * share), longest_wait=longest) if share < CORE_SHARE_MIN else None
+
+    def _stalls(self) -> bool:
+        """Return whether the process was kept from running in half of the latest samples."""
+        return 2 * sum([sample.stall >= STALL_SECONDS for sample in self._samples]) >= len(self._samples) > 0
+
+    def watch_cpu(self) -> None:
+        """Start to measure this agent, unless that was just done."""
+        if not self._is_stopped:
+            self._own.follow()
+
+    async def wait_for_shortage(self, deadline: float) -> None:
+        """Wait for the first samples, and then while they point to a lack of CPU time without proving it."""
+        while len(self._samples) < _FIRST_SAMPLES or (self._stalls() and not self.shortage):
+            if self._is_stopped or self._clock.seconds() >= deadline:
+                return
+            await deferLater(self._clock, SAMPLE_SECONDS)
 
     def is_busy(self, datacenter: str = "") -> bool:
         """Return what is known now about the way to a datacenter, and start to measure it unless that was just done."""
@@ -83,10 +126,17 @@ class Load:
     async def _sample(self) -> bool:
         """Return whether enough of some calls have to wait for their turn."""
         clock, waiting = self._clock, 0
+        if not self._own.is_busy:
+            self._samples.clear()
         for number in range(SAMPLES):
-            # The lateness of this timer is no measure: it includes the time in which the process is not running.
-            queued_at = await deferLater(clock, SAMPLE_SECONDS if number else 0, clock.seconds)
-            waiting += await deferLater(clock, 0, clock.seconds) - queued_at >= SLICE_SECONDS
+            start, cpu_before, pause = clock.seconds(), self.cpu_seconds(), SAMPLE_SECONDS if number else 0
+            # The lateness of this timer shows no queue: it includes the time in which the process is not running.
+            queued_at = await deferLater(clock, pause, clock.seconds)
+            end = await deferLater(clock, 0, clock.seconds)
+            cpu, has_waited = self.cpu_seconds() - cpu_before, end - queued_at >= SLICE_SECONDS
+            if number:  # the first is too short to meet a stall
+                self._samples.append(_Sample(start, end, cpu, end - start - pause - cpu, has_waited))
+            waiting += has_waited
             if waiting == WAITING_SAMPLES:
                 return True
         return False
@@ -102,6 +152,16 @@ class Load:
         return signal
 
 
+class _Sample(NamedTuple):
+    """@ivar cpu: the seconds in which the process ran. @ivar stall: those in which it had work, and did not run."""
+
+    start: float
+    end: float
+    cpu: float
+    stall: float
+    has_waited: bool
+
+
 class _Signal:
     """The result of a measurement that runs on demand, one at a time, and is repeated while it finds load."""
 
@@ -110,7 +170,7 @@ class _Signal:
         self._measure = measure
         self._pause = pause
         self._hold = hold
-        self._is_busy = False
+        self.is_busy = False
         self._measured_at = self._busy_at = self._asked_at = -inf
         self._running: Deferred[bool] | None = None
         self._repeat: IDelayedCall | None = None
@@ -121,13 +181,13 @@ class _Signal:
         self._asked_at = now = self._clock.seconds()
         if self._running is None and self._repeat is None and now >= self._measured_at + self._pause:
             self._start()
-        return self._is_busy
+        return self.is_busy
 
     def current(self) -> Deferred[bool]:
         """Return the result, after the measurement if one is due."""
         self.follow()
         if self._running is None:
-            return succeed(self._is_busy)
+            return succeed(self.is_busy)
         waiter: Deferred[bool] = Deferred(lambda waiter: self._waiters.pop(waiter, None))
         self._waiters[waiter] = None
         return waiter
@@ -152,15 +212,15 @@ class _Signal:
             drop_frames(result)
         if result is True:
             self._busy_at = now
-        self._is_busy = (result is True or now < self._busy_at + self._hold) and now < self._asked_at + INTEREST_SECONDS
-        if self._is_busy:
+        self.is_busy = (result is True or now < self._busy_at + self._hold) and now < self._asked_at + INTEREST_SECONDS
+        if self.is_busy:
             self._repeat = self._clock.callLater(self._pause, self._start)
         waiters, self._waiters = self._waiters, {}
         TimeSlicer(self._clock).run(map(self._tell, waiters))  # thousands of agents may wait
 
     def _tell(self, waiter: Deferred[bool]) -> None:
         if not waiter.called:  # it may have been cancelled before its slice
-            waiter.callback(self._is_busy)
+            waiter.callback(self.is_busy)
 
 
 def _any(results: list[Deferred[bool]]) -> Deferred[bool]:

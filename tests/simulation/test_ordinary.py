@@ -30,7 +30,8 @@ SAMPLE = {
     "single": (
         SINGLE,
         "write_much replace_at_once restart_one restart_in_turn move_data_directory put_back_copy restore_snapshot"
-        " recover_with_peers_file switch_all_off_for_weeks rebuild_or_rename use_read_replica restore_single_server",
+        " recover_with_peers_file switch_all_off_for_weeks rebuild_or_rename use_read_replica restore_single_server"
+        " pause_client",
     ),
     "three": (
         THREE,

@@ -23,6 +23,8 @@ from txconsul.agent.garbage_collector import GarbageCollector, configure_collect
 from txconsul.agent.pools.dns_over_tcp import Nameserver, system_nameserver
 from txconsul.language.duration import SECOND
 from txconsul.process import notify, raise_file_limit
+from txconsul.records.raft.status import ProcessLimits
+from txconsul.system.control_groups import process_limits
 from txconsul.system.processes import usable_file_limit
 
 
@@ -37,6 +39,8 @@ class Environment:
     @ivar nameserver: the DNS server that finds agents to join, asked over TCP before the network is set up; None for
         none.
     @ivar busy_seconds: the CPU time of the reactor's thread. That of a simulated process does not pass.
+    @ivar cpu_seconds: the same for all threads.
+    @ivar limits: returns the limits of CPU time and memory.
     @ivar memory_blocks: counts those of Python, which takes milliseconds in a large process. A simulated one has none.
     @ivar environment: the environment variables, such as those of HTTP proxies.
     @ivar collector_callbacks: called by the garbage collector, like C{gc.callbacks}. A simulated process has its own
@@ -57,6 +61,8 @@ class Environment:
     wrote: Callable[[int], object] = lambda rows: None
     environment: Mapping[str, str] = field(default_factory=dict)
     busy_seconds: Callable[[], float] = lambda: 0.0
+    cpu_seconds: Callable[[], float] = lambda: 0.0
+    limits: Callable[[], ProcessLimits] = ProcessLimits
     memory_blocks: Callable[[], int] = lambda: 0
     ping: Callable[[str], Deferred[None]] | None = None
 
@@ -84,6 +90,8 @@ def shared_process() -> Environment:
         nameserver=system_nameserver,
         environment=os.environ,
         busy_seconds=time.thread_time,
+        cpu_seconds=time.process_time,
+        limits=process_limits,
         memory_blocks=sys.getallocatedblocks,
     )
 

@@ -119,6 +119,7 @@ class ReportTests(SynchronousTestCase):
         for owner, names in (
             (reporter, "_ping_again _flapping _not_run _entrances _unseen"),
             (reporter._disk_usage, "measure"),
+            (reporter._load, "wait_for_shortage"),
             (reporter._datacenters, "links"),
             (reporter.links, "measure"),
             (reporter.outcomes, "run"),

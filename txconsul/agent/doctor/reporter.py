@@ -59,6 +59,7 @@ from txconsul.records.operator.entrances import EntranceFailure
 from txconsul.records.operator.jobs import CATALOG, PEERS, JobStatus
 from txconsul.records.operator.probes import UnfinishedWork
 from txconsul.records.raft.log import Server, Suffrage
+from txconsul.records.raft.status import ProcessLimits
 from txconsul.serf.members import Member
 from txconsul.serf.messages import MemberStatus
 from txconsul.serf.server_members import REDUNDANCY_ZONES, ServerParts, server_of, without_feature
@@ -75,6 +76,8 @@ _SYNC_AGE_SECONDS = 600.0
 _QUICK_SYNCS = 2
 #: The seconds to wait after each repeated ping.
 _PING_SECONDS = (0.3, 0.6, 0.6)
+#: The most seconds from the start of a report for which it waits for the measurement of CPU time.
+_CPU_SECONDS = 2.5
 #: A server counts as unhealthy when autopilot has said so for so many seconds.
 _UNHEALTHY_SECONDS = 10
 #: The most refused registrations, failed clients and silent members in a report.
@@ -112,6 +115,7 @@ class Reporter:
         refused: Mapping[str, str],
         syncs: Callable[[float], Sequence[float]],
         disk_usage: DiskUsage,
+        limits: Callable[[], ProcessLimits],
         compare_files: Callable[[], None],
         unencrypted_wan: Callable[[], tuple[str, ...]],
         primaries: Callable[[], tuple[PrimaryChoice, ...]],
@@ -145,6 +149,9 @@ class Reporter:
         self._refused = refused
         self._syncs = syncs
         self._disk_usage = disk_usage
+        self._limits = limits
+        self._load = context.load
+        self._clock = context.clock
         self._compare_files = compare_files
         self._unencrypted_wan = unencrypted_wan
         self._primaries = primaries
@@ -184,6 +191,8 @@ class Reporter:
         """
         configuration, servers = self._configuration, self.servers()
         name = configuration.node_name
+        self._load.watch_cpu()
+        cpu_deadline = self._clock.seconds() + _CPU_SECONDS
         entering = Deferred.fromCoroutine(self._entrances(authorizer))
         self._compare_files()  # in the same thread as the measurement, so it ends before that
         measuring = self._disk_usage.measure()
@@ -205,6 +214,7 @@ class Reporter:
         datacenters = await asking
         outcomes = await probing
         entrances = await entering
+        await self._load.wait_for_shortage(cpu_deadline)
         unanswered = self._silent_members(authorizer, {server.name for server in servers})
         obstacle, members = await searching, None if summarizing is None else await summarizing
         failed = self.history.failed_clients
@@ -249,6 +259,8 @@ class Reporter:
             unseen=unseen,
             unadmitted=tuple(islice(self._unadmitted(authorizer), ROWS_MAX)),
             members=members,
+            shortage=self._load.shortage,
+            limits=self._limits() if self._load.shortage else None,
             obstacle=obstacle,
             warnings=self._warnings.codes,
             unapplied_settings=self._warnings.unapplied_settings,

@@ -8,17 +8,20 @@ from contextlib import suppress
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred
 from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 
 from txconsul.agent.doctor.certificates import mesh_certificates
 from txconsul.agent.doctor.waiting import after, error_message, within
 from txconsul.agent.requests.routing import Routing
-from txconsul.errors import RemoteError, ServerUnreachable, TxconsulError
+from txconsul.endpoints.operator import status
+from txconsul.errors import RemoteError, ServerUnreachable, TxconsulError, drop_frames
 from txconsul.records.catalog.requests import DCSpecificRequest
 from txconsul.records.operator.doctor import AgentReport, CertificateLife, SilentServer
 from txconsul.records.query import QueryOptions
+from txconsul.records.raft.status import CPUShortage, LoadRequest
 from txconsul.serf.messages import MemberStatus
-from txconsul.serf.server_members import ServerParts
+from txconsul.serf.server_members import LOAD_REPORTS, ServerParts
 
 #: Seconds for a server's report. It tries connections of its own meanwhile, older releases for 3 s.
 REPORT_SECONDS = 3.5
@@ -70,7 +73,28 @@ class ServerReports:
             reporting = Deferred.fromCoroutine(self._full_report(server, seconds))
         else:
             reporting = within(seconds, self._clock, Deferred.fromCoroutine(self._partial_report(server)))
-        return reporting.addErrback(silent)
+        result: Deferred[AgentReport | SilentServer] = reporting.addErrback(silent)
+        return self._with_shortage(server, result) if alive and LOAD_REPORTS in server.flags else result
+
+    def _with_shortage(
+        self, server: ServerParts, reporting: Deferred[AgentReport | SilentServer]
+    ) -> Deferred[AgentReport | SilentServer]:
+        """Ask a server whose report is late whether it lacks CPU time. That reply takes much less work."""
+        replies: list[CPUShortage] = []
+
+        def add(report: AgentReport | SilentServer) -> AgentReport | SilentServer:
+            asking.cancel()
+            return replace(report, shortage=replies[0]) if replies and report.error else report
+
+        async def ask() -> None:
+            while not replies:  # the server needs some time for its measurement
+                await deferLater(self._clock, _PARTIAL_AFTER_SECONDS)
+                reply = await self._routing.forwarder.ask(server, status.load.name, LoadRequest())
+                if reply.shortage:
+                    replies.append(reply.shortage)
+
+        asking = Deferred.fromCoroutine(ask()).addErrback(drop_frames)
+        return reporting.addCallback(add)
 
     async def _full_report(self, server: ServerParts, seconds: float) -> AgentReport:
         """

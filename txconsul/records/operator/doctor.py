@@ -15,6 +15,7 @@ from txconsul.records.operator.link_measurements import LinkMeasurement
 from txconsul.records.operator.object_problems import BrokenObjects
 from txconsul.records.operator.probes import ProbeResult, ProbeSummary, UnfinishedWork
 from txconsul.records.raft.log import NO_TIME
+from txconsul.records.raft.status import CPUShortage, ProcessLimits
 
 #: The severities of findings: something does not work now, or needs attention soon.
 CRITICAL, WARNING = "critical", "warning"
@@ -212,6 +213,7 @@ class AgentReport(Record, frozen=True):
     @ivar unapplied_settings: the keys of its changed settings that need a restart.
     @ivar entrances: the failures of requests that last.
     @ivar broken_objects: at a server that has restored a snapshot.
+    @ivar shortage, limits: only while it lacks CPU time.
     @ivar links: those that it has measured.
     @ivar outside_wan: the living servers of its datacenter that this server does not see alive in the WAN pool.
     """
@@ -270,6 +272,8 @@ class AgentReport(Record, frozen=True):
     broken_objects: Annotated[BrokenObjects | None, OMIT_JSON, OMIT_WIRE] = None
     links: Annotated[tuple[LinkMeasurement, ...], OMIT_JSON, OMIT_WIRE] = ()
     outside_wan: Annotated[tuple[str, ...], HIDE_JSON, OMIT_WIRE] = ()
+    shortage: Annotated[CPUShortage | None, OMIT_JSON, OMIT_WIRE] = None
+    limits: Annotated[ProcessLimits | None, OMIT_JSON, OMIT_WIRE] = None
 
 
 class SilentServer(Record, frozen=True):
@@ -283,6 +287,7 @@ class SilentServer(Record, frozen=True):
     address: str = ""
     alive: bool = False
     error: str = ""
+    shortage: Annotated[CPUShortage | None, OMIT_JSON, OMIT_WIRE] = None
 
 
 class Examination(Record, frozen=True):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from txconsul.records.base import HIDE_JSON, OMIT_JSON, OMIT_WIRE, Record, Uint
+from txconsul.records.base import HIDE_JSON, OMIT_JSON, OMIT_WIRE, Duration, Record, Uint
 
 #: The origin of a state that is still empty.
 NO_ORIGIN_YET = "new"
@@ -63,10 +63,36 @@ class LoadRequest(Record, frozen=True):
     destination: str = ""
 
 
+class CPUShortage(Record, frozen=True):
+    """
+    The figures of a busy agent that gets too little CPU time.
+
+    @ivar percent: the share of one core that it got.
+    @ivar longest_wait: the longest time for which it had work, and did not run.
+    """
+
+    percent: int = 0
+    longest_wait: Duration = 0
+
+
+class ProcessLimits(Record, frozen=True):
+    """
+    The limits that the system sets for an agent; 0 for none.
+
+    @ivar millicores: a CPU limit that has throttled it.
+    @ivar memory_max, memory_used: in bytes.
+    """
+
+    millicores: int = 0
+    memory_max: int = 0
+    memory_used: int = 0
+
+
 class LoadReport(Record, frozen=True):
-    """Whether a server is busy, or one to which it passes requests."""
+    """Whether a server is busy, or one to which it passes requests. @ivar shortage: its own."""
 
     is_busy: bool = False
+    shortage: Annotated[CPUShortage | None, OMIT_WIRE] = None
 
 
 class ServerIdentity(Record, frozen=True):

@@ -64,6 +64,7 @@ class RequestParts:
         )
         self.delegate.setServiceParent(basic.parent)
         self.door, self.context = self.delegate.rate_limiters.own, self.delegate.context
+        self.context.load.cpu_seconds = basic.environment.cpu_seconds
         self.context.load.ask_servers = partial(ask_servers, self.context, cluster.routing)
         self.token_guard = _token_guard(basic, self.delegate.door.call)
         cluster.pools.listen(self.delegate.on_event)

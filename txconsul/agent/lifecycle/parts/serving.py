@@ -250,6 +250,7 @@ class ServingParts:
             refused=self._local.catalog.anti_entropy.refused,
             syncs=(lambda seconds: ()) if server is None else server.consensus.recent_syncs,
             disk_usage=basic.disk_usage,
+            limits=basic.environment.limits,
             compare_files=basic.compare_files,
             unencrypted_wan=cluster.wan_encryption.unencrypted,
             primaries=cluster.primaries.choices,

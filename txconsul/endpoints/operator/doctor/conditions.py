@@ -52,6 +52,11 @@ def disk(node: str) -> str:
     return f"disk {node}"
 
 
+def cpu(node: str) -> str:
+    """Return the label for the condition "the agent C{node} gets the CPU time that it needs"."""
+    return f"cpu {node}"
+
+
 def clock(node: str) -> str:
     """
     Return the label for the condition "the clock of the agent C{node} is right".

@@ -30,6 +30,7 @@ from txconsul.endpoints.operator.doctor.flapping import check_flapping
 from txconsul.endpoints.operator.doctor.grouping import group_by_cause
 from txconsul.endpoints.operator.doctor.jobs import check_jobs, summarize_jobs
 from txconsul.endpoints.operator.doctor.links import check_links, check_tls
+from txconsul.endpoints.operator.doctor.measured.cpu import check_cpu, without_cpu_waits
 from txconsul.endpoints.operator.doctor.measured.links import (
     check_measurements,
     check_without_names,
@@ -70,7 +71,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     Apply all rules to the agents' reports, and return the diagnosis: the problems, with the most urgent first, and a
     summary of the datacenter's state.
     """
-    examination = without_slow_probes(examination)
+    examination = without_slow_probes(without_cpu_waits(examination))
     own, servers = examination.reports[0], summarize_servers(examination)
     summary = Summary(
         leader=next((server.name for server in servers if server.role == LEADER), ""),
@@ -82,6 +83,7 @@ def diagnose(examination: Examination, datacenter: str) -> Diagnosis:
     )
     findings = [
         *check_warnings(examination.reports),
+        *check_cpu(examination),
         *check_tls(examination),
         *check_measurements(examination),
         *check_servers(examination, servers),

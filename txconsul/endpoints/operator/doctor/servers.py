@@ -201,7 +201,7 @@ def _server_down(examination: Examination, server: ServerSummary, severity: str)
         nodes=(name,),
         links=() if server.status == FAILED else (NodeLink(source=local.node, target=name),),
         breaks=(conditions.reachable(name),),
-        needs=(conditions.reachable(name), conditions.disk(name)),
+        needs=(conditions.reachable(name), conditions.disk(name), conditions.cpu(name)),
     )
 
 
