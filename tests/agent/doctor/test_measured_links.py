@@ -178,7 +178,10 @@ class MeasuredLinkTests(LinkFaults, FaultTestCase):
             self.assertEqual(self.examine(self.leader), [])
         remote = [link for link in self.measured() if link["Datacenter"]]
         self.assertEqual(sorted(link["Node"] for link in remote), [f"dc2-server{far}" for far in "123"])
-        self.assertApproximates(remote[0]["RoundTrip"] / SECOND, 0.3, 0.1)
+        for link in remote:
+            if link["RoundTrip"] or not link["Unfinished"]:  # a new measurement may just have begun
+                self.assertApproximates(link["RoundTrip"] / SECOND, 0.3, 0.1)
+        self.assertTrue(any(link["RoundTrip"] for link in remote))
 
     def test_handshake(self):
         """Already the handshake is too large for the link to another datacenter."""
