@@ -196,6 +196,13 @@ class RegistrationTests(ClientTestCase):
         self.cluster.advance(2)
         self.failureResultOf(serving, CancelledError)
 
+    def test_native(self) -> None:
+        """Only a native instance is found as a part of the mesh."""
+        for port, native in ((80, False), (81, True)):
+            self.result(self.client.services.registered("web", port, native=native).open())
+        entries = self.cluster["server1"].ask("GET", "/v1/health/connect/web?passing").json()
+        self.assertEqual([entry["Service"]["ID"] for entry in entries], ["web-81"])
+
     def test_openedTwice(self) -> None:
         """The second use of one object is refused, so that nothing registers the instance after its end."""
         registration = self.client.services.registered("web", 80)
