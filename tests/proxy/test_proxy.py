@@ -14,9 +14,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from simulation.agents_tls import openssl_time
 from tests import slow
 from txconsul.agent.local.config_entry_merging import ServiceEntries
+from txconsul.client.mesh.local_agent import ProxyAgent
 from txconsul.net.http.agent_settings import ClientSettings
 from txconsul.net.tls.client import ClientTLS
-from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.proxy import RETRY_SECONDS, BuiltinProxy
 from txconsul.proxy.registration import SelfRegistration
 from txconsul.proxy.settings import BuiltinProxySettings, Public, UpstreamPort
@@ -266,7 +266,7 @@ class ProxyTests(SynchronousTestCase):
         self.run_proxy(self.web, BuiltinProxySettings("web", None, (UpstreamPort("db", 8181),)))
         customer = self.visit(b"hello")
         self.assertEqual((customer.heard, customer.lost), (b"", True))
-        self.assertTrue(any("/svc/other answers at 10.9.0.1:8443" in line for line in self.logged), self.logged)
+        self.assertTrue(any("/svc/other answers instead of" in line for line in self.logged), self.logged)
 
     def test_nobodyThere(self) -> None:
         """Without an instance, or if its program does not listen, the connection ends."""

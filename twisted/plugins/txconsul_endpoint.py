@@ -1,5 +1,5 @@
 """
-Endpoint strings such as C{consul:web}, for C{clientFromString}. Every use of an endpoint string may import this module,
+The endpoint strings that begin with C{consul:} and C{mesh:}. Every use of an endpoint string may import this module,
 so it imports nothing of ours.
 """
 
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from twisted.internet.interfaces import IStreamClientEndpointStringParserWithReactor
+from twisted.internet.interfaces import IStreamClientEndpointStringParserWithReactor, IStreamServerEndpointStringParser
 from twisted.plugin import IPlugin
 from zope.interface import implementer
 
@@ -23,4 +23,22 @@ class _ServiceParser:
         return of_description(reactor, *args, **kwargs)
 
 
+@implementer(IPlugin, IStreamClientEndpointStringParserWithReactor, IStreamServerEndpointStringParser)
+class _MeshParser:
+    prefix = "mesh"
+
+    def parseStreamClient(self, reactor: Any, *args: Any, **kwargs: Any) -> Any:
+        """See L{txconsul.client.mesh.client_endpoint.of_description}."""
+        from txconsul.client.mesh.client_endpoint import of_description
+
+        return of_description(reactor, *args, **kwargs)
+
+    def parseStreamServer(self, reactor: Any, *args: Any, **kwargs: Any) -> Any:
+        """See L{txconsul.client.mesh.server_endpoint.of_description}."""
+        from txconsul.client.mesh.server_endpoint import of_description
+
+        return of_description(reactor, *args, **kwargs)
+
+
 consul = _ServiceParser()
+mesh = _MeshParser()

@@ -33,6 +33,9 @@ if TYPE_CHECKING:
     from txconsul.client.keys.transactions import Transaction as Transaction
     from txconsul.client.kv import KV as KV
     from txconsul.client.locks import Lock as Lock
+    from txconsul.client.mesh.accepting import IMeshTransport as IMeshTransport
+    from txconsul.client.mesh.client_endpoint import MeshClientEndpoint as MeshClientEndpoint
+    from txconsul.client.mesh.server_endpoint import MeshServerEndpoint as MeshServerEndpoint
     from txconsul.client.operations import Asynchronous as Asynchronous
     from txconsul.client.operations import Blocking as Blocking
     from txconsul.client.reads import ResultList as ResultList
@@ -69,6 +72,9 @@ _MODULES = {
     "Semaphore": "semaphores",
     "Transaction": "keys.transactions",
     "Lock": "locks",
+    "IMeshTransport": "mesh.accepting",
+    "MeshClientEndpoint": "mesh.client_endpoint",
+    "MeshServerEndpoint": "mesh.server_endpoint",
     "Asynchronous": "operations",
     "Blocking": "operations",
     "ResultList": "reads",

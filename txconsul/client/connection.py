@@ -5,6 +5,7 @@ from __future__ import annotations
 import weakref
 from collections.abc import Callable, Container, Coroutine, Mapping, Sequence
 from contextlib import nullcontext, suppress
+from copy import copy
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import unquote, urlencode, urlsplit
 
@@ -121,6 +122,12 @@ class Connection:
             self._network_runtime = on_network.NetworkRuntime(network)
         self._addresses = [self._address(settings, environment) for settings in agents]
         self._last_pool: _Pool | None = None
+
+    def with_options(self, options: ClientOptions) -> Connection:
+        """Return a connection to the same agents that has its own limits, and is closed separately."""
+        other = copy(self)
+        other.timeout, other._options, other._last_pool = options.timeout, options, None
+        return other
 
     def move_to(self, settings: ClientSettings) -> None:
         """Use the agent of these settings from now on, if it has another address. Waiting watches start again there."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from random import shuffle
+from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.internet.error import ConnectError
@@ -10,9 +11,9 @@ from twisted.internet.interfaces import IProtocol, IProtocolFactory, IStreamClie
 from zope.interface import implementer
 
 from txconsul.client.client import Client
-from txconsul.client.errors import ClientError
 from txconsul.client.reads import Consistency, ReadOptions
-from txconsul.errors import several
+from txconsul.client.services import Instance
+from txconsul.errors import TxconsulError, several
 from txconsul.net.dialing import CannotDial, DialTarget, dial
 from txconsul.net.interfaces import IReactor
 from txconsul.net.reactor import ReactorNetwork
@@ -78,10 +79,8 @@ class ServiceEndpoint:
             f" {key}={value}" for key, value in self._filter.items() if value
         )
         try:
-            instances = await self._client.services.healthy(
-                self._service, consistency=self._consistency, max_age=self._max_age, **self._filter
-            )
-        except ClientError as error:
+            instances = await self._find_instances()
+        except TxconsulError as error:
             raise NoInstance(f"{description}: {error}") from None
         if not instances:
             raise NoInstance(f"{description} has no healthy instance")
@@ -93,36 +92,33 @@ class ServiceEndpoint:
                 failures.append(f"{instance.id} on {instance.node}: it has no port")
                 continue
             try:
-                target = DialTarget(instance.address, instance.port)
-                protocol: IProtocol = await dial(self._client.network, target, factory, self._timeout)
-                return protocol
+                return await self._dial(instance, factory)
             except CannotDial as error:
                 failures.append(f"{instance.id} on {instance.node}: {error}")
         raise NoInstance(f"{description}: {several(failures)}")
 
+    async def _find_instances(self) -> list[Instance]:
+        return await self._client.services.healthy(
+            self._service, consistency=self._consistency, max_age=self._max_age, **self._filter
+        )
 
-def of_description(
-    reactor: IReactor,
-    service: str,
-    tag: str = "",
-    dc: str = "",
-    near: str = "",
-    timeout: str = f"{TIMEOUT:g}",
-    consistency: Consistency = "stale",
-    max_age: str = "",
-) -> ServiceEndpoint:
+    async def _dial(self, instance: Instance, factory: IProtocolFactory) -> IProtocol:
+        return await dial(self._client.network, DialTarget(instance.address, instance.port), factory, self._timeout)
+
+
+def parse_arguments(
+    tag: str = "", dc: str = "", near: str = "", timeout: str = "", consistency: str = "", max_age: str = ""
+) -> dict[str, Any]:
+    """Convert the arguments of an endpoint string to those of L{ServiceEndpoint}."""
+    texts = {"tag": tag, "datacenter": dc, "near": near, "consistency": consistency}
+    seconds = {name: float(text) for name, text in (("timeout", timeout), ("max_age", max_age)) if text}
+    return {**{name: text for name, text in texts.items() if text}, **seconds}
+
+
+def of_description(reactor: IReactor, service: str, *args: str, **kwargs: str) -> ServiceEndpoint:
     """
     The endpoint for C{consul:SERVICE:tag=TAG:dc=DATACENTER:near=NODE:timeout=SECONDS:consistency=MODE:max_age=SECONDS}.
     The agent is that of the environment; see L{Client}.
     """
     client = Client(network=ReactorNetwork(reactor), idle_max=0)
-    return ServiceEndpoint(
-        client,
-        service,
-        tag=tag,
-        datacenter=dc,
-        near=near,
-        timeout=float(timeout),
-        consistency=consistency,
-        max_age=float(max_age) if max_age else None,
-    )
+    return ServiceEndpoint(client, service, **parse_arguments(*args, **kwargs))

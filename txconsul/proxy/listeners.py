@@ -9,25 +9,26 @@ from __future__ import annotations
 from contextlib import suppress
 from math import inf
 from random import Random
-from typing import Any, NamedTuple
 
 from twisted.internet.interfaces import IProtocolFactory
 from twisted.internet.protocol import Factory
 
+from txconsul.client.mesh.connection_requirements import CACHED
+from txconsul.client.mesh.dialing import dial_instance
+from txconsul.client.mesh.identity import MeshIdentity
+from txconsul.client.mesh.instances import instances_in
+from txconsul.client.mesh.local_agent import ProxyAgent
+from txconsul.client.services import Instance
 from txconsul.codec.apipath import api_path
-from txconsul.connect.spiffe import ServiceID
-from txconsul.errors import PermissionDenied, Unavailable
+from txconsul.errors import Unavailable
 from txconsul.language.ip_addresses import LOOPBACK_IPV4, LOOPBACK_IPV6
-from txconsul.net.dialing import CannotDial, DialTarget, TLSOptions, dial
+from txconsul.net.dialing import CannotDial, DialTarget, dial, factory_for
 from txconsul.net.throttled_log import ThrottledLog
 from txconsul.net.tls.contexts import wrap
-from txconsul.proxy.connection_requirements import CACHED
-from txconsul.proxy.identity import MeshIdentity, peer_identity
-from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.metrics import Traffic
 from txconsul.proxy.relay import AcceptedRelay, AcceptedTLSRelay, RelayProtocol
 from txconsul.proxy.settings import Public, UpstreamPort
-from txconsul.xds.unsupported_listeners import INBOUND, OUTBOUND
+from txconsul.xds.unsupported_listeners import OUTBOUND
 
 #: Seconds after which the cached result of a prepared query is used, if the servers have not responded.
 QUERY_SECONDS = 1.0
@@ -40,23 +41,13 @@ async def _connect(agent: ProxyAgent, target: DialTarget, seconds: float) -> Rel
     return relay
 
 
-def _check_direction(identity: MeshIdentity, direction: str, upstream: str = "") -> None:
-    """@raise PermissionDenied: the proxy does not support a requirement for connections in this direction."""
-    reason = identity.requirements.refusal_reason(direction, upstream)
-    if reason:
-        raise PermissionDenied(f"{direction.lower()} connections are refused: {reason}")
-
-
 class InboundForwarder:
     """Forwards connections from the mesh to the program, if the intentions allow them."""
 
-    def __init__(
-        self, agent: ProxyAgent, identity: MeshIdentity, traffic: Traffic, service: str, public: Public
-    ) -> None:
+    def __init__(self, agent: ProxyAgent, identity: MeshIdentity, traffic: Traffic, public: Public) -> None:
         self._agent = agent
         self._traffic = traffic
         self._identity = identity
-        self._service = service
         self._public = public
         self._forwarded: set[object] = set()
 
@@ -75,41 +66,17 @@ class InboundForwarder:
             )
         )
         inner.noisy = False
+        assert self._identity.incoming is not None
         return wrap(self._identity.incoming, inner, clock)
 
     async def _connect_onward(self, transport: object) -> RelayProtocol:
-        client, serial = peer_identity(transport)
-        body = {"Target": self._service, "ClientCertURI": str(client), "ClientCertSerial": serial}
-        response = await self._agent.request("POST", "/v1/agent/connect/authorize", body=body)
-        if not response["Authorized"]:
-            raise PermissionDenied(f"{client} may not come in: {response['Reason']}")
-        if self._identity.requirements.requires_jwt(client):
-            raise PermissionDenied(
-                f"{client} may not come in: its intention asks for a token (JWT), which the built-in proxy cannot check"
-            )
-        _check_direction(self._identity, INBOUND)
-        limit = self._public.connections_max
-        if limit and len(self._forwarded) >= limit:
-            raise Unavailable(f"{client} may not come in: {limit} connections are open (max_inbound_connections)")
-        self._forwarded.add(transport)
+        await self._identity.authorize(transport, self._forwarded, self._public.connections_max)
         host, port = self._public.program
         if host == LOOPBACK_IPV6:  # the default with a dual stack, but many programs only use IPv4
             with suppress(CannotDial):
                 return await _connect(self._agent, DialTarget(host, port), self._public.local_seconds)
             host = LOOPBACK_IPV4
         return await _connect(self._agent, DialTarget(host, port), self._public.local_seconds)
-
-
-class UpstreamInstance(NamedTuple):
-    """
-    An instance of a service.
-
-    @ivar identity: the one that its certificate must have.
-    """
-
-    host: str
-    port: int
-    identity: ServiceID
 
 
 class OutboundForwarder:
@@ -134,22 +101,16 @@ class OutboundForwarder:
         return factory
 
     async def _connect_onward(self, transport: object) -> RelayProtocol:
-        _check_direction(self._identity, OUTBOUND, self._upstream.name)
+        self._identity.check_direction(OUTBOUND, self._upstream.name)
         instances = await self._healthy_instances()
         if not instances:
             raise Unavailable("no healthy instances found")
-        instance = self._rng.choice(instances)
-        secure = TLSOptions(self._identity.outgoing, server_name=None)
-        relay = await _connect(self._agent, DialTarget(instance.host, instance.port, secure), self._upstream.seconds)
-        client, _ = peer_identity(relay.transport)
-        if client.path().lower() != instance.identity.path().lower():  # the TLS handshake has verified the trust domain
-            relay.transport.abortConnection()
-            raise PermissionDenied(
-                f"{client} answers at {instance.host}:{instance.port} instead of {instance.identity.path()}"
-            )
+        instance, relay = self._rng.choice(instances), RelayProtocol()
+        factory = factory_for(lambda: relay)
+        await dial_instance(self._agent.network, self._identity, instance, factory, self._upstream.seconds)
         return relay
 
-    async def _healthy_instances(self) -> list[UpstreamInstance]:
+    async def _healthy_instances(self) -> list[Instance]:
         """Read the healthy instances of the upstream from the agent."""
         upstream = self._upstream
         params = {"dc": upstream.datacenter} if upstream.datacenter else {}
@@ -161,10 +122,10 @@ class OutboundForwarder:
                 response = await self._agent.request("GET", path, {**params, **CACHED})
             else:
                 self._refresh_cached(path, params)
-            return [*filter(None, map(_parse_instance, response["Nodes"] or ()))]
+            return instances_in(response["Nodes"])
         path = api_path("/v1/health/connect", upstream.name)
         response = await self._agent.request("GET", path, {**params, **CACHED, "passing": "1"})
-        return [*filter(None, map(_parse_instance, response or ()))]
+        return instances_in(response)
 
     def _refresh_cached(self, path: str, params: dict[str, str]) -> None:
         """
@@ -175,15 +136,3 @@ class OutboundForwarder:
         if now >= self._refresh_at:
             self._refresh_at = now + REFRESH_SECONDS
             self._agent.request("GET", path, {**params, **CACHED}).addErrback(lambda reason: reason.trap(Unavailable))
-
-
-def _parse_instance(row: Any) -> UpstreamInstance | None:
-    """Convert a row of the health API; None for a gateway, which does not represent a single service."""
-    node, service = row["Node"], row["Service"]
-    native = (service.get("Connect") or {}).get("Native")
-    name = service["Service"] if native else (service.get("Proxy") or {}).get("DestinationServiceName")
-    if not name:
-        return None
-    return UpstreamInstance(
-        service["Address"] or node["Address"], service["Port"], ServiceID("", node["Datacenter"], name)
-    )

@@ -13,15 +13,15 @@ from twisted.internet.interfaces import IListeningPort
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
+from txconsul.client.mesh.identity import MeshIdentity
+from txconsul.client.mesh.local_agent import ProxyAgent
 from txconsul.driver import Alarm
 from txconsul.errors import InvalidRequest
 from txconsul.language.host_port import join_address
 from txconsul.language.ip_addresses import ANY_IPV4
 from txconsul.metrics.metrics import Metrics
 from txconsul.net.connection_limit import ConnectionLimit, connections_allowed
-from txconsul.proxy.identity import MeshIdentity
 from txconsul.proxy.listeners import InboundForwarder, OutboundForwarder
-from txconsul.proxy.local_agent import ProxyAgent
 from txconsul.proxy.metrics import Traffic
 from txconsul.proxy.settings import BuiltinProxySettings, Public, UpstreamPort, read_service
 from txconsul.xds.unsupported_listeners import DEFAULTS_UNKNOWN, INTENTIONS_UNKNOWN
@@ -72,7 +72,6 @@ class BuiltinProxy(MultiService):
         self._listeners_lock = DeferredLock()
         self._alarm = Alarm(agent.network.clock, self._update_listeners)
         self._defaults_alarm = Alarm(agent.network.clock, self._stop_waiting_for_defaults)
-        self._had_rate_limits = False
         self._awaits_defaults = True
         #: The latest valid registration, and its problems, which were logged.
         self._registration: Mapping[str, Any] | None = None
@@ -117,11 +116,7 @@ class BuiltinProxy(MultiService):
         self._registration, self._problems = service, problems
         self._change(settings)
 
-    def _requirements_changed(self) -> None:
-        has_rate_limits = self._identity is not None and self._identity.requirements.has_rate_limits
-        if has_rate_limits and not self._had_rate_limits:
-            self._log.error("{error}", error="RateLimits have no effect with the built-in proxy; use Envoy")
-        self._had_rate_limits = has_rate_limits
+    def _identity_changed(self) -> None:
         if self._registration is not None:
             self._registration_changed(self._registration)
         else:
@@ -144,12 +139,9 @@ class BuiltinProxy(MultiService):
         if self._identity is None or previous is None or previous.service != settings.service:
             if self._identity is not None:
                 self._identity.disownServiceParent()
-            identity = self._identity = MeshIdentity(
-                self._agent, settings.service, self._requirements_changed, self._id
-            )
+            identity = self._identity = MeshIdentity(self._agent, settings.service, self._identity_changed, self._id)
             self._awaits_defaults = True
             self._defaults_alarm.start(DEFAULTS_SECONDS)
-            identity.ready.addCallback(lambda _: self._update_listeners())
             identity.setServiceParent(self)
         self._identity.requirements.registered = (self._registration or {}).get("Proxy") or {}
         self._update_listeners()
@@ -204,9 +196,9 @@ class BuiltinProxy(MultiService):
     def _needed_listeners(self) -> dict[_Port, InboundForwarder | OutboundForwarder]:
         """The needed listeners; none until there is a certificate."""
         settings, identity = self._settings, self._identity
-        if not self.running or settings is None or identity is None or not identity.ready.called:
+        if not self.running or settings is None or identity is None or identity.incoming is None:
             return {}
-        if self._awaits_defaults and not (identity.requirements.has_defaults and identity.requirements.has_intentions):
+        if self._awaits_defaults and not identity.can_authorize:
             return {}
         assert self._metrics is not None
         metrics, service = self._metrics, settings.service
@@ -216,11 +208,9 @@ class BuiltinProxy(MultiService):
             )
             for upstream in settings.upstreams
         }
-        if settings.public is not None and identity.requirements.has_defaults and identity.requirements.has_intentions:
+        if settings.public is not None and identity.can_authorize:
             traffic = Traffic(metrics, "inbound", dst=service)
-            needed[identity, settings.public] = InboundForwarder(
-                self._agent, identity, traffic, service, settings.public
-            )
+            needed[identity, settings.public] = InboundForwarder(self._agent, identity, traffic, settings.public)
         return needed
 
 

@@ -1,4 +1,4 @@
-"""Sets the Python client up for the proxy's requests and watches."""
+"""Sets the Python client up for the requests and watches of the built-in proxy and of C{mesh:} servers."""
 
 from __future__ import annotations
 
@@ -33,15 +33,23 @@ _log = Logger("txconsul.proxy")
 
 class ProxyAgent(Part[Asynchronous]):
     """
-    The proxy's agent. C{HTTP_PROXY} is ignored.
+    The agent of a proxy, or of a server that does a proxy's work itself.
 
     @ivar network: the network of the agent and of all other connections.
     """
 
-    def __init__(self, network: INetwork, settings: ClientSettings) -> None:
-        settings = settings._replace(prefix=quote(settings.prefix, errors="surrogateescape"))
-        super().__init__(Connection([settings], {}, _OPTIONS, network))
+    def __init__(self, network: INetwork, agent: ClientSettings | Connection) -> None:
+        """@param agent: with settings, C{HTTP_PROXY} is ignored."""
+        if not isinstance(agent, Connection):
+            settings = agent._replace(prefix=quote(agent.prefix, errors="surrogateescape"))
+            agent = Connection([settings], {}, _OPTIONS, network)
+        super().__init__(agent)
         self.network = network
+
+    @operation
+    async def close(self) -> None:
+        """End all requests, and close the connections."""
+        await self._connection.close()
 
     @operation
     async def request(

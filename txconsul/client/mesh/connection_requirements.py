@@ -1,8 +1,8 @@
 """
 The requirements of config entries for a service's connections, other than which sources are allowed.
 
-The built-in proxy only forwards bytes and cannot check everything that Envoy can. It refuses connections with
-unsupported requirements.
+The built-in proxy and the C{mesh:} endpoints only pass bytes on, and cannot check everything that Envoy can. They
+refuse connections with unsupported requirements.
 
 Source: Consul's documentation of C{mesh}, C{service-defaults}, C{proxy-defaults} and C{service-intentions} entries.
 """
@@ -40,17 +40,17 @@ class Requirements:
         #: C{Proxy} of the registration, for the protocols of the service and its upstreams.
         self.registered: Mapping[str, Any] = {}
 
-    def plans(self) -> list[Plan]:
-        """The watches to run. Each response must be passed to L{update}."""
+    def entry_plans(self) -> list[Plan]:
+        """Return the reads of the config entries. Each response must be passed to L{update}."""
         entries = {_MESH: _MESH, _GLOBAL: "global", _SERVICE: self._service}
-        match = {"by": "destination", "name": self._service, **CACHED}
         return [
-            *(
-                Plan(kind, api_path("/v1/config", kind, name), CACHED, AS_IS, absent=True)
-                for kind, name in entries.items()
-            ),
-            Plan(_INTENTIONS, "/v1/connect/intentions/match", match, AS_IS),
+            Plan(kind, api_path("/v1/config", kind, name), CACHED, AS_IS, absent=True) for kind, name in entries.items()
         ]
+
+    def intentions_plan(self) -> Plan:
+        """Return the further read that incoming connections need."""
+        match = {"by": "destination", "name": self._service, **CACHED}
+        return Plan(_INTENTIONS, "/v1/connect/intentions/match", match, AS_IS)
 
     def update(self, plan: Plan, entry: object) -> None:
         """@param entry: None if there is no such entry."""

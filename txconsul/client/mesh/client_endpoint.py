@@ -1,0 +1,69 @@
+"""A client endpoint that connects to a service of the mesh, without a proxy."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+from twisted.internet.interfaces import IProtocol, IProtocolFactory
+
+from txconsul.client.client import Client
+from txconsul.client.endpoint import TIMEOUT, ServiceEndpoint, parse_arguments
+from txconsul.client.mesh.dialing import dial_instance
+from txconsul.client.mesh.instances import MeshInstances
+from txconsul.client.mesh.source import SourceIdentity
+from txconsul.client.reads import Consistency, ReadOptions
+from txconsul.client.services import Instance
+from txconsul.net.interfaces import IReactor
+from txconsul.net.reactor import ReactorNetwork
+
+
+class MeshClientEndpoint(ServiceEndpoint):
+    """
+    Connects with mutual TLS to a native instance or a sidecar, and to the next one if that fails. The protocol is made
+    only after the other side has proved to be this service of this trust domain.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        service: str,
+        *,
+        source: str,
+        tag: str = "",
+        datacenter: str = "",
+        near: str = "",
+        timeout: float = TIMEOUT,
+        consistency: Consistency | None = None,
+        max_age: float | None = None,
+    ) -> None:
+        """
+        The other arguments are those of L{ServiceEndpoint}.
+
+        @param source: the caller's own service, whose certificate is presented.
+        @param consistency: by default C{cached}, which works without servers; with C{max_age}, C{stale}.
+        """
+        if not service or not source:
+            raise ValueError("a client in the mesh needs a service and its own name, as in mesh:db:source=web")
+        super().__init__(client, service, tag=tag, datacenter=datacenter, near=near, timeout=timeout)
+        consistency = consistency or ("cached" if max_age is None else "stale")
+        options = ReadOptions(consistency, max_age, datacenter, has_cache=True)
+        self._instances = MeshInstances(client._connection, service, options, tag=tag, near=near)
+        self._source = SourceIdentity(client._connection, source)
+
+    async def _find_instances(self) -> list[Instance]:
+        await self._source.refresh()
+        self._source.require(self._service)
+        return await self._instances.healthy()
+
+    async def _dial(self, instance: Instance, factory: IProtocolFactory) -> IProtocol:
+        expected = replace(instance, service=self._service)  # the catalog ignores the case of names, but ACLs do not
+        return await dial_instance(self._client.network, self._source, expected, factory, self._timeout)
+
+
+def of_description(
+    reactor: IReactor, service: str = "", *args: Any, source: str = "", **kwargs: Any
+) -> MeshClientEndpoint:
+    """Return the endpoint for C{mesh:SERVICE:source=NAME}, which also takes the arguments of C{consul:}."""
+    client = Client(network=ReactorNetwork(reactor), idle_max=0)
+    return MeshClientEndpoint(client, service, source=source, **parse_arguments(*args, **kwargs))
