@@ -203,6 +203,35 @@ class RegistrationTests(ClientTestCase):
         entries = self.cluster["server1"].ask("GET", "/v1/health/connect/web?passing").json()
         self.assertEqual([entry["Service"]["ID"] for entry in entries], ["web-81"])
 
+    def test_reportLasts(self) -> None:
+        """A report during an outage is sent later. Renewals keep it, and so does a new registration."""
+        registration = self.client.services.registered("web", 80)
+        self.result(registration.open())
+        self.cluster["server1"].kill()
+        with self.assertLogs(LOG, "WARNING"):
+            self.result(registration.report("critical", "no database"))
+            self.cluster.start()
+        for _ in range(2):
+            self.cluster.advance(45)
+            (check,) = self.cluster["server1"].ask("GET", "/v1/health/checks/web").json()
+            self.assertEqual(check["Status"], "critical")
+            (check,) = self.cluster["server1"].ask("GET", "/v1/agent/checks").json().values()
+            self.assertEqual(check["Output"], "no database")
+            self.result(self.client.services.deregister("web-80"))
+
+    def test_httpCheck(self) -> None:
+        """With an HTTP check, the instance is healthy only if it responds."""
+        (address,) = self.cluster.wire.addresses_of("program")
+        check = {"HTTP": f"http://{address}/", "Interval": "1s"}
+        self.result(self.client.services.registered("web", 80, check=check).open())
+        self.cluster.advance(5)
+        self.assertEqual(self.healthy(), [])
+        factory: Any = Factory.forProtocol(Greeting)
+        factory.name = b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+        self.result(self.program.network.listen("tcp:80", factory))
+        self.cluster.advance(5)
+        self.assertEqual(self.healthy(), ["web-80"])
+
     def test_openedTwice(self) -> None:
         """The second use of one object is refused, so that nothing registers the instance after its end."""
         registration = self.client.services.registered("web", 80)

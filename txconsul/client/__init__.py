@@ -11,6 +11,21 @@ from importlib import import_module
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from txconsul.client.administration.acl import AccessControlAPI as AccessControlAPI
+    from txconsul.client.administration.acl import LinkInfo as LinkInfo
+    from txconsul.client.administration.acl import NodeIdentityInfo as NodeIdentityInfo
+    from txconsul.client.administration.acl import PolicyAPI as PolicyAPI
+    from txconsul.client.administration.acl import PolicyInfo as PolicyInfo
+    from txconsul.client.administration.acl import RoleAPI as RoleAPI
+    from txconsul.client.administration.acl import RoleInfo as RoleInfo
+    from txconsul.client.administration.acl import ServiceIdentityInfo as ServiceIdentityInfo
+    from txconsul.client.administration.acl import TokenAPI as TokenAPI
+    from txconsul.client.administration.acl import TokenInfo as TokenInfo
+    from txconsul.client.administration.config_entries import ConfigAPI as ConfigAPI
+    from txconsul.client.administration.config_entries import ConfigEntryInfo as ConfigEntryInfo
+    from txconsul.client.administration.intentions import IntentionAPI as IntentionAPI
+    from txconsul.client.administration.intentions import IntentionInfo as IntentionInfo
+    from txconsul.client.administration.snapshots import SnapshotAPI as SnapshotAPI
     from txconsul.client.client import BlockingClient as BlockingClient
     from txconsul.client.client import Client as Client
     from txconsul.client.election import Election as Election
@@ -49,6 +64,21 @@ if TYPE_CHECKING:
 
 #: The module of each public name.
 _MODULES = {
+    "AccessControlAPI": "administration.acl",
+    "LinkInfo": "administration.acl",
+    "NodeIdentityInfo": "administration.acl",
+    "PolicyAPI": "administration.acl",
+    "PolicyInfo": "administration.acl",
+    "RoleAPI": "administration.acl",
+    "RoleInfo": "administration.acl",
+    "ServiceIdentityInfo": "administration.acl",
+    "TokenAPI": "administration.acl",
+    "TokenInfo": "administration.acl",
+    "ConfigAPI": "administration.config_entries",
+    "ConfigEntryInfo": "administration.config_entries",
+    "IntentionAPI": "administration.intentions",
+    "IntentionInfo": "administration.intentions",
+    "SnapshotAPI": "administration.snapshots",
     "BlockingClient": "client",
     "Client": "client",
     "Election": "election",

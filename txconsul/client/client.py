@@ -7,6 +7,10 @@ import os
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Self
 
+from txconsul.client.administration.acl import AccessControlAPI
+from txconsul.client.administration.config_entries import ConfigAPI
+from txconsul.client.administration.intentions import IntentionAPI
+from txconsul.client.administration.snapshots import SnapshotAPI
 from txconsul.client.arguments import checked
 from txconsul.client.connection import ADDRESS_READERS, ClientOptions, Connection, Params
 from txconsul.client.election import Election
@@ -46,6 +50,10 @@ class BaseClient(Part[Mode]):
     @ivar kv: the key-value store.
     @ivar services: registration and discovery of services.
     @ivar sessions: for locks of your own.
+    @ivar acl: tokens, policies, roles and logins.
+    @ivar config: config entries.
+    @ivar intentions: of the service mesh.
+    @ivar snapshot: saves and restores the state of the servers.
     """
 
     _is_blocking = False
@@ -98,6 +106,10 @@ class BaseClient(Part[Mode]):
         self.kv: KV[Mode] = KV(self._connection)
         self.services: Services[Mode] = Services(self._connection)
         self.sessions: Sessions[Mode] = Sessions(self._connection)
+        self.acl: AccessControlAPI[Mode] = AccessControlAPI(self._connection)
+        self.config: ConfigAPI[Mode] = ConfigAPI(self._connection)
+        self.intentions: IntentionAPI[Mode] = IntentionAPI(self._connection)
+        self.snapshot: SnapshotAPI[Mode] = SnapshotAPI(self._connection)
 
     @operation
     async def close(self) -> None:

@@ -17,7 +17,15 @@ from txconsul.client.keys.extensions import KV_PATH, needs_txconsul
 from txconsul.client.keys.pages import Scan
 from txconsul.client.keys.transactions import OperationResult, Transaction
 from txconsul.client.operations import Mode, Part, operation
-from txconsul.client.reads import KeyConsistency, ReadOptions, ResultList, age_of, datacenter_params, with_age
+from txconsul.client.reads import (
+    KeyConsistency,
+    ReadOptions,
+    ResultList,
+    age_of,
+    cas_params,
+    datacenter_params,
+    with_age,
+)
 from txconsul.client.watch import Watch
 from txconsul.codec.apipath import key_path
 from txconsul.net.http.response import Response
@@ -74,7 +82,7 @@ class KV(Part[Mode]):
         @return: whether it was written.
         @raise Unsupported: there is a C{ttl}, and the agent or a server runs Consul. Nothing was written.
         """
-        params = {**({"flags": str(flags)} if flags else {}), **_cas_params(cas), **datacenter_params(datacenter)}
+        params = {**({"flags": str(flags)} if flags else {}), **cas_params(cas), **datacenter_params(datacenter)}
         data = value.encode() if isinstance(value, str) else value
         if ttl is None:
             return await self._write("PUT", _path(key), params, data)
@@ -92,7 +100,7 @@ class KV(Part[Mode]):
         @param cas: delete only if this is the key's C{modify_index}.
         @return: False if the index was another one.
         """
-        return await self._write("DELETE", _path(key), _cas_params(cas) | datacenter_params(datacenter))
+        return await self._write("DELETE", _path(key), cas_params(cas) | datacenter_params(datacenter))
 
     @operation
     async def delete_all(self, prefix: str, *, datacenter: str = "") -> None:
@@ -283,10 +291,6 @@ class _MissingKeys:
             return {self._folder} if self._folder and not keys else set()
         present = {key.removeprefix(self._folder).partition("/")[0] for key in keys}
         return {self._folder + field for field in self._fields if field not in present}
-
-
-def _cas_params(index: int | None) -> dict[str, str]:
-    return {} if index is None else {"cas": str(index)}
 
 
 def _path(key: str) -> str:

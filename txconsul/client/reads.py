@@ -110,6 +110,11 @@ def datacenter_params(datacenter: str) -> dict[str, str]:
     return {"dc": datacenter} if datacenter else {}
 
 
+def cas_params(index: int | None) -> dict[str, str]:
+    """Return the parameter for a write that depends on the index of a read."""
+    return {} if index is None else {"cas": str(index)}
+
+
 def age_of(response: Response) -> float:
     """Return the seconds since the server had contact with its leader, plus the age in the agent's cache."""
     texts = (response.headers.get(name, "0") for name in ("x-consul-lastcontact", "age"))

@@ -5,13 +5,14 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Mapping
+from typing import Literal, get_args
 
 from txconsul.client import named_ports
 from txconsul.client.blocks import Block
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError, Refused
 from txconsul.client.operations import Mode, operation
-from txconsul.client.runtime.tasks import Future, Task
+from txconsul.client.runtime.tasks import Future, Limit, Task
 from txconsul.client.worker_lock import WorkerLock
 from txconsul.codec.apipath import api_path
 
@@ -27,6 +28,7 @@ DRAIN = 1.0
 _JOIN_SECONDS = 0.05
 _JOIN_ATTEMPTS = 100
 
+Status = Literal["passing", "warning", "critical"]
 _log = logging.getLogger(__name__)
 
 
@@ -41,14 +43,16 @@ class Registration(Block[Mode]):
     """
 
     def __init__(self, connection: Connection, definition: Mapping[str, object], drain: float, ttl: float) -> None:
-        """@param definition: for the agent, without a check."""
+        """@param definition: for the agent, without the field C{Check}."""
         if not ttl > 0:
             raise ValueError(f"ttl must be more than 0 seconds, not {ttl}")
         self.id = str(definition["ID"])
         super().__init__(connection, f"the registration of service {self.id!r}")
         self._check_id = f"service:{self.id}"
-        check = {"CheckID": self._check_id, "Name": "The program runs", "TTL": f"{ttl:g}s", "Status": "passing"}
-        self._definition = {**definition, "Check": check | {"DeregisterCriticalServiceAfter": DEREGISTER_AFTER}}
+        self._check = {"CheckID": self._check_id, "Name": "The program runs", "TTL": f"{ttl:g}s"}
+        self._definition = definition
+        self._status, self._reason = "passing", ""
+        self._sending: Limit  # one status at a time, so that an old one cannot arrive after a new one
         self._drain = drain
         self._interval = ttl / 3
         self._workers: WorkerLock | None = None
@@ -60,7 +64,7 @@ class Registration(Block[Mode]):
     @operation
     async def open(self) -> None:
         """
-        Register the instance, and keep its check passing.
+        Register the instance, and keep renewing its check.
 
         @raise Refused: the agent does not accept the instance, as without a permission.
         @raise ClientError: this object is open already.
@@ -71,6 +75,29 @@ class Registration(Block[Mode]):
     async def close(self) -> None:
         """Deregister the instance, and give clients time to notice."""
         await self._end(self._use)
+
+    @operation
+    async def report(self, status: Status, reason: str = "") -> None:
+        """
+        Set the status of the instance's check, until the next report. It can be set before the instance is registered.
+
+        If the agent cannot be reached, the next renewal sends it. Processes that share the instance overwrite each
+        other's status.
+
+        @param reason: the output of the check.
+        @raise Refused: the token lacks the permission.
+        """
+        if status not in get_args(Status):
+            raise ValueError(f"status must be one of {get_args(Status)}, not {status!r}")
+        self._status, self._reason = status, reason
+        if not self._is_in_use:
+            return
+        try:
+            await self._send_status(allowed=(404,))  # the next renewal registers the instance
+        except ClientError as error:
+            if not error.is_temporary:
+                raise
+            self._log_failure(f"{status} yet", error)
 
     async def hold(self) -> None:
         """Keep the instance registered until this is cancelled. If the agent refuses it, try again."""
@@ -88,6 +115,7 @@ class Registration(Block[Mode]):
     async def _open(self) -> None:
         runtime = self._connection.runtime
         self._renewing = self._registering = None  # after a fork, they are the parent's
+        self._sending = Limit(runtime, 1)
         if self._deregistering is not None and self._deregistering.runtime is runtime:
             await self._deregistering  # or it could remove what is registered now
         if not self._is_simulated():
@@ -102,7 +130,7 @@ class Registration(Block[Mode]):
                 raise
             self._log_failure("registered yet", error)
             pause = min(RETRY_SECONDS, self._interval)
-        self._renewing = runtime.spawn(self._keep_passing(pause))
+        self._renewing = runtime.spawn(self._keep_renewing(pause))
 
     async def _close(self) -> None:
         renewing, registering, workers = self._renewing, self._registering, self._workers
@@ -151,16 +179,16 @@ class Registration(Block[Mode]):
                 return
             await self._connection.sleep(_JOIN_SECONDS)
 
-    async def _keep_passing(self, pause: float) -> None:
+    async def _keep_renewing(self, pause: float) -> None:
         while True:
             await self._connection.sleep(pause)
             try:
                 await self._wait_for_users_loop()  # a program whose loop is blocked serves nobody
                 await self._join_workers()
-                await self._pass_check()
+                await self._renew()
                 self._failure, pause = "", self._interval
             except ClientError as error:
-                self._log_failure("passing", error)
+                self._log_failure("passing" if self._status == "passing" else "renewed", error)
                 pause = min(RETRY_SECONDS, self._interval)
 
     def _log_failure(self, what: str, error: ClientError) -> None:
@@ -169,15 +197,24 @@ class Registration(Block[Mode]):
             self._failure = str(error)
             _log.warning("service %s is not %s: %s", self.id, what, error)
 
-    async def _pass_check(self) -> None:
+    async def _renew(self) -> None:
         try:
-            await self._connection.request("PUT", api_path("/v1/agent/check/pass", self._check_id))
+            await self._send_status()
         except Refused:  # the agent has started anew, or others have deregistered the instance
             await self._register()
 
+    async def _send_status(self, allowed: tuple[int, ...] = ()) -> None:
+        path = api_path("/v1/agent/check/update", self._check_id)
+        async with self._sending:
+            body = json.dumps({"Status": self._status, "Output": self._reason}).encode()
+            await self._connection.request("PUT", path, body=body, allowed=allowed)
+
     async def _register(self) -> None:
-        body = json.dumps(self._definition).encode()
+        check = self._check | {"Status": self._status, "DeregisterCriticalServiceAfter": DEREGISTER_AFTER}
+        body = json.dumps({**self._definition, "Check": check}).encode()
         request = self._connection.request("PUT", "/v1/agent/service/register", body=body)
         self._registering = self._connection.runtime.spawn(request)  # it goes on if this is cancelled
         with named_ports.explained(self._definition):
             await self._registering
+        # A definition has no output, and a check that the agent already has keeps its status.
+        await self._send_status(allowed=(404,))

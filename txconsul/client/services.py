@@ -83,6 +83,7 @@ class Services(Part[Mode]):
         tags: Sequence[str] = (),
         meta: Mapping[str, str] | None = None,
         ports: Mapping[str, int] | None = None,
+        check: Mapping[str, object] | None = None,
         native: bool = False,
         drain: float = DRAIN,
         ttl: float = TTL,
@@ -94,12 +95,15 @@ class Services(Part[Mode]):
 
         @param id: by default name and port, so that several instances of a node differ.
         @param ports: see L{register}.
+        @param check: a second check, such as an HTTP check; see L{register}.
         @param native: whether the port itself accepts the mesh's connections, without a sidecar.
         @param drain: seconds to wait after the deregistration, so that clients notice while the listener still accepts.
         @param ttl: seconds after which the check is critical if the program does not report to the agent.
         """
         port = named_ports.default_port(port, ports)
         definition = _service_definition(name, id or (f"{name}-{port}" if port else name), address, tags, meta)
+        if check is not None:
+            definition["Checks"] = [dict(check)]
         if native:
             definition["Connect"] = {"Native": True}
         return Registration(self._connection, definition | named_ports.port_fields(port, ports), drain, ttl)
@@ -122,7 +126,7 @@ class Services(Part[Mode]):
         max_age: float | None = None,
     ) -> ResultList[Instance]:
         """
-        Find instances without a critical check.
+        Find the instances whose checks all pass.
 
         @param tag: only those with this tag.
         @param near: the nearest ones first, as seen from this node; C{_agent} is the agent's own.

@@ -77,6 +77,11 @@ class RegisteredApp:
         self._worker: _Worker | None = None
         self._has_warned = False
 
+    @property
+    def registration(self) -> Registration:
+        """The registration, with which the application can report its status."""
+        return self._registration
+
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
         """See the specification of ASGI."""
         worker = self._worker

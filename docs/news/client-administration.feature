@@ -1,0 +1,1 @@
+The Python client has methods for ACLs, config entries, intentions and snapshots.

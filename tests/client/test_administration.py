@@ -1,0 +1,56 @@
+"""ACLs, config entries, intentions and snapshots."""
+
+from __future__ import annotations
+
+import json
+
+from tests.client.administration import ACL, AdministrationMixin
+from tests.client.simulated import ClientTestCase, Program
+from txconsul.client import Client, ClientError
+from txconsul.net.http.response import Response
+from txconsul.testing import MemoryCluster
+
+
+class AdministrationTests(AdministrationMixin, ClientTestCase):
+    """A server that denies everything without a token."""
+
+    def setUp(self) -> None:
+        self.cluster = MemoryCluster(configuration={"acl": ACL}).start()
+        self.addCleanup(self.cluster.stop)
+        self.client = self.client_with("root")
+
+    def client_with(self, token: str) -> Client:
+        return Program(self.cluster, f"program{len(self.cluster.wire.hosts)}", token=token).client
+
+    def respond_with(self, data: bytes) -> list[bytes]:
+        """Replace the agent's responses, and return the list of the bodies that are sent."""
+        sent = []
+
+        async def request(method, path, params, body=b"", **options):
+            sent.append(body)
+            return Response(200, "OK", {}, data, len(data))
+
+        self.patch(self.client._connection, "request", request)
+        return sent
+
+    def test_newerFields(self) -> None:
+        """Unknown fields are written back, also empty and nested ones."""
+        acl, new = self.client.acl, {"New": {"A": [1]}, "Other": False}
+        links = {"Policies": [{"ID": "p", **new}], "ServiceIdentities": [{"ServiceName": "web", **new}]}
+        for part, names, fields in (
+            (acl.tokens, ["a"], {"AccessorID": "a", **links}),
+            (acl.roles, ["a"], {"ID": "a", "Name": "b", **links}),
+            (acl.policies, ["a"], {"ID": "a", "Name": "b", "Rules": "c"}),
+            (self.client.intentions, ["a", "b"], {"SourceName": "a", "DestinationName": "b", "Permissions": [new]}),
+        ):
+            sent = self.respond_with(json.dumps(fields | new).encode())
+            self.result(part.update(self.result(part.get(*names))))
+            self.assertEqual(json.loads(sent[-1]), fields | new)
+
+    def test_badResponses(self) -> None:
+        """A part of an archive is no snapshot, and JSON of another form is an error of the client."""
+        archive = self.result(self.client.snapshot.save())
+        for data in (b"", archive[:-1], archive[:-8] + b"connection reset", b'{"AccessorID": 1}', b"[1]"):
+            self.respond_with(data)
+            self.assertRaises(ClientError, self.result, self.client.snapshot.save())
+            self.assertRaises(ClientError, self.result, self.client.acl.tokens.get("a"))

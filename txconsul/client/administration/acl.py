@@ -1,0 +1,287 @@
+"""Access control: tokens, policies, roles and logins."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from typing import Generic, TypeVar, cast
+
+import msgspec
+
+from txconsul.client.administration.objects import APIObject, decode, decode_list, encode
+from txconsul.client.connection import Connection
+from txconsul.client.errors import Refused
+from txconsul.client.operations import Mode, Part, operation
+from txconsul.client.reads import ResultList, datacenter_params
+from txconsul.codec.apipath import api_path
+
+#: A missing token has status 403, like an unknown token of the caller. Only these texts tell them apart.
+_NO_SUCH_TOKEN = ("token does not exist", "token has expired", "token not found in namespace")
+
+
+class LinkInfo(APIObject):
+    """A reference to a policy or a role. A new one needs only the name or the ID."""
+
+    name: str = ""
+    id: str = ""
+
+
+class ServiceIdentityInfo(APIObject):
+    """The permissions that a service of the mesh needs. Without C{datacenters}, they apply in all."""
+
+    service_name: str
+    datacenters: list[str] = []
+
+
+class NodeIdentityInfo(APIObject):
+    """The permissions that the agent of a node needs."""
+
+    node_name: str
+    datacenter: str
+
+
+class PolicyInfo(APIObject):
+    """
+    A policy.
+
+    @ivar rules: None in the result of C{get_all}.
+    @ivar datacenters: where it applies; empty for all.
+    """
+
+    id: str
+    name: str
+    rules: str | None = None
+    description: str = ""
+    datacenters: list[str] = []
+    modify_index: int = 0
+
+
+class RoleInfo(APIObject):
+    """A role: policies and identities that tokens can share."""
+
+    id: str
+    name: str
+    description: str = ""
+    policies: list[LinkInfo] = []
+    service_identities: list[ServiceIdentityInfo] = []
+    node_identities: list[NodeIdentityInfo] = []
+    modify_index: int = 0
+
+
+class TokenInfo(APIObject):
+    """
+    A token. Its C{repr} does not show the secret.
+
+    @ivar id: the accessor ID.
+    @ivar secret_id: for C{Client(token=...)}.
+    @ivar local: whether it is valid only in its datacenter.
+    @ivar expiration_time: as in RFC 3339; empty if it does not expire.
+    """
+
+    id: str = msgspec.field(name="AccessorID")
+    secret_id: str = ""
+    description: str = ""
+    policies: list[LinkInfo] = []
+    roles: list[LinkInfo] = []
+    service_identities: list[ServiceIdentityInfo] = []
+    node_identities: list[NodeIdentityInfo] = []
+    local: bool = False
+    auth_method: str = ""
+    expiration_time: str = ""
+    modify_index: int = 0
+
+    def __repr__(self) -> str:
+        return APIObject.__repr__(msgspec.structs.replace(self, secret_id="<hidden>"))
+
+
+Info = TypeVar("Info", bound=TokenInfo | PolicyInfo | RoleInfo)
+
+
+class ACLObjectsAPI(Part[Mode], Generic[Info, Mode]):
+    """What tokens, policies and roles have in common. C{datacenter} replaces that of the client."""
+
+    _kind: type[Info]
+    _path: str
+    _list_path: str
+
+    @operation
+    async def get(self, id: str, *, datacenter: str = "") -> Info | None:
+        """Read the object with this ID, or return None if there is none."""
+        return await self._read(self._path_of(id), datacenter)
+
+    @operation
+    async def get_all(self, *, datacenter: str = "") -> ResultList[Info]:
+        """List the objects that the token may read."""
+        response = await self._connection.request("GET", self._list_path, datacenter_params(datacenter))
+        return decode_list(response, self._convert)
+
+    @operation
+    async def update(self, changed: Info, *, datacenter: str = "") -> Info:
+        """
+        Write an object that was read and changed, and return it as it is stored. The last write wins.
+
+        @raise ValueError: it is a policy from L{get_all}, which would lose its rules.
+        """
+        if not isinstance(changed, self._kind):
+            raise TypeError(f"update(): argument 'changed' must be {self._kind.__name__}, not {type(changed).__name__}")
+        if isinstance(changed, PolicyInfo) and changed.rules is None:
+            raise ValueError(f"policy {changed.name!r} would lose its rules: read it with get(), not get_all()")
+        return await self._write(self._path_of(changed.id), changed, datacenter)
+
+    @operation
+    async def delete(self, id: str, *, datacenter: str = "") -> None:
+        """Delete the object with this ID. It is no error if there is none."""
+        path = self._path_of(id)
+        try:
+            await self._connection.request("DELETE", path, datacenter_params(datacenter))
+        except Refused as error:
+            # The status is also 404 if the caller's own token is unknown. A read tells the difference.
+            if error.status != 404 or await self._read(path, datacenter) is not None:
+                raise
+
+    def _path_of(self, id: str) -> str:
+        if not id:
+            raise ValueError("the ID is empty")
+        return api_path(self._path, id)
+
+    def _convert(self, fields: dict[str, object]) -> Info:
+        return cast("Info", self._kind._from_json(fields))
+
+    async def _read(self, path: str, datacenter: str) -> Info | None:
+        try:
+            response = await self._connection.request("GET", path, datacenter_params(datacenter), allowed=(404,))
+        except Refused as error:
+            if self._kind is TokenInfo and error.status == 403 and any(text in str(error) for text in _NO_SUCH_TOKEN):
+                return None
+            raise
+        return None if response.status == 404 else decode(response, self._convert)
+
+    async def _write(self, path: str, value: APIObject, datacenter: str) -> Info:
+        response = await self._connection.request("PUT", path, datacenter_params(datacenter), encode(value))
+        return decode(response, self._convert)
+
+
+class PolicyAPI(ACLObjectsAPI[PolicyInfo, Mode]):
+    """Reads and writes policies."""
+
+    _kind, _path, _list_path = PolicyInfo, "/v1/acl/policy", "/v1/acl/policies"
+
+    @operation
+    async def create(
+        self, name: str, rules: str, *, description: str = "", datacenters: Sequence[str] = (), datacenter: str = ""
+    ) -> PolicyInfo:
+        """
+        Create a policy.
+
+        @param rules: in HCL or JSON.
+        @param datacenters: where it applies; by default in all.
+        """
+        return await self._write(self._path, PolicyInfo("", name, rules, description, list(datacenters)), datacenter)
+
+    @operation
+    async def find(self, name: str, *, datacenter: str = "") -> PolicyInfo | None:
+        """Read the policy with this name, or return None if there is none."""
+        return await self._read(api_path(self._path, "name", name), datacenter)
+
+
+class RoleAPI(ACLObjectsAPI[RoleInfo, Mode]):
+    """Reads and writes roles."""
+
+    _kind, _path, _list_path = RoleInfo, "/v1/acl/role", "/v1/acl/roles"
+
+    @operation
+    async def create(
+        self,
+        name: str,
+        *,
+        description: str = "",
+        policies: Sequence[str] = (),
+        service_identities: Sequence[str | ServiceIdentityInfo] = (),
+        node_identities: Sequence[NodeIdentityInfo] = (),
+        other: Mapping[str, object] | None = None,
+        datacenter: str = "",
+    ) -> RoleInfo:
+        """Create a role. See L{TokenAPI.create} for the parameters."""
+        role = RoleInfo("", name, description, other=dict(other or {}))
+        _grant(role, policies, service_identities, node_identities)
+        return await self._write(self._path, role, datacenter)
+
+    @operation
+    async def find(self, name: str, *, datacenter: str = "") -> RoleInfo | None:
+        """Read the role with this name, or return None if there is none."""
+        return await self._read(api_path(self._path, "name", name), datacenter)
+
+
+class TokenAPI(ACLObjectsAPI[TokenInfo, Mode]):
+    """Reads and writes tokens, by their accessor IDs."""
+
+    _kind, _path, _list_path = TokenInfo, "/v1/acl/token", "/v1/acl/tokens"
+
+    @operation
+    async def create(
+        self,
+        description: str = "",
+        *,
+        policies: Sequence[str] = (),
+        roles: Sequence[str] = (),
+        service_identities: Sequence[str | ServiceIdentityInfo] = (),
+        node_identities: Sequence[NodeIdentityInfo] = (),
+        local: bool = False,
+        ttl: float | None = None,
+        other: Mapping[str, object] | None = None,
+        datacenter: str = "",
+    ) -> TokenInfo:
+        """
+        Create a token.
+
+        @param policies: their names, like C{roles}.
+        @param service_identities: the name of a service is enough.
+        @param local: whether it is valid only in this datacenter.
+        @param ttl: seconds after which it expires.
+        @param other: more fields as in the HTTP API, such as C{TemplatedPolicies}.
+        """
+        links = [LinkInfo(name) for name in roles]
+        token = TokenInfo("", description=description, roles=links, local=local, other=dict(other or {}))
+        _grant(token, policies, service_identities, node_identities)
+        if ttl is not None:
+            if not 0 < ttl < math.inf:  # with 0, the token would never expire
+                raise ValueError(f"ttl must be a number of seconds above 0, or None, not {ttl}")
+            token.other["ExpirationTTL"] = f"{math.ceil(ttl * 1000)}ms"
+        return await self._write(self._path, token, datacenter)
+
+    @operation
+    async def get_self(self) -> TokenInfo:
+        """Read the token of this client. That needs no permission."""
+        return decode(await self._connection.request("GET", "/v1/acl/token/self"), self._convert)
+
+
+def _grant(
+    holder: TokenInfo | RoleInfo,
+    policies: Sequence[str],
+    services: Sequence[str | ServiceIdentityInfo],
+    nodes: Sequence[NodeIdentityInfo],
+) -> None:
+    holder.policies = [LinkInfo(name) for name in policies]
+    holder.service_identities = [ServiceIdentityInfo(one) if isinstance(one, str) else one for one in services]
+    holder.node_identities = list(nodes)
+
+
+class AccessControlAPI(Part[Mode]):
+    """Logs in and out, and has the parts C{tokens}, C{policies} and C{roles}."""
+
+    def __init__(self, connection: Connection) -> None:
+        super().__init__(connection)
+        self.tokens: TokenAPI[Mode] = TokenAPI(connection)
+        self.policies: PolicyAPI[Mode] = PolicyAPI(connection)
+        self.roles: RoleAPI[Mode] = RoleAPI(connection)
+
+    @operation
+    async def login(self, auth_method: str, bearer_token: str, *, meta: Mapping[str, str] | None = None) -> TokenInfo:
+        """Exchange a credential, such as a JWT, for a token. Give its C{secret_id} to a new client."""
+        body = encode({"AuthMethod": auth_method, "BearerToken": bearer_token, "Meta": dict(meta or {})})
+        return decode(await self._connection.request("POST", "/v1/acl/login", body=body), TokenInfo._from_json)
+
+    @operation
+    async def logout(self) -> None:
+        """Delete the token of this client, which must be from a login."""
+        await self._connection.request("POST", "/v1/acl/logout")
