@@ -161,7 +161,8 @@ class ClientDiskTests(RestartCase):
             self.disks.syncs = 0
             target = f"/v1/agent/service/register?token={ROOT}"
             sent = gatherResults([self.machine.request("PUT", target, {"Name": f"s{n}"}) for n in range(32)])
-            self.put("check/pass/disk")
+            self.put(f"check/pass/disk?note={len(counts)}")
+            self.put("check/register", _CHECK)
             self.cluster.advance(2)
             self.assertEqual({response.status for response in self.successResultOf(sent)}, {200})
             self.assertIn(self.disks.syncs, counts)

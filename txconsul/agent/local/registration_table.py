@@ -313,6 +313,8 @@ class RegistrationTable:
             )
         check = self.put_check(registered)
         if not registered.configured:
+            # Without the present result, a repeated registration has the same content, and needs no sync.
+            check = msgspec.structs.replace(check, status=registered.check.status, output="")
             self._files.store_check(PersistedCheck(check=check, chk_type=definition, token=registered.token))
         elif before is not None and not before.configured:
             self._files.forget_check(id)
