@@ -1,0 +1,1 @@
+`examples/shop` is a small, whole application with its tests.

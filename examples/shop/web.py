@@ -1,0 +1,34 @@
+"""A web server that is registered as the service "shop" while it runs."""
+
+from contextlib import asynccontextmanager
+
+from twisted.internet.defer import Deferred
+from twisted.web.resource import Resource
+from twisted.web.server import Site
+from twisted.web.static import Data
+
+from running import run
+
+
+@asynccontextmanager
+async def serving(reactor, client, port, page):
+    """Serve a page. The instance is deregistered before its port closes."""
+    root = Resource()
+    root.putChild(b"", page)
+    listener = reactor.listenTCP(int(port), Site(root), interface="127.0.0.1")
+    port = listener.getHost().port
+    try:
+        async with client.services.registered("shop", port, address="127.0.0.1") as registration:
+            print(f"Serving http://127.0.0.1:{port}/")
+            yield registration
+    finally:
+        await listener.stopListening()
+
+
+async def main(reactor, client, port=8080):
+    async with serving(reactor, client, port, Data(b"Opening soon.\n", "text/plain")):
+        await Deferred()  # until the program is stopped
+
+
+if __name__ == "__main__":
+    run(main)
