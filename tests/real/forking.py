@@ -28,6 +28,9 @@ from typing import NoReturn
 
 from tests.real import fork_client
 
+#: Read at the import, since a test may replace it with a directory that is deleted afterwards.
+_TEMPORARY = tempfile.gettempdir()
+
 
 class ForkedProgram:
     """
@@ -89,7 +92,7 @@ def stand_in(program: str) -> tuple[str, ...]:
 @cache
 def _server() -> str:
     """Start the process that forks programs, and return the path of its socket. It ends with this process."""
-    directory = tempfile.mkdtemp(prefix="txc-")
+    directory = tempfile.mkdtemp(prefix="txc-", dir=_TEMPORARY)
     atexit.register(shutil.rmtree, directory, ignore_errors=True)
     address = os.path.join(directory, "fork.sock")
     reading, _ = os.pipe()  # the other end stays open until this process ends

@@ -117,6 +117,17 @@ class WrapperTests(ProcessTestCase):
         self.assertEqual(await server.shut_down(), ["lifespan.startup.complete", "lifespan.shutdown.complete"])
 
     @in_asyncio
+    async def test_report(self) -> None:
+        """The application can report its status."""
+        self.started()
+        app = RegisteredApp(without_lifespan, "web", 8000, client=self.client())
+        server = Server(app)
+        await eventually_in_asyncio(lambda: self.healthy() == ["web-8000"])
+        await app.registration.report("warning", "slow")
+        await eventually_in_asyncio(lambda: not self.healthy())
+        await server.shut_down()
+
+    @in_asyncio
     async def test_lifespan(self) -> None:
         """The instance exists only between the application's startup and its shutdown, and once the server listens."""
         self.started()
