@@ -159,7 +159,8 @@ class ServerTests(OutageTestCase):
         diagnosis = self.diagnosis()
         (finding,), row = diagnosis["Findings"], diagnosis["Summary"]["Servers"][-1]
         self.assertEqual((finding["Subject"], finding["Severity"]), (killed.name, "critical"))
-        self.assertEqual((row["Name"], row["Role"], row["FailedAt"]), (killed.name, "removed", finding["Since"]))
+        self.assertEqual((row["Name"], row["Role"]), (killed.name, "removed"))
+        self.assertLess(finding["Since"], row["FailedAt"], "the doctor has seen it before gossip")
         self.assertGreaterEqual(row["RemovedAt"], row["FailedAt"])
         self.leader.ask("POST", "/v1/operator/raft/transfer-leader", b"", {"X-Consul-Token": ROOT})
         self.cluster.advance(5)

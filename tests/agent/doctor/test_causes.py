@@ -16,7 +16,7 @@ from tests.net.tls.issued import SERVER, STRANGER
 from txconsul.agent.doctor.start_times import UNSEEN_SECONDS, StartTimes
 from txconsul.endpoints.operator.doctor.grouping import group_by_cause
 from txconsul.language.duration import SECOND
-from txconsul.language.go.time import pack_time
+from txconsul.language.go.time import pack_time, unpack_time
 from txconsul.records.operator.doctor import CRITICAL, WARNING, Diagnosis, Finding
 
 
@@ -163,6 +163,30 @@ class StartTimeTests(SynchronousTestCase):
                 replace(one, since=pack_time(int(first) * SECOND), began_earlier=True) for one in diagnosis.findings
             ]
             self.assertEqual(list(times.add_to(diagnosis, now).findings), expected)
+
+    def starts(self, *rows):
+        """Return the start of each finding. A row has the present time, the problem, and its own time or None."""
+        times, starts = StartTimes(), []
+        for now, problem, own in rows:
+            found = finding(problem, since=own and pack_time(own * SECOND))
+            (found,) = times.add_to(Diagnosis(time=pack_time(now * SECOND), findings=(found,)), now).findings
+            starts.append(unpack_time(found.since) // SECOND)
+        return starts
+
+    def test_laterEvidence(self):
+        """The start stays when gossip notices the failure, and the finding changes, however rarely one asks."""
+        for first, then in ("no-leader", "lost-quorum"), ("server-down", "removed-server"), ("a", "a"):
+            self.assertEqual(self.starts((10, first, None), (900, then, 35), (2000, then, 35)), [10] * 3)
+
+    def test_secondOutage(self):
+        """An outage that has ended and begun again between two diagnoses has its own start."""
+        self.assertEqual(self.starts((10, "lost-quorum", 5), (40, "lost-quorum", 35)), [5, 35])
+        self.assertEqual(self.starts((10, "lost-quorum", None), (300, "lost-quorum", 290)), [10, 290])
+
+    def test_olderConsequence(self):
+        """An outage does not get the start of a job that failed before."""
+        (cause,) = group_by_cause([finding("lost-quorum", "a"), finding("job", needs="a", since=pack_time(5))])
+        self.assertIsNone(cause.since)
 
 
 class ScreenTests(SynchronousTestCase):

@@ -9,6 +9,9 @@ from msgspec.structs import replace
 from txconsul.language.go.time import unpack_time
 from txconsul.records.operator.doctor import CRITICAL, Finding, SingleFinding
 
+#: The stages of the outage of a datacenter, or of one server.
+OUTAGES = ("no-leader", "lost-quorum", "no-servers", "server-down", "removed-server")
+
 
 def group_by_cause(findings: Iterable[Finding]) -> tuple[Finding, ...]:
     """
@@ -51,10 +54,11 @@ def _explained_by(cause: int, findings: Sequence[Finding], needing: dict[str, li
 def _group(findings: Sequence[Finding]) -> Finding:
     """
     Return the first finding with the others as its consequences. It becomes as severe as its worst consequence. If it
-    has no start time, it gets the earliest time of the others.
+    has no start time, it gets the earliest time of the others. An outage does not: nearly everything counts as its
+    consequence, also a job that has failed for days.
     """
     cause, *consequences = findings
-    times = [finding.since for finding in findings if finding.since]
+    times = [finding.since for finding in findings if finding.since and cause.problem not in OUTAGES]
     return replace(
         cause,
         severity=CRITICAL if any(finding.severity == CRITICAL for finding in findings) else cause.severity,
