@@ -54,7 +54,19 @@ function Chart({ title, name, peaks, words, absent, isBad, series, at, pointAt }
     <span class="line soft"><span>${hourAndMinute(new Date(series.Start))}</span><span>${summary}</span><span>now</span></span></div>`;
 }
 
-export function HourCharts({ series }) {
+// The series without the time before its first value, so that the charts of a young cluster use their width.
+function fromFirstValue(series) {
+  const first = Math.max(
+    0,
+    (series.Requests || []).findIndex((_, i) => CHARTS.some(({ name }) => isKnown(series[name]?.[i]))),
+  );
+  const cut = Object.entries(series).map(([name, value]) => [name, Array.isArray(value) ? value.slice(first) : value]);
+  const start = new Date(Date.parse(series.Start) + first * series.Step * 1000);
+  return { ...Object.fromEntries(cut), Start: start.toJSON() };
+}
+
+export function HourCharts({ series: hour }) {
+  const series = fromFirstValue(hour);
   const [at, pointAt] = useState(null);
   return html`<div class="tiles hours">${CHARTS.map(
     (chart) => html`<${Chart} ...${chart} series=${series} at=${at} pointAt=${pointAt} />`,

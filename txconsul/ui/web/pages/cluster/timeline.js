@@ -10,7 +10,8 @@ import { HourCharts } from "./hour_charts.js";
 
 const POLL_SECONDS = 10;
 const DAY_MS = 86400 * 1000;
-const SLOTS = 96; // of the bar: a quarter of an hour each
+const SLOTS = 96; // of the bar
+const SPANS = [2, 4, 10, 20, 30, 60, 120, 240, 480, 720, 1440]; // minutes that the bar may show
 const SHOWN = 8; // events, at first
 const STEP = 50;
 // By an event's severity, the worst first.
@@ -36,10 +37,16 @@ function detailsOf(dc, event) {
   return group === "checks" && event.Nodes?.length === 1 ? address(dc, "nodes", event.Nodes[0]) : null;
 }
 
-// The day from left to right. Each part has the colour of its worst event.
+const ago = (minutes) => (minutes < 60 ? `${minutes} min ago` : `${minutes / 60} h ago`);
+
+// The day from left to right, or less if less is known. Each part has the colour of its worst event.
 function DayBar({ timeline, events }) {
-  const start = Date.parse(timeline.Time) - DAY_MS;
-  const slotOf = (time) => Math.min(SLOTS - 1, Math.floor(((Date.parse(time) - start) / DAY_MS) * SLOTS));
+  const times = [timeline.Since, ...(timeline.Events || []).map((event) => event.Time)];
+  const age = Date.parse(timeline.Time) - Math.min(...times.map(Date.parse));
+  const minutes = SPANS.find((one) => one * 60000 >= age) ?? SPANS.at(-1);
+  const span = minutes * 60000;
+  const start = Date.parse(timeline.Time) - span;
+  const slotOf = (time) => Math.min(SLOTS - 1, Math.floor(((Date.parse(time) - start) / span) * SLOTS));
   const known = slotOf(timeline.Since);
   const slots = Array.from({ length: SLOTS }, (_, slot) => {
     const own = events.filter((event) => slotOf(event.Time) === slot);
@@ -48,7 +55,7 @@ function DayBar({ timeline, events }) {
     return html`<i class=${sign || (slot < known ? "unknown" : "")} title=${titles.join("\n")}></i>`;
   });
   return html`<div class="day" aria-hidden="true"><div class="slots">${slots}</div>
-    <div class="line soft"><span>24 h ago</span><span>12 h ago</span><span>now</span></div></div>`;
+    <div class="line soft"><span>${ago(minutes)}</span><span>${ago(minutes / 2)}</span><span>now</span></div></div>`;
 }
 
 function Event({ dc, event }) {
