@@ -258,7 +258,7 @@ class APIDispatcher(API):
     def _internal_error(self, reason: Failure, call: RouteCall | None, request: Request) -> HTTPResponse:
         self.count_failure(reason.value, request, call)
         self._failed.add()
-        self.log.failure("Request failed: method={method}", reason, method=request.method)
+        self.log.failure("Request failed: method={method}", reason, method=request.method.decode("latin-1"))
         return responses.error_response(self.settings, TxconsulError())
 
 

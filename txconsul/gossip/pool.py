@@ -406,12 +406,12 @@ class GossipPool(Service):
         attempts: list[Deferred[None]] = []
 
         def on_joined(_: None, name: str) -> None:
-            _log.info("gossip: rejoined through {name}", name=name)
+            _log.info("Rejoined through {name}", name=name)
             joined.append(name)
 
         def on_failed(failure: Failure, name: str) -> None:
             failure.trap(JoinFailed)
-            _log.info("gossip: cannot rejoin through {name}: {error}", name=name, error=failure.value)
+            _log.info("Cannot rejoin through {name}: {error}", name=name, error=failure.value)
 
         for name, addr, port in others:
             if joined or self.core.is_leaving:
@@ -426,7 +426,7 @@ class GossipPool(Service):
                 return
         yield DeferredList(attempts)
         if others and not joined:
-            _log.warn("gossip: cannot rejoin through any of the {count} nodes in the snapshot", count=len(others))
+            _log.warn("Cannot rejoin through any of the {count} nodes in the snapshot", count=len(others))
 
     # ---- outputs of the core ----
 
@@ -496,14 +496,12 @@ class GossipPool(Service):
             broadcast.callback(None)
 
     def _warn(self, problem: swim.LogLine) -> None:
-        (self._problems.warn if problem.severe else self._problems.info)(
-            None, "gossip: {text}", text=printable(problem.text)
-        )
+        (self._problems.warn if problem.severe else self._problems.info)(None, "{text}", text=printable(problem.text))
 
     def _warn_conflict(self, conflict: swim.NameConflict) -> None:
         self._problems.warn(
             conflict.known.name,
-            "gossip: two agents are called {name}, at {known} and at {other}: one of them needs another name",
+            "two agents are called {name}, at {known} and at {other}: one of them needs another name",
             name=printable(conflict.known.name),
             known=host_of(conflict.known.addr),
             other=host_of(conflict.other.addr),

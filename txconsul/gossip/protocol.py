@@ -201,7 +201,7 @@ class GossipProtocol(DatagramProtocol):
         for message in opened.messages:
             # An address that may not have a member may not announce one either.
             if isinstance(message, Alive) and not self.allows(sender[0]):
-                _log.debug("gossip: alive message from {host} is ignored: the address is not allowed", host=host)
+                _log.debug("An alive message from {host} is ignored: the address is not allowed", host=host)
                 continue
             node.receive(message, sender, now, queued)
         self._pool.schedule_drain()

@@ -308,8 +308,9 @@ class HTTPFactory:
         """The response to an error that the application should have handled, or to a cancellation within it."""
         if failure.check(CancelledError):
             return plain(Cancelled.status, Cancelled.text)
+        path = request.target.partition(b"?")[0].decode("latin-1")  # the query may have a token
         _log.failure(
-            "Request failed: method={method!r} target={target!r}", failure, method=request.method, target=request.target
+            "Request failed: method={method} path={path}", failure, method=request.method.decode("latin-1"), path=path
         )
         return plain(500, reason_phrase(500))
 

@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import gc
+import importlib
+import sys
+import tempfile
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
@@ -65,6 +70,16 @@ class TurnTimerTests(SynchronousTestCase):
         self.assertIn(f"TurnTimerTests.wait_for_disk < {__name__}:TurnTimerTests.test_long", line)
         self.assertNotIn("twisted.", line)
         self.assertEqual(self.counted(), 1)
+
+    def test_import(self) -> None:
+        """An import is named with its caller, without the functions of importlib and those that the module calls."""
+        directory = self.enterContext(tempfile.TemporaryDirectory())
+        Path(directory, "slow_module.py").write_text("import slow_work\nslow_work.compute()")
+        self.patch(sys, "path", [directory])
+        with patch.dict(sys.modules, slow_work=self):
+            importlib.import_module("slow_module")
+        self.now += 1.0
+        self.assertIn(f"running=import slow_module < {__name__}:TurnTimerTests.test_import", self.end_turn()[0])
 
     def test_noCollection(self) -> None:
         """No garbage is collected while the frames of another thread are read, which can crash Python 3.11."""

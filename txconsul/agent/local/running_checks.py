@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
@@ -38,6 +39,11 @@ from txconsul.records.operator.entrances import FAULT
 
 #: Seconds after its timeout at which a built-in check is cancelled.
 TIMEOUT_GRACE_SECONDS = 1.0
+#: The most characters of a check's output in the log.
+REASON_CHARACTERS_MAX = 300
+
+#: Parts of an output that may have secrets: the user and password of a URL, its query, and the body of a response.
+_NOT_LOGGED = re.compile(r'(?<=://)[^/\s]*@|\?\S+?(?="?:?(?:\s|$))| Output: .*', re.DOTALL)
 
 
 class _Running(Protocol):
@@ -52,6 +58,11 @@ def _behaviour(check: HealthCheck, definition: CheckType, token: str) -> tuple[s
         definition, check_id="", name="", notes="", status="", deregister_critical_service_after=0
     )
     return check.service_id, relevant, token if definition.alias_node else ""
+
+
+def _reason(output: str) -> str:
+    """Return the part of a check's output that is logged."""
+    return " ".join(_NOT_LOGGED.sub("", output[:4096]).split())[:REASON_CHARACTERS_MAX]
 
 
 class CheckLimits(NamedTuple):
@@ -148,7 +159,7 @@ class RunningChecks:
         def notify(status: str, output: str) -> None:
             if kind == "plugin":
                 output = truncate_output(output.encode("utf-8", "replace").decode(), self._sizes[id])
-            self._log_change(id, status)
+            self._log_result(id, status, output)
             self._changed(id, status, output)
 
         if kind == "ttl":
@@ -180,12 +191,21 @@ class RunningChecks:
         if id in self._local.initial_statuses and isinstance(runner := self._running[id], CheckRunner):
             self._first_runs.add(id, runner, runs_programs(self._behaviours[id][1], self._environment))
 
-    def _log_change(self, id: str, status: str) -> None:
+    def _log_result(self, id: str, status: str, output: str) -> None:
+        """Log a new status, and a first result that is a failure."""
         before = self._local.check(id)
-        if before is None or before.status == status:
+        if before is None:
+            return
+        if before.status == status and (
+            status == PASSING
+            or self._local.checks[id].has_result
+            or self._alias_target(id) in self._local.services  # the checks of that service may not have run yet
+        ):
             return
         if status == PASSING:
             self._log.info("Check is now {status}: check={id}", status=status, id=id)
+        elif not self._local.discard_output and (reason := _reason(output)):
+            self._log.warn("Check is now {status}: check={id} reason={reason}", status=status, id=id, reason=reason)
         else:
             self._log.warn("Check is now {status}: check={id}", status=status, id=id)
 

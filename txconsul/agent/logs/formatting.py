@@ -52,6 +52,8 @@ _PACKAGE = "txconsul."
 def _module(event: LogEvent) -> str:
     """Return the component that logged the event, in Consul's format: C{agent}, C{agent.http}, C{agent.consensus}."""
     name = str(event.get("log_namespace") or "-")
+    if name == "log_legacy" or name.startswith("twisted."):  # the first is from twisted.python.log
+        return "twisted"
     if not name.startswith(_PACKAGE):
         return name
     part = name.split(".")[1]

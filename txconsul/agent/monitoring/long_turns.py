@@ -107,14 +107,22 @@ class TurnTimer:
 
 
 def _format_stack(frame: FrameType | None) -> str:
-    """The innermost function, and its callers in this turn that are not Twisted's."""
+    """
+    Return the innermost function, and its callers in this turn that are not Twisted's. An import has only the name of
+    its module, without what runs inside it.
+    """
     names: list[str] = []
-    while frame is not None and len(names) < FRAMES_MAX and frame.f_code.co_name != "mainLoop":
+    imported = ""
+    while frame is not None and frame.f_code.co_name != "mainLoop":
         module = frame.f_globals.get("__name__", "")
-        if not names or not module.startswith("twisted."):
+        if module == "importlib" or module.startswith("importlib._bootstrap"):
+            names = [f"import {imported}".rstrip()]
+        elif not names or not module.startswith("twisted."):
+            if frame.f_code.co_name == "<module>":
+                imported = module.removeprefix("txconsul.")
             names.append(f"{module.removeprefix('txconsul.')}:{frame.f_code.co_qualname}".lstrip(":"))
         frame = frame.f_back
-    return " < ".join(names)
+    return " < ".join(names[:FRAMES_MAX])
 
 
 class LongTurns(Service):

@@ -24,6 +24,7 @@ from twisted.python.failure import Failure
 from txconsul.agent.pools.dns_over_tcp import Nameserver
 from txconsul.agent.pools.flood_join import FloodJoin
 from txconsul.agent.pools.join_addresses import join_all
+from txconsul.agent.pools.member_log import MemberLog
 from txconsul.agent.pools.members import server_coordinates, stats_of
 from txconsul.agent.pools.new_datacenters import NewDatacenters
 from txconsul.agent.pools.tags import (
@@ -169,6 +170,7 @@ class Pools(ReportingMultiService):
         )
         # An agent that restarts during an outage may have no other way to find the servers.
         self.lan.keeps_failed = lambda member: server_of(member) is not None
+        self.listen(MemberLog(self.lan, "LAN").on_event)
         self.wan: GossipPool | None = None
         if (
             configuration.server
@@ -190,6 +192,7 @@ class Pools(ReportingMultiService):
                 allowed=configuration.serf_wan_allowed_cidrs,
                 compress=True,  # bandwidth between datacenters is expensive, and there are few members
             )
+            self.listen(MemberLog(self.wan, "WAN").on_event)
             self._flooding = FloodJoin(self.lan, self.wan, configuration.datacenter, network.clock)
             self.listen(self._flooding.on_event)
             self.listen(NewDatacenters(self.wan, configuration.datacenter).on_event)

@@ -139,7 +139,7 @@ class UserEvents:
         """Handle an event of the LAN pool."""
         if name == _NEW_LEADER:
             self._log.info(
-                None, "New leader elected: payload={leader}", leader=_escape(payload.decode("utf-8", "replace"))
+                None, "New leader elected: node={leader}", leader=_escape(payload.decode("utf-8", "replace"))
             )
             self._new_leader()
         elif name.startswith(_OF_USERS):
