@@ -263,7 +263,7 @@ class LayerTests(SynchronousTestCase):
             for module, path in modules().items()
             if any(name.startswith("txconsul.client.") for name, _ in imports(path))
         }
-        self.assertLessEqual(users, {"cli", "client", "proxy", "testing"})  # testing: the fixture consul_client
+        self.assertLessEqual(users, {"cli", "client", "demo", "proxy", "testing"})  # testing: the fixture consul_client
 
     def test_nothingImportsTheSimulation(self) -> None:
         """It is not installed."""

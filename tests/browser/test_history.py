@@ -67,8 +67,8 @@ class HistoryTests(BrowserTestCase):
 
         self.open("")
         self.sees("Writes are committed", "Commit time", "min ago")
-        curve = "return document.querySelector('.hour .curve').getAttribute('d').slice(0, 3)"
-        self.comes(lambda: self.browser.execute_script(curve), "M0,")  # the chart of a young cluster begins at the left
+        curve = "return Boolean(document.querySelector('.hour .curve[d^=\"M0,\"]'))"
+        self.comes(lambda: self.browser.execute_script(curve), True)  # the chart of a young cluster begins at the left
         for group, kinds in (("Elections", {"leader-elected"}), ("Members", {"member-joined"})):
             self.choose("Kind of event", group)
             script = "return [...document.querySelectorAll('.event-row')].map((one) => one.dataset.kind)"

@@ -7,6 +7,7 @@ import os
 import re
 import signal
 import tempfile
+from functools import partial
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -53,7 +54,7 @@ class DemoTests(ProcessTestCase):
         self.assertEqual(tour.wait(10 * DEADLINE_SECONDS), 0, tour.output)
         self.assertIn("All 9 steps passed", tour.output)
         pids = re.findall(r"(?m)^dc\S+ +(?:running|leader) +(\d+)", tour.output)
-        self.assertEqual(len(pids), 14)
+        self.assertEqual(len(pids), 12)
         self.assertEqual(self.remains(map(int, pids)), [])
 
     def test_failingStep(self):
@@ -65,6 +66,15 @@ class DemoTests(ProcessTestCase):
         for pattern, status, message in ("^other", 0, "the output was"), ("", 2, "status 0, not 2"):
             error = self.assertRaises(ClusterError, Tour(demo, lambda line: None)._expect, "version", pattern, status)
             self.assertIn(message, str(error))
+
+    def test_healthy(self):
+        """The doctor can check everything, there are keys, and web calls db, which has no proxy."""
+        with DemoCluster(datacenters=1, servers=1, clients=0) as demo:
+            get = partial(demo.service_agent().call, "GET")
+            self.comes(lambda: get("/v1/txconsul/diagnosis").get("NotChecked") or [], [])
+            self.assertTrue(get("/v1/kv/?keys"))
+            (upstream,) = get("/v1/internal/ui/service-topology/web?kind=")["Upstreams"]
+            self.assertEqual((upstream["Name"], upstream["ConnectNative"]), ("db", True))
 
     def test_interrupted(self):
         """After Ctrl-C, nothing remains."""

@@ -16,12 +16,18 @@ from txconsul.testing.supervisor import ClusterError, Supervisor
 #: The environment variable with the directory of the demo that commands control.
 VARIABLE = "TXCONSUL_DEMO"
 
+_KEYS = {
+    "config/db/connections": 20,
+    "config/web/settings": {"title": "Shop", "page_size": 25},
+    "features/new-checkout": True,
+}
+
 
 class DemoCluster(ProcessCluster):
     """
-    Adds the services and their proxies to the agents.
+    Adds services, keys and backups to the agents.
 
-    @ivar service_ports: by the name of the service's program, such as C{dc1-web}.
+    @ivar service_ports: the ports with plain HTTP, by the name of the program, such as C{dc1-web}.
     """
 
     service_ports: dict[str, int]
@@ -86,29 +92,43 @@ class DemoCluster(ProcessCluster):
         """Return the response of C{web}, for which it opens a new connection to C{db}."""
         return fetch(self.service_ports["dc1-web"], "GET", "/").decode()
 
+    def _settings(self, name: str, datacenter: str, is_server: bool) -> dict[str, object]:
+        settings = super()._settings(name, datacenter, is_server)
+        if is_server:
+            storage = {"path": self.supervisor.directory / "backups"}
+            settings["snapshot_agent"] = {"snapshot": {"interval": "5m", "retain": 3}, "local_storage": storage}
+        return settings
+
     def _start_programs(self) -> None:
+        (self.supervisor.directory / "backups").mkdir()
         super()._start_programs()
-        self._progress("Starting the services web and db, and their proxies")
-        self.service_ports = {}
+        self._progress("Starting the services web and db")
+        for key, value in _KEYS.items():
+            self._put(self.service_agent(), f"/v1/kv/{key}", value)
         intention = {"Kind": "service-intentions", "Name": "db", "Sources": [{"Name": "web", "Action": "allow"}]}
         self._put(self.service_agent(), "/v1/config", intention)
         self.supervisor.wait("the prepared query", self._create_query)
         for datacenter in self.datacenters:
-            self._start_service("db", datacenter)
+            self._start_db(datacenter)
         for datacenter in self.datacenters:  # first, or web's agent would keep an empty result for an outage
             self._wait_until_healthy("db", datacenter)
-        self._start_service("web", "dc1", self._free_port())
+        self._start_web()
 
     def _wait_until_ready(self) -> None:
         super()._wait_until_ready()
-        self._wait_until_healthy("web", "dc1")
-        self.supervisor.wait("web to reach db", self.ask_web, ["dc1-web-proxy", "dc1-db-proxy"])
+        self._wait_until_healthy("web", "dc1", "dc1-web-proxy")
+        self.supervisor.wait("web to reach db", self.ask_web, ["dc1-web-proxy", "dc1-db"])
+        for datacenter in self.datacenters:
+            self.supervisor.wait(f"a backup of {datacenter}", partial(self._backups, datacenter))
         self._write("services.json", self.service_ports)
 
-    def _wait_until_healthy(self, service: str, datacenter: str) -> None:
+    def _backups(self, datacenter: str) -> list[Path]:
+        return [*self.supervisor.directory.glob(f"backups/consul-{datacenter}-*.snap")]
+
+    def _wait_until_healthy(self, service: str, datacenter: str, *proxies: str) -> None:
         name = f"{datacenter}-{service}"
         healthy = partial(self.service_agent(datacenter).call, "GET", f"/v1/health/connect/{service}?passing")
-        self.supervisor.wait(f"the checks of {name}", healthy, [name, f"{name}-proxy"])
+        self.supervisor.wait(f"the checks of {name}", healthy, [name, *proxies])
 
     def _create_query(self) -> object:
         """Create the query that finds C{db}, unless an earlier attempt has done so."""
@@ -116,31 +136,45 @@ class DemoCluster(ProcessCluster):
         service = {"Service": "db", "Failover": {"Datacenters": self.datacenters[1:]}}
         return agent.call("GET", "/v1/query") or agent.call("POST", "/v1/query", {"Name": "db", "Service": service})
 
-    def _start_service(self, service: str, datacenter: str, *upstream_ports: int) -> None:
-        """Start and register a service and its proxy, with a token for only that service."""
-        name, agent = f"{datacenter}-{service}", self.service_agent(datacenter)
-        port, proxy_port = self._free_port(), self._free_port()
-        self.service_ports[name] = port
-        self.supervisor.start(name, "txconsul.demo.service", name, *map(str, (port, *upstream_ports)))
+    def _create_token(self, service: str, datacenter: str) -> str:
+        """Create a token for only this service, write it to a file, and return its secret."""
+        name = f"{datacenter}-{service}"
         token = {"Description": name, "ServiceIdentities": [{"ServiceName": service}]}
-        secret = self._put(agent, "/v1/acl/token", token)["SecretID"]
+        secret: str = self._put(self.service_agent(datacenter), "/v1/acl/token", token)["SecretID"]
         self._write(f"{name}.token", secret)
-        upstream = {"DestinationType": "prepared_query", "DestinationName": "db"}
+        return secret
+
+    def _start_db(self, datacenter: str) -> None:
+        """Start C{db}, which registers itself and needs no proxy."""
+        name, agent = f"{datacenter}-db", self.service_agent(datacenter)
+        self._create_token("db", datacenter)
+        self.supervisor.start(name, "txconsul.demo.db", name, str(self._free_port()), agent.url, f"{name}.token")
+
+    def _start_web(self) -> None:
+        """Start and register C{web} and its proxy. It tries the service C{db}, and then the prepared query."""
+        name, agent = "dc1-web", self.service_agent()
+        port, proxy_port = self._free_port(), self._free_port()
+        upstreams = {"service": self._free_port(), "prepared_query": self._free_port()}
+        self.service_ports = {name: port}
+        self.supervisor.start(name, "txconsul.demo.web", name, *map(str, (port, *upstreams.values())))
         sidecar = {
             "Port": proxy_port,
             "Proxy": {
                 "Config": {"bind_address": HOST},
-                "Upstreams": [{**upstream, "LocalBindPort": number} for number in upstream_ports],
+                "Upstreams": [
+                    {"DestinationType": kind, "DestinationName": "db", "LocalBindPort": number}
+                    for kind, number in upstreams.items()
+                ],
             },
             "Checks": [
                 {"Name": "The proxy listens", "TCP": f"{HOST}:{proxy_port}", "Interval": "1s"},
-                {"Name": f"{service} is healthy", "AliasService": service},
+                {"Name": "web is healthy", "AliasService": "web"},
             ],
         }
-        check = {"Name": f"{service} responds", "HTTP": f"{self.service_url(name)}/health", "Interval": "1s"}
-        definition = {"Name": service, "Port": port, "Check": check, "Connect": {"SidecarService": sidecar}}
-        self._put(agent, "/v1/agent/service/register", definition, secret)
-        flags = f"-http-addr={agent.url}", f"-token-file={name}.token", f"-sidecar-for={service}"
+        check = {"Name": "web responds", "HTTP": f"{self.service_url(name)}/health", "Interval": "1s"}
+        definition = {"Name": "web", "Port": port, "Check": check, "Connect": {"SidecarService": sidecar}}
+        self._put(agent, "/v1/agent/service/register", definition, self._create_token("web", "dc1"))
+        flags = f"-http-addr={agent.url}", f"-token-file={name}.token", "-sidecar-for=web"
         self.supervisor.start(f"{name}-proxy", "txconsul", "connect", "proxy", *flags)
 
 

@@ -25,6 +25,7 @@ Try this in another terminal:
 
     eval "$(txconsul demo env)"
     txconsul members
+    txconsul kv get -recurse
     curl $DEMO_WEB
     txconsul demo kill leader
     txconsul operator raft list-peers
@@ -205,7 +206,7 @@ def cut(call: Call) -> None:
     Usage: txconsul demo cut DATACENTER DATACENTER
 
       Cuts the link between the servers of two datacenters: their gossip and their
-      calls. Connections between proxies are not cut.
+      calls. Connections between services are not cut.
     """
     if len(call.rest) != 2:
         raise Failed("Must specify two datacenters, such as: dc1 dc2")

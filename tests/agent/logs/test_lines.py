@@ -79,7 +79,9 @@ class CheckTests(LoggingTestCase):
         self.assertEqual(self.register({"TTL": "1s"}), ["Check is now critical: check=service:web"])
 
     def test_noResultYet(self):
-        """A check that has not run is no failure, and neither is its alias."""
+        """A check that has not run is no failure, and neither is its alias. An alias of no service is one."""
         self.start()
-        self.register({"TTL": "1h"})
+        self.register({"TTL": "1h"}, Connect={"SidecarService": {"Check": {"AliasService": "web"}}})
         self.assertEqual(self.register({"AliasService": "web"}, Name="proxy"), [])
+        (line,) = self.register({"AliasService": "wbe"}, Name="mistake")
+        self.assertIn("wbe could not be found", line)

@@ -197,9 +197,7 @@ class RunningChecks:
         if before is None:
             return
         if before.status == status and (
-            status == PASSING
-            or self._local.checks[id].has_result
-            or self._alias_target(id) in self._local.services  # the checks of that service may not have run yet
+            status == PASSING or self._local.checks[id].has_result or self._repeats_local_checks(before)
         ):
             return
         if status == PASSING:
@@ -208,6 +206,16 @@ class RunningChecks:
             self._log.warn("Check is now {status}: check={id} reason={reason}", status=status, id=id, reason=reason)
         else:
             self._log.warn("Check is now {status}: check={id}", status=status, id=id)
+
+    def _repeats_local_checks(self, check: HealthCheck) -> bool:
+        """
+        Return whether a check is the alias of a local service, whose own checks may not have run yet. A sidecar is
+        added just before its service.
+        """
+        target, owner = self._alias_target(check.check_id), self._local.service(check.service_id)
+        if owner and owner.locally_registered_as_sidecar and owner.proxy.destination_service_id == target:
+            return True
+        return target in self._local.services
 
     def _make_alias(self, definition: CheckType, token: str, notify: Callable[[str, str], None]) -> _Running:
         service = definition.alias_service

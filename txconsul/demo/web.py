@@ -1,7 +1,7 @@
 """
-The program of the demo's services. Its arguments are a name, a port, and optionally the port of an upstream.
+The demo's service C{web}, which knows nothing of the mesh. Its arguments are a name, a port, and the upstreams' ports.
 
-It responds with its name, followed by the upstream's response. C{/health} does not ask the upstream.
+It responds with its name, followed by the response of the first upstream that works. C{/health} asks no upstream.
 """
 
 from __future__ import annotations
@@ -20,11 +20,12 @@ class _Server(ThreadingTCPServer):
 
 class _Request(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        name, _, *upstream = sys.argv[1:]
+        name, _, *upstreams = sys.argv[1:]
         status, text = 200, f"{name}\n"
-        if upstream and self.path != "/health":
+        for port in () if self.path == "/health" else upstreams:
             try:
-                text = f"{name} reached {fetch(int(upstream[0]), 'GET', '/').decode()}"
+                status, text = 200, f"{name} reached {fetch(int(port), 'GET', '/').decode()}"
+                break
             except ClusterError as error:
                 status, text = 502, f"{name} cannot reach its upstream: {error}\n"
         self.send_response(status)
