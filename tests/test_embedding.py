@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import json
 import resource
@@ -89,6 +90,14 @@ class ValidationTests(SynchronousTestCase):
         ]:
             error = self.assertRaises(ConfigurationError, make_agent, configuration, **{"flags": ["-dev"], **arguments})
             self.assertIn(text, str(error))
+
+    def test_otherEventLoop(self) -> None:
+        """In an event loop that the reactor does not use, waiting would never end."""
+        agent, loop = make_agent({}, flags=["-dev"]), asyncio.new_event_loop()
+        self.addCleanup(loop.close)
+        for method in (agent.when_ready, agent.when_listening, agent.when_stopped, agent.reload, agent.stopService):
+            error = self.assertRaises(RuntimeError, loop.run_until_complete, method())
+            self.assertIn("reactor does not use this asyncio event loop", str(error))
 
     def test_neverStarted(self) -> None:
         """An agent that was not started holds nothing, and can be stopped."""

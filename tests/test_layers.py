@@ -35,7 +35,10 @@ PACKAGES = {
     ],
     1: ["raft", "serf", "swim", "state", "acl", "caching", "watches", "connect", "xds"],
     2: ["net", "children", "storage", "plugins", "system"],
-    3: ["process", "driver", "following", "load", "consensus", "gossip", "rpc", "yamux", "grpc", "http", "transports"],
+    3: [
+        *("process", "runner", "driver", "following", "load", "consensus", "gossip"),
+        *("rpc", "yamux", "grpc", "http", "transports"),
+    ],
     4: ["door", "endpoints"],
     5: ["api", "ui", "dns", "rpc_api"],
     6: [

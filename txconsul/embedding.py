@@ -11,6 +11,7 @@ import weakref
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, closing
 from functools import partial
+from typing import Any
 
 from twisted.application.service import Service
 from twisted.internet.defer import Deferred, fail, succeed
@@ -30,6 +31,7 @@ from txconsul.agent.environment import shared_process
 from txconsul.agent.lifecycle.agent import Agent
 from txconsul.agent.lifecycle.startup import Reread, log_failure, open_agent
 from txconsul.agent.lifecycle.startup_validation import validate_configuration
+from txconsul.client.runtime.async_results import ReactorResult
 from txconsul.configuration import AgentConfiguration, agent_flags, load
 from txconsul.errors import ConfigurationError, Unavailable
 from txconsul.interfaces import INetwork
@@ -37,6 +39,8 @@ from txconsul.language.go.flags import FlagError, HelpRequested
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import global_reactor
 from txconsul.net.nested_reactor import NestedReactor
+from txconsul.process import stop_once
+from txconsul.runner import give_to_user, process_status
 from txconsul.system.ports import PortReservation
 
 __all__ = ["AgentService", "make_agent"]
@@ -56,13 +60,14 @@ def make_agent(
     plugins: Iterable[object] = (),
     network: INetwork | None = None,
     reactor: IReactorTime | None = None,
+    ends_process: bool = False,
 ) -> AgentService:
     """
     Validate a configuration as C{txconsul agent} does, and return an agent that is not started yet. This creates the
     data directory, and nothing listens yet.
 
     The agent leaves the process as it is: signal handlers, log observers, the garbage collector, the limit of open
-    files and the reactor's clock. It never stops the reactor, and does not notify systemd.
+    files and the reactor's clock. It does not notify systemd, and stops the reactor only with C{ends_process}.
 
     @param configuration: keys and values as in a configuration file in JSON. Paths may be C{os.PathLike}. It counts as
         the last file. Only here, a port may be C{"free"}; see L{AgentService.addresses}.
@@ -72,6 +77,8 @@ def make_agent(
     @param network: replaces the operating system's sockets, for everything that the agent does. Its clock becomes the
         agent's, and must be monotonic. The agent closes its ports on it, and nothing else.
     @param reactor: by default the global one. It must support threads and C{IReactorFDSet}.
+    @param ends_process: stop the reactor when the agent has stopped. After an error, the process then exits with status
+        1, without its exit handlers. So does the command C{twistd} if the agent of its daemon cannot start.
     @raise ConfigurationError: the configuration, a flag, a plugin or the network cannot be used.
     """
     reactor = global_reactor() if reactor is None else reactor
@@ -88,7 +95,7 @@ def make_agent(
         loaded = load(parsed_flags, settings=settings, received=received, for_start=True, plugins=plugins)
         return validate_configuration(loaded, reactor)
 
-    return AgentService(read, reactor, network, free_ports)
+    return AgentService(read, reactor, network, free_ports, ends_process)
 
 
 class _FreePorts:
@@ -162,15 +169,19 @@ class AgentService(Service):
     An agent as an C{IService}; L{make_agent} creates it. Call its methods in the reactor's thread.
 
     If the agent fails or leaves, the service stops by itself; see L{when_stopped}. After a stop it can be started
-    again. Cancelling one of its Deferreds has no effect on the agent.
+    again. Cancelling one of its Deferreds has no effect on the agent. Tasks of asyncio can await them in the event
+    loop of the agent's reactor; in another loop, that raises C{RuntimeError}.
     """
 
-    def __init__(self, read: Reread, reactor: IReactorTime, network: INetwork | None, free_ports: _FreePorts) -> None:
+    def __init__(
+        self, read: Reread, reactor: Any, network: INetwork | None, free_ports: _FreePorts, ends_process: bool
+    ) -> None:
         """Use L{make_agent} instead."""
         self._read = read
         self._reactor = reactor
         self._network = network
         self._free_ports = free_ports
+        self._ends_process = ends_process
         self._configuration = read()
         self._run = _Run(self._on_stopping)
 
@@ -196,6 +207,10 @@ class AgentService(Service):
         }
         return {name: [str(address) for address in addresses[name]] for name in addresses}
 
+    def privilegedStartService(self) -> None:
+        """Give a new data directory to the user that C{twistd} switches to."""
+        give_to_user(self._configuration.data_dir)
+
     def startService(self) -> None:
         """
         Lock and read the data directory, which blocks, and start the agent. An error is logged, and reported by
@@ -214,6 +229,13 @@ class AgentService(Service):
             _log.warn(
                 "The application decides about the log's output; not used for it: {keys}", keys=", ".join(ignored)
             )
+        if self._ends_process:
+            status = process_status(self._reactor)
+            status.starting()
+            self.when_listening().addCallbacks(lambda _: status.started(), lambda _: None)
+            self.when_stopped().addCallbacks(
+                lambda _: stop_once(self._reactor), lambda reason: status.fail(reason.getErrorMessage())
+            )
         self._run.start(self._configuration, self._read, self._reactor, self._network)
 
     def stopService(self) -> Deferred[None]:
@@ -223,7 +245,7 @@ class AgentService(Service):
         @return: a Deferred firing when its ports, connections, threads, timers and data directory are released. It
             does not fail.
         """
-        stopped = self.when_stopped().addErrback(lambda _: None)
+        stopped = ReactorResult(self._run.stopped.wait().addErrback(lambda _: None), self._reactor)
         self._run.terminate()
         return stopped
 
@@ -246,12 +268,12 @@ class AgentService(Service):
         """
         agent = self._run.agent
         if agent is None or not self.running:
-            return fail(Unavailable("the agent is not running"))
-        return agent.reloading.reload()
+            return ReactorResult(fail(Unavailable("the agent is not running")), self._reactor)
+        return ReactorResult(agent.reloading.reload(), self._reactor)
 
     def when_listening(self) -> Deferred[None]:
         """@return: a Deferred firing when all ports are open. It fails like that of L{when_ready}."""
-        return self._run.listening.wait()
+        return ReactorResult(self._run.listening.wait(), self._reactor)
 
     def when_ready(self) -> Deferred[None]:
         """
@@ -261,14 +283,14 @@ class AgentService(Service):
         @return: a Deferred. If the agent stops before that, it fails with the agent's error, or else with
             L{Unavailable<txconsul.errors.Unavailable>}.
         """
-        return self._run.ready.wait()
+        return ReactorResult(self._run.ready.wait(), self._reactor)
 
     def when_stopped(self) -> Deferred[None]:
         """
         @return: a Deferred firing when the agent has stopped and has released everything. If an error has ended the
             agent, it fails with that.
         """
-        return self._run.stopped.wait()
+        return ReactorResult(self._run.stopped.wait(), self._reactor)
 
     def _on_stopping(self) -> None:
         super().stopService()

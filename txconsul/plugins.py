@@ -61,11 +61,14 @@ class PluginKind(Generic[Plugin]):
         """All plugins with their names, not verified. After the built-in ones, this reads directories."""
         own = self._own()
         yield from ((_name_of(plugin), plugin) for plugin in own)
-        from twisted.plugin import getPlugins
+        from twisted.plugin import IPlugin
 
-        for plugin in getPlugins(self.interface):  # type: ignore[type-var]
-            if not any(plugin is other for other in own):
-                yield _name_of(plugin), plugin
+        # The cache of getPlugins needs a writable installation, and misses changes in what a module imports.
+        for _, module in import_plugin_modules():
+            for value in [] if isinstance(module, str) else list(vars(module).values()):
+                is_plugin = IPlugin.providedBy(value) and self.interface.providedBy(value)  # type: ignore[attr-defined]
+                if is_plugin and not any(value is other for other in own):
+                    yield _name_of(value), value
 
     def without_search(self) -> list[tuple[str, Plugin]]:
         """Like L{installed}, but only the given and the built-in plugins. This reads no directories."""

@@ -7,7 +7,6 @@ from __future__ import annotations
 import os
 import signal
 import socket
-import sys
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -85,21 +84,6 @@ def stop_once(reactor: IReactorCore) -> None:
     if reactor.running:
         with suppress(ReactorNotRunning):
             reactor.stop()
-
-
-def stop_failed(reactor: IReactorCore) -> None:
-    """
-    Stop a reactor of C{twist}, and exit with status 1 when all services are stopped. C{twist} has no exit status for
-    services.
-    """
-    reactor.addSystemEventTrigger("after", "shutdown", _exit_with_failure)
-    # twist starts services before the reactor runs, so a service may fail before that, too.
-    reactor.callWhenRunning(stop_once, reactor)
-
-
-def _exit_with_failure() -> None:
-    sys.stdout.flush()
-    os._exit(1)
 
 
 def handle_signals(

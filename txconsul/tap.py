@@ -7,9 +7,11 @@ agents to join it elects itself, its data directory is C{./txconsul-data}, and i
 
 from __future__ import annotations
 
+import os
 import signal
 import sys
 from collections.abc import Callable, Mapping
+from contextlib import chdir, nullcontext
 from dataclasses import replace
 from functools import partial
 from io import StringIO
@@ -19,6 +21,7 @@ from typing import Any, TextIO
 import msgspec
 from twisted.application.service import IService, MultiService
 from twisted.logger import ILogObserver, LegacyLogObserverWrapper, LogEvent, Logger, globalLogPublisher
+from twisted.python.failure import Failure
 from twisted.python.logfile import LogFile
 from twisted.python.usage import UsageError
 
@@ -27,7 +30,7 @@ from txconsul.errors import not_on_windows
 if sys.platform == "win32":  # before the imports that would fail there
     raise SystemExit(not_on_windows("twist txconsul"))
 
-from txconsul.agent.lifecycle.startup import assemble, default_data_dir, explain_error, log_file, syslog
+from txconsul.agent.lifecycle.startup import assemble, default_data_dir, explain_error, log_failure, log_file, syslog
 from txconsul.agent.lifecycle.startup_validation import load_and_validate
 from txconsul.agent.logs.formatting import LEVELS, BackgroundLines, filter_by_level, json_line, text_line
 from txconsul.agent.logs.thread import Out
@@ -38,7 +41,8 @@ from txconsul.errors import TxconsulError
 from txconsul.language.go.flags import FlagError, HelpRequested, defaults_text
 from txconsul.language.ip_addresses import parse_ip
 from txconsul.net.interfaces import global_reactor
-from txconsul.process import handle_signals, limit_exit, monotonic, stop_failed
+from txconsul.process import handle_signals, limit_exit, monotonic
+from txconsul.runner import give_to_user, process_status
 from txconsul.system.signals import hold_signals
 
 #: The option of C{twist} that makes the observer for its log file.
@@ -226,52 +230,89 @@ def _under_twistd(twistd: Mapping[str, Any], log: LogSection, open_log: Callable
     return _TwistdService(filter_by_level(observer, log.level))
 
 
-def makeService(options: Options) -> IService:
-    """
-    Make the agent for these options.
+class _AgentProcess(MultiService):
+    """Makes the agent at its start, when C{twistd} has become a daemon and has switched to its user."""
 
-    @raise SystemExit: the data directory or the log file cannot be used.
-    """
-    reactor = global_reactor()
-    monotonic(reactor)
-    logs: list[BackgroundLines] = []
+    def __init__(self, options: Options) -> None:
+        super().__init__()
+        self._options = options
+        self._reactor = global_reactor()
+        self._logs: list[BackgroundLines] = []
+        #: Where the configuration was validated. C{twistd} leaves it for that of C{--rundir}.
+        self._directory = os.getcwd()
+        self.is_under_twistd = options.parent is not None and "nodaemon" in options.parent
 
-    def open_log(out: Out, line: Callable[[LogEvent], str]) -> BackgroundLines:
-        logs.append(BackgroundLines(out, line))
-        return logs[-1]
+    def open_log(self, out: Out, line: Callable[[LogEvent], str] | None = None) -> BackgroundLines:
+        """Return an observer that writes to C{out}, by default in the agent's format."""
+        self._logs.append(
+            BackgroundLines(out, line or (json_line if self._options.configuration.log.json else text_line))
+        )
+        return self._logs[-1]
 
-    def close_logs() -> None:
-        for log in logs:
-            log.close()
+    def privilegedStartService(self) -> None:
+        if data_dir := self._options.configuration.data_dir:
+            give_to_user(os.path.join(self._directory, data_dir))
 
-    def fail() -> None:
-        # The process will end without its exit handlers.
-        reactor.addSystemEventTrigger("after", "shutdown", close_logs)
-        stop_failed(reactor)
+    def startService(self) -> None:
+        """@raise SystemExit: under C{twist}, the data directory or the log file cannot be used."""
+        process_status(self._reactor).starting()
+        has_moved = self._directory != os.getcwd() and os.access(self._directory, os.X_OK, effective_ids=True)
+        try:
+            with chdir(self._directory) if has_moved else nullcontext():
+                self._add_agent()
+        except (TxconsulError, OSError) as error:
+            if not self.is_under_twistd:
+                raise SystemExit(f"txconsul: {explain_error(error)}") from None
+            log_failure(Failure())
+            self._fail(Failure())
+        super().startService()
 
-    configuration = options.configuration
-    own_line = json_line if configuration.log.json else text_line
-    if options.parent is not None and _LOG_FACTORY in options.parent:  # twist starts to log after this function
-        twist_line = _formatter(options.parent[_LOG_FACTORY]) if _twist_has("--log-format") else own_line
-        options.parent[_LOG_FACTORY] = partial(open_log, line=twist_line)
-        if not _twist_has("--log-level"):
-            options.parent["logLevel"] = LEVELS[configuration.log.level.lower()]
-
-    try:
-        is_twistd = options.parent is not None and "nodaemon" in options.parent
-        open_own = partial(open_log, line=own_line)
-        parent = _under_twistd(options.parent, configuration.log, open_own) if is_twistd else MultiService()
+    def _add_agent(self) -> None:
+        configuration, reactor = self._options.configuration, self._reactor
         file = log_file(configuration)
         if file is not None:  # in addition to the log of twist's own options
-            globalLogPublisher.addObserver(filter_by_level(open_own(file), configuration.log.level))
+            globalLogPublisher.addObserver(filter_by_level(self.open_log(file), configuration.log.level))
         to_syslog = syslog(configuration)
         if to_syslog is not None:
             globalLogPublisher.addObserver(filter_by_level(to_syslog, configuration.log.level))
-        agent = assemble(configuration, reactor, fail, options.reread)
-        agent.setServiceParent(parent)
-    except (TxconsulError, OSError) as error:
-        raise SystemExit(f"txconsul: {explain_error(error)}") from None
-    # twist's own handlers would end the process by the signal itself, and SIGHUP would kill it.
-    reactor.callWhenRunning(handle_signals, reactor, lambda: agent.hang_up(file), agent.leave_at, agent.print_metrics)
+        started = process_status(reactor).started
+        agent = assemble(configuration, reactor, self._fail, self._options.reread, listening=started)
+        agent.setServiceParent(self)
+        # twist's own handlers would end the process by the signal itself, and SIGHUP would kill it.
+        reactor.callWhenRunning(
+            handle_signals, reactor, lambda: agent.hang_up(file), agent.leave_at, agent.print_metrics
+        )
+
+    def _fail(self, reason: Failure) -> None:
+        # The process will end without its exit handlers.
+        self._reactor.addSystemEventTrigger("after", "shutdown", self._close_logs)
+        process_status(self._reactor).fail(reason.getErrorMessage())
+
+    def _close_logs(self) -> None:
+        for log in self._logs:
+            log.close()
+
+
+def makeService(options: Options) -> IService:
+    """
+    Make the service for these options.
+
+    @raise SystemExit: the log file of C{twistd} cannot be used.
+    """
+    reactor = global_reactor()
+    monotonic(reactor)
     limit_exit(reactor)
+    service, log = _AgentProcess(options), options.configuration.log
+    if options.parent is not None and _LOG_FACTORY in options.parent:  # twist starts to log after this function
+        line = _formatter(options.parent[_LOG_FACTORY]) if _twist_has("--log-format") else None
+        options.parent[_LOG_FACTORY] = partial(service.open_log, line=line)
+        if not _twist_has("--log-level"):
+            options.parent["logLevel"] = LEVELS[log.level.lower()]
+    if not service.is_under_twistd:
+        return service
+    try:
+        parent = _under_twistd(options.parent, log, service.open_log)
+    except OSError as error:
+        raise SystemExit(f"txconsul: {error}") from None
+    service.setServiceParent(parent)
     return parent

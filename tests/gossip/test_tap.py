@@ -6,6 +6,7 @@ from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 from twisted.application.service import IServiceMaker
@@ -93,7 +94,7 @@ class PoolServiceTests(SynchronousTestCase):
         finally:
             globalLogPublisher.removeObserver(observe)
 
-    def failed(self) -> None:
+    def failed(self, reason: str) -> None:
         """Record that a service failed to start."""
         self.failures += 1
 
@@ -102,7 +103,8 @@ class PoolServiceTests(SynchronousTestCase):
         said = options("--name", name, "--bind", host, *more)
         network = self.wire.hosts.get(name) or self.wire.host(name, host)
         said.pool |= {"random": Random(name), "entropy": Random(name).randbytes}
-        service = PoolService(network, said.joins, Inline(), self.failed, **said.pool)
+        status = SimpleNamespace(starting=lambda: None, started=lambda: None, fail=self.failed)
+        service = PoolService(network, said.joins, Inline(), lambda: status, **said.pool)
         service.startService()
         return service
 

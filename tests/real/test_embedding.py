@@ -42,6 +42,15 @@ class DocumentationTests(TestCase):
         )
         self.assertIn(b"blue", await self.run_python("-c", program, self.write_example(0, "program.py")))
 
+    async def test_asyncioTask(self) -> None:
+        """A task can await the agent in the reactor's event loop."""
+        file = Path(self.write_example(0, "program.py"))
+        start = "import asyncio; from twisted.internet import asyncioreactor, defer\n"
+        start += "asyncioreactor.install(loop := asyncio.new_event_loop())\n"
+        as_task = "react(lambda reactor: defer.Deferred.fromFuture(loop.create_task(main(reactor))))"
+        file.write_text(start + file.read_text().partition("react(main)")[0] + as_task)
+        self.assertIn(b"blue", await self.run_python(str(file)))
+
     async def test_tac(self) -> None:
         """The application of the .tac file ends when its agent has stopped."""
         file = self.write_example(1, "app.tac", "agent.when_ready().addCallback(lambda _: agent.stopService())\n")

@@ -88,7 +88,7 @@ class TwistTests(ProcessTestCase):
         process.wait_for("-log-json have no effect on the observer of twistd's option --logger")
 
     def test_daemon(self) -> None:
-        """C{twistd} forks after it has made the agent. The log and the threads for the disk work afterwards."""
+        """C{twistd} forks after it has opened the log. The log and the threads for the disk work afterwards."""
         flags = ("--server", self.listening(), "-hcl=telemetry { enable_host_metrics = true }")
         self.assertEqual(self.run_program(*TWISTD, "txconsul", *flags).wait(), 0)
         pid_file = self.directory / "twistd.pid"

@@ -34,7 +34,8 @@ from txconsul.interfaces import INetwork
 from txconsul.language.host_port import join_address
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import global_reactor
-from txconsul.process import monotonic, stop_failed
+from txconsul.process import monotonic
+from txconsul.runner import ProcessStatus, process_status
 from txconsul.serf.members import Member
 from txconsul.serf.outputs import Event, MemberEvent, NameLost, QueryReceived, UserEventReceived
 from txconsul.serf.settings import Settings
@@ -142,24 +143,25 @@ class PoolService(Service):
         network: INetwork,
         joins: Sequence[tuple[str, int]],
         worker: Worker,
-        failed: Callable[[], object],
+        status: Callable[[], ProcessStatus],
         **pool: Any,
     ) -> None:
         """
         @param joins: addresses of members; one that can be joined is enough.
         @param worker: runs file operations; closed with the service.
-        @param failed: called if the pool cannot be opened.
+        @param status: returns where to report whether the pool was opened.
         @param pool: arguments for L{GossipPool}.
         """
         self.pool = GossipPool(network, worker=worker, **pool)
         self.pool.on_event = self._log_event
         self._worker = worker
-        self._failed = failed
+        self._status = status
         self._joins = joins
         self._retry = Alarm(network.clock, self._join)
 
     def startService(self) -> None:
         super().startService()
+        self._status().starting()
         opening = self.pool.open()
         opening.addCallbacks(lambda _: self._on_opened(), self._on_open_failed)
         opening.addErrback(lambda failure: _log.failure("gossip cannot join", failure))
@@ -180,11 +182,12 @@ class PoolService(Service):
 
     def _on_opened(self) -> Deferred[None]:
         _log.info("{name} is at {address}", name=printable(self.pool.name), address=join_address(*self.pool.address))
+        self._status().started()
         return self._join()
 
     def _on_open_failed(self, failure: Failure) -> None:
         _log.error("gossip cannot start: {error}", error=printable(failure.getErrorMessage()))
-        self._failed()
+        self._status().fail(failure.getErrorMessage())
 
     @inlineCallbacks
     def _join(self) -> Generator[Deferred[None], None, None]:
@@ -227,4 +230,4 @@ def makeService(options: GossipOptions) -> IService:
     monotonic(reactor)
     worker = DiskThread(reactor, "gossip")
     network = DirectNetwork(reactor)
-    return PoolService(network, options.joins, worker, lambda: stop_failed(reactor), **options.pool)
+    return PoolService(network, options.joins, worker, lambda: process_status(reactor), **options.pool)

@@ -40,7 +40,6 @@ class PluginsTests(SynchronousTestCase):
         (directory / "unimportable.py").write_text("import no_such_library")
         self.patch(plugins, "__path__", [*plugins.__path__, str(directory)])
         self.addCleanup(sys.modules.pop, "twisted.plugins.listed_transports", None)
-        self.addCleanup(self.flushLoggedErrors, ModuleNotFoundError)
         return directory
 
     def test_builtIn(self) -> None:
@@ -68,6 +67,25 @@ class PluginsTests(SynchronousTestCase):
             ),
         )
         self.assertIn("no_such_library", rows[-1]["Problem"])
+
+    def test_absent(self) -> None:
+        """Each mistake that hides a plugin is explained. No cache is written, which only root might be allowed to."""
+        directory = self.install()
+        classes = MODULE.partition("good =")[0]
+        for name, code in (
+            ("only_class", classes),
+            ("no_marker", classes.replace("(IPlugin, ", "(") + "mine = Complete('mine')"),
+        ):
+            (directory / f"{name}.py").write_text(code)
+            self.addCleanup(sys.modules.pop, f"twisted.plugins.{name}", None)
+        (package := directory / "site/twisted/plugins").mkdir(parents=True)
+        (package / "__init__.py").touch()
+        self.patch(sys, "path", [*sys.path, str(directory / "site")])
+        output = invoke("plugins").out.decode()
+        self.assertRegex(output, "only_class +not found: Complete is a class")
+        self.assertRegex(output, "mine .*no_marker +not found: mine does not provide IPlugin")
+        self.assertRegex(output, "site/twisted/plugins +not found: .*__init__.py")
+        self.assertFalse((directory / "dropin.cache").exists())
 
     def test_validateNamesUnimportableModule(self) -> None:
         """The unknown transport may be in it."""

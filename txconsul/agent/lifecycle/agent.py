@@ -295,7 +295,6 @@ class Agent(ReportingMultiService):
         configuration = self._configuration
         self._basic.network.divide(self._basic.environment.begin())
         self._pid_file.write()
-        # These start a thread, which would not survive if twistd forked afterwards.
         self._basic.compare_files()
         if configuration.telemetry.enable_host_metrics:
             self._basic.disk_usage.refresh()

@@ -176,10 +176,11 @@ def open_agent(
 def assemble(
     configuration: AgentConfiguration,
     reactor: Any,
-    stop: Callable[[], object],
+    stop: Callable[[Failure], object],
     reread: Reread | None = None,
     change_log_level: Callable[[str], object] | None = None,
     early: Mapping[str, socket.socket] | None = None,
+    listening: Callable[[], object] = lambda: None,
 ) -> Agent | PendingAgent:
     """
     Make an agent that has this process for itself.
@@ -188,6 +189,7 @@ def assemble(
     @param reread: reads the configuration again, for a reload; it may raise L{TxconsulError}.
     @param change_log_level: changes the log level, for a reload.
     @param early: see L{open_early<txconsul.agent.listeners.early_http.open_early>}.
+    @param listening: called when all ports are open.
     @raise TxconsulError: see L{open_agent}, like C{OSError}.
     """
     failures: list[Failure] = []
@@ -196,7 +198,7 @@ def assemble(
         failures.append(reason)
         if len(failures) == 1:  # one cause often has several effects, and the process is already stopping
             log_failure(reason)
-            stop()
+            stop(reason)
 
     def on_left() -> None:
         stop_once(reactor)
@@ -204,6 +206,7 @@ def assemble(
     def on_made(agent: Agent) -> None:
         LongTurns(reactor, agent.context.metrics).setServiceParent(agent)
         agent.watch_installation()
+        agent.listening.addCallback(lambda _: listening())
         # The heap of a server may be so large that a release would delay requests.
         release = (lambda: None) if configuration.server else release_free_memory
         PeriodicFreezer(reactor, release=release).setServiceParent(agent)

@@ -60,7 +60,7 @@ def run(call: Call) -> int:
     change_log_level = start_logging(configuration.log.level, configuration.log.json, file, syslog(configuration))
     status = [0]
 
-    def stop_failed() -> None:
+    def stop_failed(reason: object) -> None:
         status[0] = 1
         stop_once(reactor)
 

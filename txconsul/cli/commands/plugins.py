@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import NamedTuple
+import sys
+from collections.abc import Iterator, Mapping
+from os.path import abspath, exists, join
+from types import ModuleType
+from typing import Any, NamedTuple
 
 from txconsul import plugins
 from txconsul.cli.command_call import Call, Failed, command
@@ -26,7 +29,7 @@ def run(call: Call) -> int:
 
       Lists the plugins that an agent of this installation can use: their kinds,
       names and modules. The exit status is 2 if one is broken, cannot be
-      imported, or has the name of another.
+      imported, has the name of another, or is not found because of a mistake.
     """
     if call.rest:
         raise Failed(f"Too many arguments (expected 0, got {len(call.rest)})")
@@ -68,6 +71,42 @@ def _find_plugins() -> Iterator[_Row]:
                 problem = f"not used: the name is taken by {origins.get(id(first[name]), 'another plugin')}"
             rows.append(_Row(kind.noun, name, origins.get(id(plugin), type(plugin).__module__), problem))
         yield from sorted(rows, key=lambda row: row.name)
+        yield from _find_absent(kind, modules)
+    yield from _find_ignored_directories()
     for name, module in modules.items():
         if isinstance(module, str):
             yield _Row("-", "-", name, f"broken: cannot be imported: {' '.join(module.split())}")
+
+
+def _find_absent(kind: plugins.PluginKind[Any], modules: Mapping[str, ModuleType | str]) -> Iterator[_Row]:
+    """Find the objects and classes that have the interface of a kind, and that no agent would find."""
+    interface: Any = kind.interface
+    values = [
+        (name, variable, value)
+        for name, module in modules.items()
+        if not isinstance(module, str)
+        for variable, value in vars(module).items()
+    ]
+    installed = {id(plugin) for _, plugin in kind.installed()}
+    instances = [value for _, _, value in values if interface.providedBy(value)]
+    for module_name, variable, value in values:
+        if id(value) in installed or variable.startswith("_"):
+            continue
+        if interface.providedBy(value):
+            problem = f"{variable} does not provide IPlugin: use @implementer(IPlugin, {interface.__name__})"
+        elif isinstance(value, type) and interface.implementedBy(value):
+            if any(isinstance(instance, value) for instance in instances):
+                continue
+            problem = f"{variable} is a class: the module needs an instance of it"
+        else:
+            continue
+        name = getattr(value, "name", None)
+        yield _Row(kind.noun, name if isinstance(name, str) else "-", module_name, f"not found: {problem}")
+
+
+def _find_ignored_directories() -> Iterator[_Row]:
+    """Find the directories C{twisted/plugins} that Twisted takes for those of another installation of itself."""
+    for twisted in dict.fromkeys(abspath(join(entry, "twisted")) for entry in sys.path):
+        directory = join(twisted, "plugins")
+        if exists(join(directory, "__init__.py")) and not exists(join(twisted, "plugin.py")):
+            yield _Row("-", "-", directory, "not found: Twisted ignores this directory: delete its __init__.py")

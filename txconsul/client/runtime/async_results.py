@@ -40,15 +40,61 @@ def call_in_loop(runtime: Runtime, loop: asyncio.AbstractEventLoop | None, funct
         reactor.callFromThread(function)  # type: ignore[union-attr]
 
 
-class AwaitableResult(Deferred[T], Coroutine[Any, Any, T]):
+class _AwaitableDeferred(Deferred[T], Coroutine[Any, Any, T]):
     """
     A Deferred that can be awaited in coroutines of Twisted and of asyncio.
 
-    It fires in the event loop that has made the call, or in the one that awaits it. It has the methods of a coroutine,
-    since C{asyncio.run} and C{asyncio.create_task} accept nothing else.
+    It has the methods of a coroutine, since C{asyncio.run} and C{asyncio.create_task} accept nothing else.
     """
 
     _steps: Generator[object, object, T] | None = None
+
+    def __await__(self) -> Generator[Any, Any, T]:
+        if _current_task() is not None:
+            return self._await_in_task()
+        return Deferred.__iter__(_chain(self))  # older releases of Twisted would run this object as a coroutine
+
+    def send(self, value: object) -> Any:
+        if self._steps is None:
+            self._steps = self.__await__()
+        return self._steps.send(value)
+
+    def __next__(self) -> Any:
+        """The same as C{send(None)}. Older releases of Twisted inherit another implementation."""
+        return self.send(None)
+
+    def throw(self, *error: Any) -> Any:
+        if self._steps is None:  # a task was cancelled before its first step
+            self._steps = self.__await__()
+            self._abandon()
+        return self._steps.throw(*error)
+
+    def close(self) -> None:
+        if self._steps is not None:
+            self._steps.close()
+
+    def _abandon(self) -> None:
+        self.cancel()
+        self.addErrback(lambda _: None)
+
+    def _await_in_task(self) -> Generator[object, object, T]:
+        future = self.asFuture(asyncio.get_running_loop())
+        try:
+            for awaited in future.__await__():
+                if (yield awaited) is awaited:
+                    # A task has called a Twisted coroutine. Twisted returns at once what is not a Deferred.
+                    return (yield from Deferred.fromFuture(future))
+        except asyncio.CancelledError:  # also if the result has come, but the task has not seen it
+            self._abandon()
+            raise
+        return future.result()
+
+
+class AwaitableResult(_AwaitableDeferred[T]):
+    """
+    The result of a call, for coroutines of Twisted and of asyncio. It fires in the event loop that has made the call,
+    or in the one that awaits it.
+    """
 
     def __init__(self, call: ExternalTask[T]) -> None:
         super().__init__(lambda _: call.abandon())
@@ -76,45 +122,30 @@ class AwaitableResult(Deferred[T], Coroutine[Any, Any, T]):
         with self._firing:
             self._loop = running_loop()
             self._fire(self._loop)
-        if _current_task() is not None:
-            return self._await_in_task()
-        return Deferred.__iter__(_chain(self))  # older releases of Twisted would run this object as a coroutine
-
-    def send(self, value: object) -> Any:
-        if self._steps is None:
-            self._steps = self.__await__()
-        return self._steps.send(value)
-
-    def __next__(self) -> Any:
-        """The same as C{send(None)}. Older releases of Twisted inherit another implementation."""
-        return self.send(None)
-
-    def throw(self, *error: Any) -> Any:
-        if self._steps is None:  # a task was cancelled before its first step
-            self._steps = self.__await__()
-            self._abandon()
-        return self._steps.throw(*error)
-
-    def close(self) -> None:
-        if self._steps is not None:
-            self._steps.close()
+        return super().__await__()
 
     def _abandon(self) -> None:
         self._call.abandon()
-        self.cancel()
-        self.addErrback(lambda _: None)
+        super()._abandon()
 
-    def _await_in_task(self) -> Generator[object, object, T]:
-        future = self.asFuture(asyncio.get_running_loop())
-        try:
-            for awaited in future.__await__():
-                if (yield awaited) is awaited:
-                    # A task has called a Twisted coroutine. Twisted returns at once what is not a Deferred.
-                    return (yield from Deferred.fromFuture(future))
-        except asyncio.CancelledError:  # also if the result has come, but the task has not seen it
+
+class ReactorResult(_AwaitableDeferred[T]):
+    """The result of work in a reactor. A task can await it if the reactor uses the task's event loop."""
+
+    def __init__(self, source: Deferred[T], reactor: object) -> None:
+        """@param source: is not cancelled with this Deferred."""
+        super().__init__()
+        self._reactor = reactor
+        source.chainDeferred(self)
+
+    def __await__(self) -> Generator[Any, Any, T]:
+        if _current_task() is not None and running_loop() is not getattr(self._reactor, "_asyncioEventloop", None):
             self._abandon()
-            raise
-        return future.result()
+            raise RuntimeError(
+                "the agent's reactor does not use this asyncio event loop: call"
+                " twisted.internet.asyncioreactor.install(loop) before make_agent, and run that reactor"
+            )
+        return super().__await__()
 
 
 def _chain(inner: Deferred[T]) -> Deferred[T]:
