@@ -9,12 +9,14 @@ import resource
 import runpy
 import signal
 import threading
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from twisted.application.service import IService, MultiService
 from twisted.internet import reactor
 from twisted.internet.defer import gatherResults
+from twisted.internet.endpoints import serverFromString
 from twisted.internet.protocol import Factory
 from twisted.logger import capturedLogs, formatEvent, globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase, TestCase
@@ -26,6 +28,7 @@ from tests.extending_page import examples
 from tests.real.process import own_address
 from tests.waiting import DEADLINE_SECONDS, eventually
 from txconsul import make_agent
+from txconsul.client import Client, RegisteredServer
 from txconsul.embedding import AgentService
 from txconsul.errors import ConfigurationError, TxconsulError, Unavailable
 from txconsul.interfaces import ITransportProvider
@@ -160,6 +163,38 @@ class RunningTests(TestCase):
         response = await request(DirectNetwork(reactor), f"tcp:{agent.addresses['http'][0]}", method, target, body)
         self.assertEqual(response.status, 200, response.body)
         return response.body
+
+    def stored_services(self, directory: str) -> int:
+        return len(list(Path(directory).glob("services/*")))
+
+    @slow
+    async def test_registrationsEndFirst(self) -> None:
+        """In each order of an application's services, the agent keeps no instance for its next start."""
+        for order in (list, reversed):
+            agent = self.make({**SERVER, "data_dir": (directory := self.mktemp())})
+            client, application = Client(agent.addresses["http"][0], idle_max=0), MultiService()
+            endpoint = serverFromString(reactor, "tcp:0:interface=127.0.0.1")
+            server = RegisteredServer(endpoint, Factory(), partial(client.services.registered, "web", drain=0))
+            for service in order([agent, server]):
+                service.setServiceParent(application)
+            application.startService()
+            await eventually(lambda directory=directory: self.stored_services(directory) == 1)
+            await application.stopService()
+            self.assertEqual(self.stored_services(directory), 0)
+
+    @slow
+    async def test_openRegistration(self) -> None:
+        """It ends with its own agent, not with another one, and returns at the next start."""
+        directory = self.mktemp()
+        agent, other = await self.start({**SERVER, "data_dir": directory}), await self.start(SERVER)
+        async with Client(agent.addresses["http"][0]) as client, client.services.registered("web", 80, drain=0):
+            await other.stopService()
+            self.assertEqual(self.stored_services(directory), 1)
+            await agent.stopService()
+            self.assertEqual(self.stored_services(directory), 0)
+            agent.startService()
+            await eventually(lambda: self.stored_services(directory) == 1)
+        self.assertEqual(self.stored_services(directory), 0)
 
     async def test_twoAgents(self) -> None:
         """A server and a client agent work in one process, change nothing in it, and leave nothing behind."""

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 from twisted.application.service import Service
-from twisted.internet.defer import Deferred, fail, succeed
+from twisted.internet.defer import Deferred, DeferredList, fail, succeed
 from twisted.internet.interfaces import IReactorTime
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -31,11 +31,15 @@ from txconsul.agent.environment import shared_process
 from txconsul.agent.lifecycle.agent import Agent
 from txconsul.agent.lifecycle.startup import Reread, log_failure, open_agent
 from txconsul.agent.lifecycle.startup_validation import validate_configuration
-from txconsul.client.runtime.async_results import ReactorResult
+from txconsul.client.blocks import resume_blocks, suspend_blocks
+from txconsul.client.registration import Registration
+from txconsul.client.runtime.async_results import AwaitableResult, ReactorResult
 from txconsul.configuration import AgentConfiguration, agent_flags, load
+from txconsul.configuration.addresses import is_wildcard
 from txconsul.errors import ConfigurationError, Unavailable
 from txconsul.interfaces import INetwork
 from txconsul.language.go.flags import FlagError, HelpRequested
+from txconsul.language.host_port import join_address
 from txconsul.net.direct import DirectNetwork
 from txconsul.net.interfaces import global_reactor
 from txconsul.net.nested_reactor import NestedReactor
@@ -49,6 +53,8 @@ __all__ = ["AgentService", "make_agent"]
 _LOG_KEYS = ("enable_syslog", "log_file", "log_json", "log_level")
 #: The keys of the block C{ports} that are listeners.
 _LISTENERS = ("http", "https", "dns", "grpc", "grpc_tls", "server", "serf_lan", "serf_wan")
+#: The most seconds for which a stop waits for the end of the application's registrations.
+_DEREGISTER_SECONDS = 10
 
 _log = Logger("txconsul.agent")
 
@@ -241,6 +247,7 @@ class AgentService(Service):
     def stopService(self) -> Deferred[None]:
         """
         Stop as at SIGTERM: with C{leave_on_terminate}, the default of client agents, the agent leaves first.
+        Before that, what clients in this process have registered at the agent is deregistered, until its next start.
 
         @return: a Deferred firing when its ports, connections, threads, timers and data directory are released. It
             does not fail.
@@ -297,6 +304,19 @@ class AgentService(Service):
         self._free_ports.release()
 
 
+def _client_addresses(configuration: AgentConfiguration) -> set[str]:
+    """Return the addresses by which a client in this process may name the agent."""
+    addresses: set[str] = set()
+    for address in (*configuration.http_addresses, *configuration.https_addresses):
+        hosts = {address.host}
+        if is_wildcard(address.host):
+            hosts |= {"127.0.0.1", "::1", configuration.advertise_address}
+        if hosts & {"127.0.0.1", "::1"}:
+            hosts.add("localhost")
+        addresses |= {address.path} if address.is_unix else {join_address(host, address.port) for host in hosts}
+    return addresses
+
+
 class _Outcome:
     """Something that succeeds or fails once, and that any number of callers wait for."""
 
@@ -338,6 +358,7 @@ class _Run:
         self._on_stopping = on_stopping
         self._reactor: NestedReactor | None = None
         self._failure: Failure | None = None
+        self._addresses: set[str] = set()
         self._is_terminating = self._is_stopping = False
 
     @property
@@ -352,6 +373,8 @@ class _Run:
         network: INetwork | None,
     ) -> None:
         self._reactor = reactor = NestedReactor(outer)
+        self._addresses = _client_addresses(configuration)
+        self.listening.wait().addCallbacks(lambda _: resume_blocks(Registration, self._addresses), lambda _: None)
         network = DirectNetwork(reactor) if network is None else network
         try:
             self._service = open_agent(
@@ -384,6 +407,20 @@ class _Run:
             return
         self._is_terminating = True
         self._on_stopping()
+        self._after_deregistering(self._terminate)
+
+    def leave(self) -> None:
+        self._after_deregistering(self._leave)
+
+    def _after_deregistering(self, function: Callable[[], None]) -> None:
+        """End the application's registrations first. The agent would restore them as passing at its next start."""
+        tasks = [] if self._serving_agent() is None else suspend_blocks(Registration, self._addresses)
+        ended = DeferredList([AwaitableResult(task) for task in tasks], consumeErrors=True)
+        if self._reactor is not None and not ended.called:
+            ended.addTimeout(_DEREGISTER_SECONDS, self._reactor)
+        ended.addBoth(lambda _: function())
+
+    def _terminate(self) -> None:
         agent = self._serving_agent()
         left = None if agent is None else agent.leaving.leave_at(signal.SIGTERM)
         if left is None:
@@ -391,7 +428,7 @@ class _Run:
         else:
             left.addBoth(lambda _: self._stop())
 
-    def leave(self) -> None:
+    def _leave(self) -> None:
         agent = self._serving_agent()
         if agent is None:
             self._stop()

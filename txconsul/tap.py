@@ -230,6 +230,14 @@ def _under_twistd(twistd: Mapping[str, Any], log: LogSection, open_log: Callable
     return _TwistdService(filter_by_level(observer, log.level))
 
 
+class _Lines(BackgroundLines):
+    """Leaves out Twisted's message about its plugin cache. The cache is optional, and often only root may write it."""
+
+    def __call__(self, event: LogEvent) -> None:
+        if not str(event.get("format")).startswith("Unable to write to plugin cache"):
+            super().__call__(event)
+
+
 class _AgentProcess(MultiService):
     """Makes the agent at its start, when C{twistd} has become a daemon and has switched to its user."""
 
@@ -244,9 +252,8 @@ class _AgentProcess(MultiService):
 
     def open_log(self, out: Out, line: Callable[[LogEvent], str] | None = None) -> BackgroundLines:
         """Return an observer that writes to C{out}, by default in the agent's format."""
-        self._logs.append(
-            BackgroundLines(out, line or (json_line if self._options.configuration.log.json else text_line))
-        )
+        own_line = json_line if self._options.configuration.log.json else text_line
+        self._logs.append(_Lines(out, line or own_line))
         return self._logs[-1]
 
     def privilegedStartService(self) -> None:

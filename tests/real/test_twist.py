@@ -87,6 +87,15 @@ class TwistTests(ProcessTestCase):
         process = self.run_program(*twistd, "--logger=own_log.make", *flags)
         process.wait_for("-log-json have no effect on the observer of twistd's option --logger")
 
+    def test_unwritablePluginCache(self) -> None:
+        """The log does not mention it."""
+        (self.directory / "twisted/plugins/dropin.cache").mkdir(parents=True)  # not even root can replace this
+        (self.directory / "twisted/plugins/empty.py").touch()
+        process = self.run_program(*TWISTD, "-n", "txconsul", "--dev", self.listening())
+        self.wait_until_it_serves(process)
+        self.assertTrue(list(self.directory.glob("twisted/plugins/*dropin.cache.new")), "Twisted has not tried it")
+        self.assertNotIn("plugin cache", process.output)
+
     def test_daemon(self) -> None:
         """C{twistd} forks after it has opened the log. The log and the threads for the disk work afterwards."""
         flags = ("--server", self.listening(), "-hcl=telemetry { enable_host_metrics = true }")

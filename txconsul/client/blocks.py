@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import logging
 from abc import ABC, abstractmethod
+from collections.abc import Container
 from contextlib import suppress
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Any, Self
+from weakref import WeakValueDictionary
 
 from txconsul.client.connection import Connection
 from txconsul.client.errors import ClientError
 from txconsul.client.operations import Mode, Part
-from txconsul.client.runtime.call import run_blocking
+from txconsul.client.runtime.call import ExternalTask, run_blocking
 from txconsul.client.runtime.tasks import Future, Runtime, Task, TaskCancelled
 
 if TYPE_CHECKING:
@@ -19,6 +22,12 @@ if TYPE_CHECKING:
 
 #: Seconds for which an attempt that failed or was cancelled waits for its cleanup, which then goes on without it.
 CLEANUP_SECONDS = 1.0
+#: Seconds between two attempts to open a suspended block again.
+_REOPEN_SECONDS = 2.0
+
+#: The blocks that this process has opened, by their C{id}.
+_opened: WeakValueDictionary[int, Block[Any]] = WeakValueDictionary()
+_log = logging.getLogger(__name__)
 
 
 class Use:
@@ -28,13 +37,17 @@ class Use:
     @ivar body: the coroutine that is inside C{async with} now, and C{loop} its event loop.
     @ivar is_awaited: whether there is such a coroutine, also while it is still entering.
     @ivar is_cancelled: whether the body was cancelled because of a loss.
+    @ivar opened: done when the first attempt to open has ended.
+    @ivar is_suspended: see L{suspend_blocks}. Afterwards, C{reopening} opens the block again.
     """
 
     def __init__(self, runtime: Runtime) -> None:
         self.runtime = runtime
         self.body: BlockBody | None = None
         self.loop: AbstractEventLoop | None = None
-        self.is_awaited = self.is_cancelled = False
+        self.is_awaited = self.is_cancelled = self.is_suspended = False
+        self.opened = Future[None](runtime)
+        self.reopening: Task[None] | None = None
         self.closing: Task[None] | None = None
 
     def cancel_body(self) -> None:
@@ -57,6 +70,7 @@ class Block(Part[Mode], ABC):
         self._description = description
         self._use: Use | None = None  # changed in the runtime
         self._entered: Use | None = None  # changed by the user that is inside
+        self._last_closing: Task[None] | None = None
 
     @abstractmethod
     async def _open(self) -> None:
@@ -100,17 +114,50 @@ class Block(Part[Mode], ABC):
         if self._is_in_use:
             raise ClientError(f"{self._description} is in use already")
         self._use = begun = use or Use(self._connection.runtime)
+        _opened[id(self)] = self
         try:
             await self._connection.until_closed(self._open())
         except (Exception, TaskCancelled):
             self._start_closing(begun)
             raise
+        finally:
+            begun.opened.set_result(None)
         self._if_abandoned(lambda: self._start_closing(begun))
 
     def _start_closing(self, use: Use) -> None:
         if self._use is use and self._is_in_use:
             self._use = None
-            use.closing = self._connection.clean_up(self._close())
+            self._close_once(use)
+
+    def _close_once(self, use: Use) -> None:
+        if use.reopening is not None:
+            use.reopening.cancel()
+        if not use.is_suspended:
+            use.closing = self._last_closing = self._connection.clean_up(self._close())
+
+    async def _suspend(self) -> None:
+        if (use := self._use) is not None and self._is_in_use:
+            await use.opened
+            if self._use is use:
+                self._close_once(use)
+                use.is_suspended = True
+        if self._last_closing is not None and self._last_closing.runtime is self._connection.runtime:
+            await self._last_closing.wait()
+
+    def _resume(self) -> None:
+        if (use := self._use) is not None and self._is_in_use and use.is_suspended:
+            use.is_suspended, use.reopening = False, use.runtime.spawn(self._reopen())
+
+    async def _reopen(self) -> None:
+        logged = ""
+        while True:
+            try:
+                return await self._open()
+            except ClientError as error:
+                if logged != str(error):
+                    _log.warning("%s is not restored yet: %s", self._description, logged := str(error))
+            await self._connection.clean_up(self._close())
+            await self._connection.sleep(_REOPEN_SECONDS)
 
     async def _end(self, use: Use | None, seconds: float | None = None) -> None:
         if use is not None:
@@ -168,3 +215,25 @@ class Block(Part[Mode], ABC):
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         run_blocking(self._exit(error))
+
+
+def suspend_blocks(kind: type[Block[Any]], addresses: Container[str]) -> list[ExternalTask[None]]:
+    """
+    Return tasks that close what this process holds at an agent, or wait for a close that has begun. The users stay
+    inside their blocks, and L{resume_blocks} opens these again.
+
+    @param kind: its C{_close} must do nothing the second time.
+    @param addresses: by which clients name the agent.
+    """
+    return [ExternalTask(block._connection.runtime, block._suspend()) for block in _find_blocks(kind, addresses)]
+
+
+def resume_blocks(kind: type[Block[Any]], addresses: Container[str]) -> None:
+    """Open the blocks that L{suspend_blocks} has closed, unless their users have left them."""
+    for block in _find_blocks(kind, addresses):
+        block._connection.runtime.submit(block._resume)
+
+
+def _find_blocks(kind: type[Block[Any]], addresses: Container[str]) -> list[Block[Any]]:
+    blocks = [reference() for reference in _opened.valuerefs()]  # a copy, since other threads add to it
+    return [block for block in blocks if isinstance(block, kind) and block._connection.first_address in addresses]
