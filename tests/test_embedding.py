@@ -13,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from twisted.application.internet import StreamServerEndpointService
 from twisted.application.service import IService, MultiService
 from twisted.internet import reactor
 from twisted.internet.defer import gatherResults
@@ -28,7 +29,7 @@ from tests.extending_page import examples
 from tests.real.process import own_address
 from tests.waiting import DEADLINE_SECONDS, eventually
 from txconsul import make_agent
-from txconsul.client import Client, RegisteredServer
+from txconsul.client import Client, MeshServerEndpoint, RegisteredServer
 from txconsul.embedding import AgentService
 from txconsul.errors import ConfigurationError, TxconsulError, Unavailable
 from txconsul.interfaces import ITransportProvider
@@ -172,15 +173,30 @@ class RunningTests(TestCase):
         """In each order of an application's services, the agent keeps no instance for its next start."""
         for order in (list, reversed):
             agent = self.make({**SERVER, "data_dir": (directory := self.mktemp())})
-            client, application = Client(agent.addresses["http"][0], idle_max=0), MultiService()
+            client = Client(agent.addresses["http"][0], idle_max=0)
             endpoint = serverFromString(reactor, "tcp:0:interface=127.0.0.1")
             server = RegisteredServer(endpoint, Factory(), partial(client.services.registered, "web", drain=0))
-            for service in order([agent, server]):
-                service.setServiceParent(application)
-            application.startService()
-            await eventually(lambda directory=directory: self.stored_services(directory) == 1)
-            await application.stopService()
-            self.assertEqual(self.stored_services(directory), 0)
+            await self.assert_deregistered(order([agent, server]), directory)
+
+    @slow
+    async def test_meshRegistrationEndsFirst(self) -> None:
+        """The same holds for a port of the mesh."""
+        for order in (list, reversed):
+            agent = self.make({**SERVER, "data_dir": (directory := self.mktemp())})
+            client = Client(agent.addresses["http"][0], idle_max=0, network=DirectNetwork(reactor))
+            endpoint = MeshServerEndpoint(
+                client, "web", serverFromString(reactor, "tcp:0:interface=127.0.0.1"), drain=0
+            )
+            await self.assert_deregistered(order([agent, StreamServerEndpointService(endpoint, Factory())]), directory)
+
+    async def assert_deregistered(self, services: Any, directory: str) -> None:
+        application = MultiService()
+        for service in services:
+            service.setServiceParent(application)
+        application.startService()
+        await eventually(lambda: self.stored_services(directory) == 1)
+        await application.stopService()
+        self.assertEqual(self.stored_services(directory), 0)
 
     @slow
     async def test_openRegistration(self) -> None:

@@ -24,6 +24,7 @@ RUNNERS = {
 #: The arguments of each service. All listen on L{PORT}, and name their files C{data}.
 SERVICES = {
     "web": "web --listen tcp:8500:interface=HOST",
+    "mesh": "web --listen mesh:web:tcp:8500:interface=HOST",
     "agent": "txconsul --server --bind HOST --client HOST --data-dir data --log-file data/agent.log",
     "gossip": "txconsul-gossip --bind HOST:8500 --snapshot data",
     "embedded": "-y embedded.tac",
@@ -35,7 +36,7 @@ from twisted.internet import endpoints, protocol, reactor
 from txconsul.client import Client, RegisteredServer
 
 application = Application("registered")
-services = Client("127.0.0.1:8501").services
+services = Client().services
 endpoint = endpoints.serverFromString(reactor, "tcp:8500:interface=127.0.0.1")
 factory = protocol.Factory.forProtocol(protocol.Protocol)
 RegisteredServer(endpoint, factory, lambda port: services.registered("web", port)).setServiceParent(application)
@@ -59,7 +60,8 @@ class RunnerTests(ProcessTestCase):
     def start(self, runner: str, service: str) -> Process:
         if runner == "uid" and os.getuid():
             raise SkipTest("needs root")
-        return self.run_program(*RUNNERS[runner], *SERVICES[service].replace("HOST", self.bind_host).split())
+        arguments = SERVICES[service].replace("HOST", self.bind_host).split()
+        return self.run_program(*RUNNERS[runner], *arguments, env={"CONSUL_HTTP_ADDR": f"{self.bind_host}:8501"})
 
     def assert_fails(self, process: Process, words: str) -> None:
         self.assertEqual(process.wait(), 1, process.output)
@@ -98,7 +100,7 @@ class RunnerTests(ProcessTestCase):
 
 
 for _check, _runners, _services in (
-    (RunnerTests.taken_port, ["twist"], ["web", "agent", "gossip"]),
+    (RunnerTests.taken_port, ["twist"], ["web", "mesh", "agent", "gossip"]),
     (RunnerTests.taken_port, ["foreground", "daemon"], list(SERVICES)),
     (RunnerTests.bad_data, ["uid"], ["agent", "embedded"]),
     (RunnerTests.serves, ["uid"], list(SERVICES)),
