@@ -266,7 +266,8 @@ class LayerTests(SynchronousTestCase):
             for module, path in modules().items()
             if any(name.startswith("txconsul.client.") for name, _ in imports(path))
         }
-        self.assertLessEqual(users, {"cli", "client", "demo", "proxy", "testing"})  # testing: the fixture consul_client
+        # embedding ends the registrations of its application.
+        self.assertLessEqual(users, {"cli", "client", "demo", "embedding", "proxy", "testing"})
 
     def test_nothingImportsTheSimulation(self) -> None:
         """It is not installed."""
